@@ -17,7 +17,7 @@ The generator yields either a list of queries, which it gets back completed, or 
 `repair_session` sends the queries and validates the replies.
 
 Pauses of 0 s split the processing into slices, so that other tasks can run. One slice covers
-`PAIRS_AT_ONCE` pairs plus those of one more leaf, or the sums in `PARTS_AT_ONCE` replies.
+`PAIRS_AT_ONCE` pairs plus those of one more leaf, or the sums in `DIGESTS_AT_ONCE` replies.
 """
 
 from collections import deque
@@ -62,11 +62,11 @@ from cluster.core.progress import transfer_time_s
 from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, LEAVES, root_sum, unpacked
 from cluster.core.values import hash_of
 
-SECOND_LOOK_S: Final = 1.0
+SECOND_PASS_S: Final = 1.0
 """Pause between the two passes. It is longer than a write takes, including one resend."""
-AT_ONCE: Final = 4
+RECORDS_AT_ONCE: Final = 4
 """Maximum number of concurrent record requests, which limits the memory for their replies."""
-PARTS_AT_ONCE: Final = 4
+DIGESTS_AT_ONCE: Final = 4
 """The same for digest requests. Their replies hold up to 8,192 sums, or 0.5 ms of work."""
 PAIRS_AT_ONCE: Final = 250
 """Pairs to compare in one slice. Each differing pair takes 2 to 3 microseconds."""
@@ -172,7 +172,7 @@ class Comparison:
         self.full_here = self.full_there = False
         """Whether this node, or the peer, has no memory for the records that it lacks."""
         self._has_found_differences = False
-        self._looked = 0
+        self._pairs_in_slice = 0
         """Pairs compared in the current slice."""
 
     @property
@@ -188,7 +188,7 @@ class Comparison:
 
     def run(self) -> _Flow:
         """Yield the steps of the comparison; see the module docstring."""
-        dirty, looked_at = yield from self._roots()
+        dirty, eligible = yield from self._roots()
         result = self._result
         excluded = frozenset(dirty[self._limits.partitions :])
         dirty = dirty[: self._limits.partitions]
@@ -196,17 +196,17 @@ class Comparison:
         excluded |= frozenset(unexamined)
         leaves, unexamined = yield from self._compare_sums(LEAF_LEVEL, inners)
         excluded |= {inner // FAN_OUT for inner in unexamined}
-        first_look = DifferencesFound(self._limits.keys)
-        unexamined = yield from self._differences(leaves, first_look)
+        first_pass = DifferencesFound(self._limits.keys)
+        unexamined = yield from self._differences(leaves, first_pass)
         excluded |= {leaf // LEAVES for leaf in unexamined}
         self.left_out = bool(excluded)
-        result.equal = [each for each in looked_at if each not in excluded]
-        result.except_leaves = sorted(first_look.leaves)
-        result.lacking_leaves = sorted(first_look.lacking)
-        if first_look.apart:
+        result.equal = [each for each in eligible if each not in excluded]
+        result.except_leaves = sorted(first_pass.leaves)
+        result.lacking_leaves = sorted(first_pass.lacking)
+        if first_pass.apart:
             self._has_found_differences = True
-            yield SECOND_LOOK_S
-            yield from self._repair(first_look)
+            yield SECOND_PASS_S
+            yield from self._repair(first_pass)
 
     def _roots(self) -> Generator[Step, _Answered, tuple[list[int], list[int]]]:
         """Compare the roots of all shared partitions.
@@ -217,24 +217,24 @@ class Comparison:
         """
         shared = self._geometry.shared
         request = DigestRequest(self._new_id(), ROOT_LEVEL, items=[])
-        (mine,) = yield [self._question(request, peer=False)]
-        assert isinstance(mine.own, DigestReply), "checked when it came"
+        (mine,) = yield [self._query(request, peer=False)]
+        assert isinstance(mine.own, DigestReply), "validated on arrival"
         own = mine.own.sums or bytes(DIGEST_BYTES * len(shared))
         recovering = set(_bits_of(mine.own.warming))
         roots = unpacked(own)
         # The sum leaves out the roots of recovering partitions.
         root = root_sum([*roots, *(-roots[at] for at in recovering)])
         request = DigestRequest(self._new_id(), ROOT_LEVEL, items=[], root=root)
-        (asked,) = yield [self._question(request, own=False)]
-        assert isinstance(asked.theirs, DigestReply), "checked when it came"
+        (asked,) = yield [self._query(request, own=False)]
+        assert isinstance(asked.theirs, DigestReply), "validated on arrival"
         theirs = asked.theirs
         recovering |= set(_bits_of(theirs.warming))
         positions = differing(own, theirs.sums) if theirs.sums else []
         dirty = [shared[at] for at in positions if at not in recovering]
         hinted = {*mine.own.hinted, *theirs.hinted}
-        looked_at = list(shared)
+        eligible = list(shared)
         if recovering or hinted:
-            looked_at = [
+            eligible = [
                 each
                 for at, each in enumerate(shared)
                 if at not in recovering and each not in hinted
@@ -246,8 +246,8 @@ class Comparison:
         self._result.purges_early = self._ages.purges_early
         # Vary the start, or differences that need no repair could use up every session's limits.
         start = hash_of(b"%d" % self._result.at_ms) % max(1, len(dirty))
-        turned = [*dirty[start:], *dirty[:start]]
-        return sorted(turned, key=lambda each: each not in self._first), looked_at
+        rotated = [*dirty[start:], *dirty[:start]]
+        return sorted(rotated, key=lambda each: each not in self._first), eligible
 
     def _compare_sums(
         self, level: int, items: Sequence[int]
@@ -262,8 +262,8 @@ class Comparison:
         todo = deque(chunks_of(level, items))
         while todo and len(found) < most:
             rests: list[list[int]] = []
-            for part in (yield self._portion(level, todo)):
-                own, theirs, answered, rest = _both(part)
+            for query in (yield self._digest_queries(level, todo)):
+                own, theirs, answered, rest = _replies_of(query)
                 size = DIGEST_BYTES * len(answered) * FAN_OUT
                 for at in differing(own.sums[:size], theirs.sums[:size]):
                     item, below = divmod(at, FAN_OUT)
@@ -284,8 +284,8 @@ class Comparison:
         todo = deque(leaf_chunks(leaves))
         while todo and not found.is_full:
             rests: list[list[int]] = []
-            for part in (yield self._portion(KEY_LEVEL, todo)):
-                own, theirs, answered, rest = _both(part)
+            for query in (yield self._digest_queries(KEY_LEVEL, todo)):
+                own, theirs, answered, rest = _replies_of(query)
                 pairs_of_both = zip(
                     answered, _pairs_by_item(own), _pairs_by_item(theirs), strict=False
                 )
@@ -301,16 +301,16 @@ class Comparison:
 
     def _is_pause_due(self, pairs: int) -> bool:
         """Count the pairs to compare next, and return whether to start a new slice first."""
-        self._looked += pairs
-        if self._looked <= PAIRS_AT_ONCE:
+        self._pairs_in_slice += pairs
+        if self._pairs_in_slice <= PAIRS_AT_ONCE:
             return False
-        self._looked = pairs
+        self._pairs_in_slice = pairs
         return True
 
-    def _portion(self, level: int, todo: deque[list[int]]) -> list[DigestQuery]:
+    def _digest_queries(self, level: int, todo: deque[list[int]]) -> list[DigestQuery]:
         """Take the next chunks from `todo`, and return their digest queries."""
-        some = [todo.popleft() for _ in range(min(PARTS_AT_ONCE, len(todo)))]
-        return [self._question(DigestRequest(self._new_id(), level, items)) for items in some]
+        some = [todo.popleft() for _ in range(min(DIGESTS_AT_ONCE, len(todo)))]
+        return [self._query(DigestRequest(self._new_id(), level, items)) for items in some]
 
     def _repair(self, first: DifferencesFound) -> _Flow:
         """Compare the differing leaves again, and repair the keys that are still stale."""
@@ -337,14 +337,14 @@ class Comparison:
         todo: deque[list[int]] = deque()
         # Start with one request: on a slow link, several large replies could time out the session.
         at_once = 1
-        while not self.full_here and (some := self._next(todo, chunks, at_once)):
+        while not self.full_here and (some := self._next_chunks(todo, chunks, at_once)):
             if self._result.bytes_in - before > self._limits.bytes:
                 self.left_out = True
                 return
-            answered = yield [self._records_question(each, apart, own=False) for each in some]
-            at_once = AT_ONCE
-            for part in answered:
-                keys, records = self._covered(part, part.theirs, todo)
+            answered = yield [self._records_query(each, apart, own=False) for each in some]
+            at_once = RECORDS_AT_ONCE
+            for query in answered:
+                keys, records = self._covered(query, query.theirs, todo)
                 if transfer_time_s(sum(map(len, records))) > 1:
                     at_once = 1
                 if keys:
@@ -356,24 +356,24 @@ class Comparison:
         before = self._result.bytes_out
         chunks = hash_chunks(key_hashes, apart)
         todo: deque[list[int]] = deque()
-        while not self.full_there and (some := self._next(todo, chunks, AT_ONCE)):
+        while not self.full_there and (some := self._next_chunks(todo, chunks, RECORDS_AT_ONCE)):
             if self._result.bytes_out - before > self._limits.bytes:
                 self.left_out = True
                 return
-            answered = yield [self._records_question(each, apart, peer=False) for each in some]
-            pushes = [self._covered(part, part.own, todo) for part in answered]
+            answered = yield [self._records_query(each, apart, peer=False) for each in some]
+            pushes = [self._covered(query, query.own, todo) for query in answered]
             repairs = [PushThere(self._new_id(), keys) for keys, _ in pushes if keys]
             if repairs:
                 yield [DigestQuery(repair.exchange_id, repair=repair) for repair in repairs]
 
-    def _next(
+    def _next_chunks(
         self, todo: deque[list[int]], chunks: Iterable[list[int]], count: int
     ) -> list[list[int]]:
         """Return up to `count` chunks, starting with key hashes that earlier replies omitted."""
         todo.extend(islice(chunks, max(0, count - len(todo))))
         return [todo.popleft() for _ in range(min(count, len(todo)))]
 
-    def _records_question(
+    def _records_query(
         self,
         some: list[int],
         apart: dict[int, DifferingKey],
@@ -382,29 +382,29 @@ class Comparison:
         peer: bool = True,
     ) -> DigestQuery:
         leaves = [apart[each].leaf for each in some]
-        return self._question(RecordsRequest(self._new_id(), leaves, some), own=own, peer=peer)
+        return self._query(RecordsRequest(self._new_id(), leaves, some), own=own, peer=peer)
 
     def _covered(
-        self, part: DigestQuery, answer: Answer | None, todo: deque[list[int]]
+        self, query: DigestQuery, answer: Answer | None, todo: deque[list[int]]
     ) -> tuple[list[bytes], list[bytes]]:
         """Return a reply's keys and records, and requeue the key hashes that it did not cover."""
-        assert isinstance(answer, RecordsReply), "checked when it came"
-        assert isinstance(part.request, RecordsRequest), "answered by records"
-        rest = part.request.key_hashes[answer.covered :]
+        assert isinstance(answer, RecordsReply), "validated on arrival"
+        assert isinstance(query.request, RecordsRequest), "answered by records"
+        rest = query.request.key_hashes[answer.covered :]
         if rest:
             todo.append(rest)
         return answer.keys, answer.records
 
-    def _question(self, request: Question, *, own: bool = True, peer: bool = True) -> DigestQuery:
+    def _query(self, request: Question, *, own: bool = True, peer: bool = True) -> DigestQuery:
         return DigestQuery(request.exchange_id, request, ask_own=own, ask_peer=peer)
 
 
-def _both(part: DigestQuery) -> tuple[DigestReply, DigestReply, list[int], list[int]]:
+def _replies_of(query: DigestQuery) -> tuple[DigestReply, DigestReply, list[int], list[int]]:
     """Return both replies, the items that both cover, and the items to request again."""
-    own, theirs, request = part.own, part.theirs, part.request
-    assert isinstance(own, DigestReply), "checked when it came"
-    assert isinstance(theirs, DigestReply), "checked when it came"
-    assert isinstance(request, DigestRequest), "a part with two answers is a digest question"
+    own, theirs, request = query.own, query.theirs, query.request
+    assert isinstance(own, DigestReply), "validated on arrival"
+    assert isinstance(theirs, DigestReply), "validated on arrival"
+    assert isinstance(request, DigestRequest), "only digest queries have two replies"
     covered = min(len(own.items), len(theirs.items))
     return own, theirs, request.items[:covered], request.items[covered:]
 

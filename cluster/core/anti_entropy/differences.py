@@ -91,7 +91,7 @@ def is_version(version: bytes) -> bool:
 
 def differing(own: bytes, theirs: bytes) -> list[int]:
     """Return the positions at which two packed arrays of sums differ."""
-    assert len(own) == len(theirs), "checked when they came"
+    assert len(own) == len(theirs), "validated on arrival"
     if own == theirs:
         return []
     columns = zip(array("Q", own), array("Q", theirs), strict=True)  # byte order is irrelevant

@@ -128,31 +128,31 @@ def chunks_of(level: int, items: Sequence[int]) -> list[list[int]]:
 
 def leaf_chunks(leaves: Iterable[int]) -> Iterator[list[int]]:
     """Split leaves, grouped by partition, into chunks that each fit one request."""
-    return _portions(leaves, lambda leaf: leaf // LEAVES, ITEMS_MAX[KEY_LEVEL])
+    return _chunks(leaves, lambda leaf: leaf // LEAVES, ITEMS_MAX[KEY_LEVEL])
 
 
 def hash_chunks(
     key_hashes: Iterable[int], apart: Mapping[int, DifferingKey]
 ) -> Iterator[list[int]]:
     """Split key hashes, grouped by partition, into chunks that each fit one request."""
-    return _portions(key_hashes, lambda key_hash: apart[key_hash].leaf // LEAVES, RECORDS_MAX)
+    return _chunks(key_hashes, lambda key_hash: apart[key_hash].leaf // LEAVES, RECORDS_MAX)
 
 
-def _portions(
+def _chunks(
     items: Iterable[int], partition_of: Callable[[int], int], most: int
 ) -> Iterator[list[int]]:
     """Yield chunks of at most `most` items, in at most `LEAF_PARTITIONS_MAX` partitions each."""
-    portion: list[int] = []
+    chunk: list[int] = []
     partitions: set[int] = set()
     for item in items:
         partitions.add(partition_of(item))
-        if len(portion) >= most or len(partitions) > LEAF_PARTITIONS_MAX:
-            yield portion
-            portion = []
+        if len(chunk) >= most or len(partitions) > LEAF_PARTITIONS_MAX:
+            yield chunk
+            chunk = []
             partitions = {partition_of(item)}
-        portion.append(item)
-    if portion:
-        yield portion
+        chunk.append(item)
+    if chunk:
+        yield chunk
 
 
 def check_answer(question: Question, answer: Answer, geometry: Geometry) -> None:

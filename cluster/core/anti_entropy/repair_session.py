@@ -196,10 +196,10 @@ class RepairSession:
 
     def _on_answer(self, answer: Answer, *, own: bool) -> list[Action]:
         """Validate and store a local or remote reply. A refusal or invalid one ends the session."""
-        part = self._open.get(answer.exchange_id)
-        if self.has_ended or part is None or part.request is None:
+        query = self._open.get(answer.exchange_id)
+        if self.has_ended or query is None or query.request is None:
             return []
-        if (part.own if own else part.theirs) is not None:
+        if (query.own if own else query.theirs) is not None:
             return []  # a duplicate, caused by a resend
         if answer.refused:
             who = "the replicator of this node" if own else self.peer
@@ -208,30 +208,30 @@ class RepairSession:
             self.end("refused", f"{who} refuses: {why}")
             return []
         try:
-            check_answer(part.request, answer, self._geometry)
+            check_answer(query.request, answer, self._geometry)
         except InvalidAnswerError as error:
             self.result.refused += 1
             self.end("invalid", f"{self.peer}: {error}")
             return []
         if own:
-            part.own = answer
+            query.own = answer
             self.own_flushes = _highest_flushes(self.own_flushes, answer)
         else:
-            part.theirs = answer
+            query.theirs = answer
             self.their_flushes = _highest_flushes(self.their_flushes, answer)
             self.result.bytes_in += _size_of(answer)
-            self.result.bytes_out += _size_of_question(part)
-        return self._part_done(part) if part.done else []
+            self.result.bytes_out += _size_of_request(query)
+        return self._query_done(query) if query.done else []
 
     def _action_done(self, exchange_id: int) -> list[Action]:
-        part = self._open.get(exchange_id)
-        if self.has_ended or part is None:
+        query = self._open.get(exchange_id)
+        if self.has_ended or query is None:
             return []
-        part.is_done = True
-        return self._part_done(part)
+        query.is_done = True
+        return self._query_done(query)
 
-    def _part_done(self, part: DigestQuery) -> list[Action]:
-        del self._open[part.exchange_id]
+    def _query_done(self, query: DigestQuery) -> list[Action]:
+        del self._open[query.exchange_id]
         if self._open or self._waiting:
             return self._send()
         return self._advance(self._step)
@@ -240,9 +240,9 @@ class RepairSession:
         """Start queued queries until `WINDOW` are in flight, and return their actions."""
         actions: list[Action] = []
         while self._waiting and len(self._open) < WINDOW:
-            part = self._waiting.popleft()
-            self._open[part.exchange_id] = part
-            actions += part.actions()
+            query = self._waiting.popleft()
+            self._open[query.exchange_id] = query
+            actions += query.actions()
         self._restart_timer()  # the remaining replies may have been queued behind the last one
         return actions
 
@@ -293,7 +293,7 @@ def _size_of(answer: Answer) -> int:
     return len(answer.sums) + _ITEM_BYTES * len(answer.items) + pairs
 
 
-def _size_of_question(part: DigestQuery) -> int:
-    if isinstance(part.request, RecordsRequest):
-        return (_NUMBER_BYTES + _ITEM_BYTES) * len(part.request.leaves)
-    return 0 if part.request is None else _ITEM_BYTES * len(part.request.items)
+def _size_of_request(query: DigestQuery) -> int:
+    if isinstance(query.request, RecordsRequest):
+        return (_NUMBER_BYTES + _ITEM_BYTES) * len(query.request.leaves)
+    return 0 if query.request is None else _ITEM_BYTES * len(query.request.items)

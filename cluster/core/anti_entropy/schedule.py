@@ -113,9 +113,9 @@ class RepairSchedule:
         self._rng: Final = rng
         self._hinted: Final = hinted
         self._patient: Final = patient
-        self._late_at = -math.inf
+        self._paused_at = -math.inf
         """When this node last noticed that it had been paused."""
-        self._was_full = False
+        self._was_at_limit = False
         """Whether the last `begin` reached `SESSIONS_MAX`, which explains overdue comparisons."""
         self._checked_at = -math.inf
         self._peers: dict[NodeId, _ComparedPeer] = {}
@@ -128,7 +128,7 @@ class RepairSchedule:
     def peer_up(self, node: NodeId, boot: BootId, now: float) -> None:
         """Add a reachable peer and schedule its first comparison, early if it has marks."""
         marked = self._marks_of_unreachable.pop(node, {})
-        soon_s = self._shortest_s if marked else self._first_pause_s(node)
+        soon_s = self._shortest_s if marked else self._first_delay_s(node)
         self._peers[node] = _ComparedPeer(boot, soon_s, now + soon_s, now, now, marked=marked)
 
     def peer_down(self, node: NodeId) -> None:
@@ -201,7 +201,7 @@ class RepairSchedule:
             peer.forced = False
             marked, peer.marked = peer.marked, {}
             begun.append((node, list(marked)))
-        self._was_full = under_way + len(begun) >= SESSIONS_MAX
+        self._was_at_limit = under_way + len(begun) >= SESSIONS_MAX
         return begun
 
     def ended(
@@ -298,9 +298,9 @@ class RepairSchedule:
         This happens at most once in two intervals, so a node that is always late still compares.
         """
         wake_at = self.wake_at
-        late = not self._was_full and wake_at is not None and now - wake_at > self._shortest_s
-        if self._patient and late and now - self._late_at > 2 * self._interval_s:
-            self._late_at = now
+        late = not self._was_at_limit and wake_at is not None and now - wake_at > self._shortest_s
+        if self._patient and late and now - self._paused_at > 2 * self._interval_s:
+            self._paused_at = now
             for node, peer in self._peers.items():
                 if not peer.forced:
                     peer.compared_at, peer.due_at = now, now + self._longest_s(node)
@@ -308,11 +308,11 @@ class RepairSchedule:
     def _postpone(self, node: NodeId, peer: _ComparedPeer, now: float) -> bool:
         """Postpone a comparison for hints, a burst or a transfer. Return True if postponed."""
         latest = peer.compared_at + self._interval_s
-        puts_off = self._hinted(node)
+        should_wait = self._hinted(node)
         if (self.in_burst and not peer.marked) or now < peer.progress_at + STALL_S:
-            puts_off = True
+            should_wait = True
             latest = peer.compared_at + BURST_GAPS * self._longest_s(node)
-        if peer.forced or now >= latest or not puts_off:
+        if peer.forced or now >= latest or not should_wait:
             return False
         peer.due_at = min(now + self._shortest_s, latest)
         return True
@@ -321,7 +321,7 @@ class RepairSchedule:
         starts = self._node_id < node
         return self._interval_s * (LOWER_STARTS if starts else 1.0)
 
-    def _first_pause_s(self, node: NodeId) -> float:
+    def _first_delay_s(self, node: NodeId) -> float:
         """Return the delay of the first comparison. Without hints, the lower id starts early."""
         starts = self._node_id < node and not self._patient
         return self._shortest_s if starts else self._longest_s(node)

@@ -80,7 +80,7 @@ class _Wake:
 
 
 @attrs.define(eq=False)
-class _UnderWay:
+class _RunningSession:
     session: RepairSession
     marked: list[int]
     """The partitions that were marked when the session began."""
@@ -117,7 +117,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         self._ring: Final = FollowedRing()
         self._timer: Final = Timer(_Wake())
         self._shared: dict[str, Geometry] = {}
-        self._under_way: dict[str, _UnderWay] = {}
+        self._running: dict[str, _RunningSession] = {}
         self._syncs: Final = ForcedSyncs()
         self._decisions: Final = DecisionSums(node.trace)
         self._in_doubt: Final[set[str]] = set()
@@ -157,8 +157,8 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
                 self._schedule.peer_up(message.node_id, message.boot, ctx.now())
             case PeerProgress():
                 self._schedule.progressed(message.node_id, ctx.now())
-                if under_way := self._under_way.get(message.node_id):
-                    under_way.session.progressed(ctx.now())
+                if running := self._running.get(message.node_id):
+                    running.session.progressed(ctx.now())
             case PeerDown() | PeersReset():
                 for node in self._peers.remove(message):
                     self._on_lost(ctx, node)
@@ -197,9 +197,9 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         Only the timer calls this, so that one message never triggers two slices of work.
         """
         now = ctx.now()
-        for node, under_way in list(self._under_way.items()):
-            if under_way.session.wake_at <= now:
-                await self._carry_out(ctx, node, under_way.session.tick(now))
+        for node, running in list(self._running.items()):
+            if running.session.wake_at <= now:
+                await self._carry_out(ctx, node, running.session.tick(now))
 
     async def _root_sums(self, nodes: Sequence[str]) -> dict[str, int]:
         """Return the local sum of the roots shared with each peer, where it is available."""
@@ -212,7 +212,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
 
     def _wake_at(self) -> float | None:
         """Return when a session, the schedule or a sync request is next due, if ever."""
-        times = [each.session.wake_at for each in self._under_way.values()]
+        times = [each.session.wake_at for each in self._running.values()]
         others = self._syncs.wake_at, self._schedule.wake_at, self._schedule.check_at
         times += [each for each in others if each]
         return min(times, default=None)
@@ -240,12 +240,12 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             limits=self._limits,
             yields=self._node.node_id > node,
         )
-        self._under_way[node] = _UnderWay(session, marked, self._syncs.waiting_for(node))
+        self._running[node] = _RunningSession(session, marked, self._syncs.waiting_for(node))
         await self._carry_out(ctx, node, session.start())
 
     async def _carry_out(self, ctx: _Context, node: str, actions: list[Action]) -> None:
         """Carry out the actions of a session. If it has ended, process its result."""
-        session = self._under_way[node].session
+        session = self._running[node].session
         if hops := self._node.trace.hops:
             hops.work(session.id, f"comparison with {node}", ctx.path)
         await self._repair_actions.do(ctx, session, actions)
@@ -257,31 +257,31 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         if isinstance(heard.message, Compared):
             self._on_compared(ctx, heard)
             return
-        under_way = self._under_way.get(heard.sender)
-        if under_way is not None:
-            under_way.their_ms = _sent_at_ms(heard)
-            actions = under_way.session.on_peer(heard.message, ctx.now())
+        running = self._running.get(heard.sender)
+        if running is not None:
+            running.their_ms = _sent_at_ms(heard)
+            actions = running.session.on_peer(heard.message, ctx.now())
             await self._carry_out(ctx, heard.sender, actions)
 
     async def _on_delivered(self, ctx: _Context, done: Delivered) -> None:
         node = self._repair_actions.whose(done.token)
-        under_way = self._under_way.get(node)
-        if under_way is not None:
-            await self._repair_actions.delivered(ctx, under_way.session, done)
+        running = self._running.get(node)
+        if running is not None:
+            await self._repair_actions.delivered(ctx, running.session, done)
             await self._carry_out(ctx, node, actions=[])  # the session may have ended
 
     def _ended(self, ctx: _Context, node: str) -> None:
         """Count and report a finished session, and schedule the next one."""
-        under_way = self._under_way.pop(node)
-        result = under_way.session.result
+        running = self._running.pop(node)
+        result = running.session.result
         self._metrics.ended(result)
-        self._record(ctx, node, under_way)
+        self._trace_result(ctx, node, running)
         # Checks of the root sum may replace sessions only if the peer uses the same interval.
         has_same_interval = result.their_interval_ms == round(self._options.interval_s * MS_PER_S)
         root = result.root if has_same_interval else None
-        self._schedule.ended(node, under_way.marked, ctx.now(), result.outcome, root)
+        self._schedule.ended(node, running.marked, ctx.now(), result.outcome, root)
         if result.compared and result.equal:
-            self._announce_equal(node, under_way, root)
+            self._announce_equal(node, running, root)
         self._log_result(node, result)
         self._emit_span(ctx, node, result)
         row = SyncRow(
@@ -293,11 +293,11 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             pushed=result.pushed,
             took_s=round(result.took_s, ndigits=3),
         )
-        self._report(row, under_way.syncs)
+        self._report(row, running.syncs)
 
-    def _announce_equal(self, node: str, under_way: _UnderWay, root: int | None) -> None:
+    def _announce_equal(self, node: str, running: _RunningSession, root: int | None) -> None:
         """Tell the local replicator and the peer which partitions a session has found equal."""
-        session = under_way.session
+        session = running.session
         result = session.result
         report = Compared(
             at_ms=result.at_ms,
@@ -308,9 +308,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             purges_early=result.purges_early,
             flushes=session.their_flushes,
         )
-        self._tell_equal(
-            node, session.boot, report, at_ms=report.at_ms, their_ms=under_way.their_ms
-        )
+        self._tell_equal(node, session.boot, report, at_ms=report.at_ms, their_ms=running.their_ms)
         self._send(node, attrs.evolve(report, flushes=session.own_flushes))
 
     def _log_result(self, node: str, result: SessionResult) -> None:
@@ -338,18 +336,18 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         }
         self._node.spans.work("MerkleSync", now - result.took_s, now, attributes)
 
-    def _record(self, ctx: _Context, node: str, under_way: _UnderWay) -> None:
+    def _trace_result(self, ctx: _Context, node: str, running: _RunningSession) -> None:
         """Trace a session's result, unless it only confirms replicas that were not in doubt."""
-        result = under_way.session.result
+        result = running.session.result
         add = self._decisions.add
         if result.outcome in {"clean", "settled"}:  # no differences, or they went away
-            if under_way.marked or under_way.syncs or node in self._in_doubt:
+            if running.marked or running.syncs or node in self._in_doubt:
                 add(ctx, "finds partitions equal to those of", node, len(result.equal))
             self._in_doubt.discard(node)
             return
         self._in_doubt.add(node)
         if (hops := self._node.trace.hops) and (result.pulled or result.pushed):
-            hops.lead(NO_SUBJECT, under_way.session.id, REPAIR, node)
+            hops.lead(NO_SUBJECT, running.session.id, REPAIR, node)
         add(ctx, "pulls newer records from", node, result.pulled)
         add(ctx, "pushes newer records to", node, result.pushed)
         if result.outcome != "repaired":
@@ -396,9 +394,9 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         self._node.refs.replicator.tell(equal)
 
     def _stop(self, ctx: _Context, node: str, outcome: str, reason: str) -> None:
-        under_way = self._under_way.get(node)
-        if under_way is not None:
-            under_way.session.end(outcome, reason)
+        running = self._running.get(node)
+        if running is not None:
+            running.session.end(outcome, reason)
             self._ended(ctx, node)
 
     def _send(self, node: str, message: Question | Compared) -> None:
@@ -423,7 +421,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             return  # only the address of a member has changed
         self._schedule.keep(each.id for each in view.everyone())
         self._shared.clear()
-        for node in list(self._under_way):
+        for node in list(self._running):
             self._stop(ctx, node, "stopped", "the ring has changed")
         self._in_doubt.intersection_update(each.id for each in view.everyone())
 

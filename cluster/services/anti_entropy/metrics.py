@@ -20,7 +20,7 @@ _BYTES: Final = (
     "Bytes of digests, keys and records in comparisons that found differences.",
     "direction",
 )
-_OF_RESULTS: Final = {
+_RESULT_COUNTERS: Final = {
     "divergent": ("repair_divergent_keys", "Keys for which a comparison found a stale replica."),
     "pulled": (*_KEYS, "in"),
     "pushed": (*_KEYS, "out"),
@@ -44,14 +44,14 @@ class AntiEntropyMetrics:
             "Comparisons with a peer that found differences or failed.",
             ("outcome",),
         )
-        self._cut_off: Final = registry.counter(
+        self._aborted: Final = registry.counter(
             "hypercache_dist_repair_cut_off_total",
             "Comparisons aborted by a peer's failure, restart, refusal or timeout.",
         ).labels()
         self._seconds: Final = registry.histogram(
             "hypercache_dist_repair_session_seconds", "Duration of a comparison, including repair."
         ).labels()
-        self._of_results: Final = registry.counters(_OF_RESULTS)
+        self._result_counters: Final = registry.counters(_RESULT_COUNTERS)
         self.marked: Final = registry.counter(
             "hypercache_dist_repair_marked_total",
             "Partitions marked for an early comparison, since a replica may lack a write.",
@@ -74,6 +74,6 @@ class AntiEntropyMetrics:
             return
         self._sessions.labels(result.outcome).value += 1
         if not result.compared:
-            self._cut_off.value += 1
-        for field, series in self._of_results.items():
+            self._aborted.value += 1
+        for field, series in self._result_counters.items():
             series.value += getattr(result, field)

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.core.anti_entropy.comparison import AT_ONCE, SECOND_LOOK_S, Limits
+from cluster.core.anti_entropy.comparison import RECORDS_AT_ONCE, SECOND_PASS_S, Limits
 from cluster.core.anti_entropy.repair_session import SESSION_S
 from cluster.core.messages.digests import DigestRequest, RecordsRequest
 from cluster.core.messages.operations import FailureCode
@@ -114,7 +114,7 @@ def test_a_write_on_its_way_is_no_difference():
     result = pair.run(meanwhile=lambda: there.put(b"k", value(9)))
     assert result.outcome == "settled"
     assert result.divergent == 0
-    assert pair.now == BEGAN_AT + SECOND_LOOK_S
+    assert pair.now == BEGAN_AT + SECOND_PASS_S
     assert result.except_leaves == [leaf_of(b"k")]
 
 
@@ -383,8 +383,8 @@ def test_a_full_owner_gets_no_more_records_and_the_other_is_repaired(side):
     assert result.compared, "what was equal is proven all the same"
     assert result.pulled == (600 if side == "there" else 0)
     assert result.pushed == (600 if side == "here" else 0)
-    assert refused.count(True) <= AT_ONCE
-    assert refused.count(False) <= AT_ONCE
+    assert refused.count(True) <= RECORDS_AT_ONCE
+    assert refused.count(False) <= RECORDS_AT_ONCE
 
 
 def test_a_push_that_fails_leaves_the_rest_to_the_next_session():

@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.core.anti_entropy import comparison
-from cluster.core.anti_entropy.comparison import PAIRS_AT_ONCE, PARTS_AT_ONCE, Limits
+from cluster.core.anti_entropy.comparison import DIGESTS_AT_ONCE, PAIRS_AT_ONCE, Limits
 from cluster.core.anti_entropy.digest_queries import AskOwn, AskPeer, MergeHere
 from cluster.core.messages.digests import shared_with_all
 from cluster.core.replicator.digest_responder import DigestResponder
@@ -120,7 +120,7 @@ def test_no_step_looks_at_more_pairs_than_its_bound(apart):
     assert result.outcome == "repaired"
     assert result.pulled == result.pushed == 2_000
     assert PAIRS_AT_ONCE / 2 < pair.work <= PAIRS_AT_ONCE
-    assert pair.largest_step <= PARTS_AT_ONCE
+    assert pair.largest_step <= DIGESTS_AT_ONCE
     assert versions(pair.here) == versions(pair.there)
 
 
