@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Shared by .ci/run and .ci/nightly: the environment, and steps that never leak processes.
+# Shared by .ci/run and .ci/nightly: the environment, and steps that clean up their processes.
 #
 # These scripts must work with macOS's bash 3.2. It has no associative arrays and treats an empty
 # array as unset, so write ${list[@]+"${list[@]}"} for one that may be empty.

@@ -1,7 +1,7 @@
 """Settings for all tests: the same commit gives the same result, on any machine and in any order.
 
-All randomness has a fixed seed, and no test depends on timing. To let Hypothesis look for new
-cases, run `pytest --hypothesis-profile=default -n auto tests/core`.
+All randomness has a fixed seed, and Hypothesis has no deadlines. To let it look for new cases,
+run `pytest --hypothesis-profile=default -n auto tests/core`.
 """
 
 import gc

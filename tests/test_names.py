@@ -1,4 +1,4 @@
-"""Class names are unique, so that a search finds the right class.
+"""Public class names are unique, so that a search finds the right class.
 
 This file also checks the documentation for merge conflict markers.
 """

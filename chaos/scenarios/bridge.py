@@ -1,7 +1,6 @@
 """Two halves of the cluster can communicate only through one bridge node.
 
-No node may conclude that it can reach the other half just
-because the bridge can.
+No node may conclude that it can reach the other half just because the bridge can.
 """
 
 from chaos.world import World

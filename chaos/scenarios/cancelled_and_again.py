@@ -2,9 +2,6 @@
 
 The new nodes must pull all replicas again, including the writes made in between. Hints and
 anti-entropy are off, so nothing else can fill the gaps.
-
-The new nodes must then pull all replicas again, with everything written in between; no repair fills
-gaps.
 """
 
 from chaos.world import World

@@ -10,7 +10,7 @@ NODES = 3
 
 
 async def scenario(world: World) -> None:
-    """Skew n1 and n2 by 0.2 s in opposite directions; then set n3 3 s ahead, and 3 s behind."""
+    """Skew n1 and n2 by 0.2 s in opposite directions, then n3 by +3 s and later by -3 s."""
     async with world.workload(clients=5, keys=20, rate=100):
         world.skew("n1", ms=-200)
         world.skew("n2", ms=200)

@@ -3,8 +3,6 @@
 Operations continue on the other two replicas. Writes that the node acknowledged must survive its
 return although it has lost them. They do, because an empty node does not count towards quorums
 until it has recovered its replicas.
-
-They do because an empty node counts towards no quorum until it has pulled its replicas back.
 """
 
 from chaos.world import World

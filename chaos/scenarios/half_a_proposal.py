@@ -12,7 +12,7 @@ MIX = {"get": 3, "set": 2, "replace": 3, "incr": 4}
 
 
 async def scenario(world: World) -> None:
-    """For three nodes in turn, drop most or all of its accepts, and then kill it."""
+    """Kill three nodes in turn, each after dropping some or all of the accepts that it sends."""
     async with world.workload(clients=6, keys=4, rate=100, mix=MIX, levels=("LINEARIZABLE",)):
         for node, reached in (("n1", ()), ("n2", ("n4",)), ("n3", ("n1", "n5"))):
             await world.sleep(3)

@@ -1,6 +1,6 @@
 """Clients mix all levels and atomic operations on the same keys over an unreliable network.
 
-Each operation must see all that completed before it, whichever of these levels they used.
+At QUORUM, ALL and LINEARIZABLE, each operation must see every write that completed before it.
 """
 
 from chaos.world import World

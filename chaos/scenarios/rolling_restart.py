@@ -2,8 +2,6 @@
 
 Two of three replicas are always up. Every acknowledged write must survive all the restarts. It
 does, because an empty node does not count towards quorums until it has recovered its replicas.
-
-It does because an empty node counts towards no quorum until it has pulled its replicas back.
 """
 
 from chaos.world import World

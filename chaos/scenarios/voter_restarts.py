@@ -21,7 +21,7 @@ async def scenario(world: World) -> None:
         await world.sleep(2)
         news = ("RingState", "RingAccept")
         deaf = [world.drop("n*", "n3", rate=1.0, message=each) for each in news]
-        with suppress(Timeout):  # n1 and n2 may wait for n3 until the request times out
+        with suppress(Timeout):  # n1 and n2 may wait for the vote of n3 until the timeout
             await world.change("weight", "n1", weight=2.0, at="n1")
         await world.sleep(1)
         away = world.partition("n1", ("n2", "n3"))

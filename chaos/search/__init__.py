@@ -1,7 +1,8 @@
 """Searches for a seed that makes a scenario fail, then replays and shrinks the failure.
 
-command   pytest_runs   `python -m chaos run` | `chaos.test`, with `pytest_plugin`
-findings                replays, shrinks and describes a failure
-trials                  runs one seed
-faults                  `World.random_faults`
+command        `python -m chaos run`
+pytest_runs    `chaos.test`, together with `pytest_plugin`
+findings       replays, shrinks and describes a failure
+trials         runs one seed
+faults         `World.random_faults`
 """

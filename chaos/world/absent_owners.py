@@ -21,7 +21,7 @@ NODES_MAX: Final = 3
 
 
 async def demand_commands_without(world: World, away: str) -> None:
-    """Report a violation if a command fails or times out at a node that misses only `away`.
+    """Report a violation if a command fails or times out at a node that reaches all but `away`.
 
     No other fault may be active, and the remaining nodes must include a quorum for every key.
     """

@@ -186,7 +186,7 @@ class WorldBase(abc.ABC):
         return up[0]
 
     def living(self) -> list[str]:
-        """Return the running nodes, including paused ones."""
+        """Return the running nodes, including paused and starting ones."""
         return [name for name, state in self.states.items() if state in (UP, PAUSED, STARTING)]
 
     def everyone(self) -> list[str]:

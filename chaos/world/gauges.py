@@ -76,7 +76,7 @@ SOONER: Final = 6
 def gauges_of(
     actors: Sequence[Any], read: Callable[[Any, str], float], held: Mapping[str, float] | None
 ) -> dict[str, float]:
-    """Return a node's gauges. `read` gets a field of an actor; `held` has replicator counts."""
+    """Return a node's gauges from its actors, via `read`, and its replicator counts in `held`."""
     gauges = {
         "mailbox messages": max(read(each, "queue_len") for each in actors),
         "mailbox bytes": max(read(each, "queue_weight") for each in actors),

@@ -52,7 +52,9 @@ second half is measured: by then the first excess calls have timed out.
 CALM_SHARE: Final = 0.7
 RECOVERY_S: Final = 5.0
 RECOVERED_S: Final = 1.5
-"""The load after an overload, the time allowed to recover under it, and the time measured then."""
+"""The load after an overload as a share of the capacity, the seconds allowed for recovery, and the
+seconds of calls that are then checked.
+"""
 TRANSITIONS: Final = "hypercache_dist_member_transitions_total"
 
 

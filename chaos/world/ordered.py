@@ -62,7 +62,7 @@ IN_ORDER: Final = 4
 HEARD_S: Final = 5.0
 """Seconds within which subscribers in a healthy cluster must see a new test key expire."""
 HEARD_ATTEMPTS: Final = 4
-"""Buggify sites can still close links, which disconnects subscribers."""
+"""Attempts at step 5, since buggify sites can still close links and disconnect subscribers."""
 SWEPT_S: Final = 40.0
 """Seconds within which unreferenced pages must be removed."""
 SWEEP_S: Final = 3.0
@@ -254,7 +254,7 @@ class Transacting(Faults):
         """Check that `WATCH` survives while some nodes lose each other's database messages.
 
         Args:
-            hand_overs: how many leader changes to tolerate. Each one invalidates all watches.
+            hand_overs: how many leader handovers to tolerate. Each one invalidates all watches.
         """
         if not self._used:
             return

@@ -124,7 +124,7 @@ class Settling(Transacting):
         self.event_over(number)
 
     def _with_lasting_faults(self, violation: Violation) -> Violation:
-        """Reclassify a violation as liveness if active faults may explain it, and name them.
+        """If active faults may explain a violation, name them and make it a liveness violation.
 
         A fault on client links can explain failed calls, but not differences between nodes.
         """
@@ -181,7 +181,7 @@ class Settling(Transacting):
             return [f"{node} does not answer: {error}"]
         is_guest = bool(ring.members) and node not in ring.members
         reasons = []
-        if not status["ready"] and not is_guest:  # non-members never become ready
+        if not status["ready"] and not is_guest:  # only ring members must be ready
             reasons = [f"{node} is not ready: {status['reason']}"]
         states = {each["id"]: each["state"] for each in members}
         return reasons + [
@@ -457,7 +457,7 @@ class Settling(Transacting):
                 refused.setdefault(key, f"{type(error).__name__}: {error}")
 
     async def _check_redis_ports(self) -> None:
-        """Probe the Redis port of each ready node with every kind of command that clients used."""
+        """Check transactions, scripts, pipelines and channels at each ready node's Redis port."""
         if not self.has_redis:
             return
         if self.may_evict and self._used:

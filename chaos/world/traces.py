@@ -29,7 +29,7 @@ _ACTIONS: Final = {
     "clear": Action.DELETE,
     "decr": Action.INCR,
 }
-"""Maps method names, without `_many`, to actions. Any other method counts as a replace."""
+"""Actions by method name, without `_many`. Other methods may read and write, like a replace."""
 _LEVELS: Final = {each.value: each.name for each in Level}
 
 

@@ -73,4 +73,4 @@ THEMES: Final[dict[str, tuple[str, str]]] = {
     "keepers": ("parts=keepers nodes=2 ring=1", "quiet reorder"),
     "reboots": ("parts=expiry,reboots disks=1 nodes=3 ring=123", "quiet reorder repair"),
 }
-"""Their searches by name: words to add to each setup, and the troubles to play beside them."""
+"""The searches of these parts by name: setup options, and the faults and features to enable."""

@@ -1,4 +1,4 @@
-"""`--overload`: measures a cluster beyond its capacity, and below it while one node has a fault.
+"""`--overload`: measures an overloaded cluster, and a busy one in which a node has a fault.
 
 `command` defines the options and runs the parts of a `plan`. `trials` measures three slowed nodes,
 and `neighbours` one node with misbehaving clients. A separate process (`arrivals`, controlled by

@@ -11,7 +11,7 @@ is requested in the last `refresh` seconds before it expires, it is recomputed i
 callers do not wait for popular results. `get_or_load` implements this. This package adds `keys`
 derived from the arguments, and support for `results` such as rows and models.
 
-Cache failures do not reach the caller. The function is called directly if the cluster does not
+A cluster failure does not fail the call. The function is called directly if the cluster does not
 answer, or if no unambiguous key can be built for the call. Callers get `Contended` only if
 `timeout` is set and another caller takes longer than that to compute the result.
 """

@@ -1,4 +1,4 @@
-"""The drivers that do the I/O for the client's state machine: for trio, asyncio and threads.
+"""The trio, asyncio and thread drivers, which do the I/O for the client's state machine.
 
 Each module imports only those listed below it:
 

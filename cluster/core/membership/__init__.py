@@ -1,1 +1,1 @@
-"""Which nodes and clients belong to a cluster, and the time on which its members agree."""
+"""Tracks which nodes and clients belong to a cluster, and the time on which members agree."""

@@ -169,7 +169,10 @@ class WantedPartitions:
         return answer.recovering or (bool(absent) and self._depends_on_majority(partition, absent))
 
     def _depends_on_majority(self, partition: int, absent: AbstractSet[NodeId]) -> bool:
-        """Return whether a partition is urgent and has an absent owner; see `recovery.majority`."""
+        """Return whether a partition is urgent and has an absent owner.
+
+        See `core.replicator.recovery.majority`.
+        """
         return partition not in self.moves and not absent.isdisjoint(self._sources[partition])
 
     # ------------------------------------------------------------------ deferred verdicts

@@ -1,1 +1,1 @@
-"""What a node records about itself: metrics, spans, events and samples."""
+"""A node's telemetry: metrics, spans, events and samples."""

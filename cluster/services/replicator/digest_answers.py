@@ -182,7 +182,7 @@ class DigestAnswers:
         question: DigestRequest | RecordsRequest,
         ring: int,
     ) -> None:
-        """Queue a peer's query, or refuse it if the queue is full. `ring` is its ring's digest."""
+        """Queue a peer's query, or refuse it if the queue is full; see `_QueuedQuery.ring`."""
         if any(each.asker == sender and each.question == question for each in self._waiting):
             return  # a resend of a query that is still queued
         if len(self._waiting) < WAITING_MAX:
@@ -258,7 +258,7 @@ class DigestAnswers:
             self._purge_timer.set_after(ctx, self._purge_interval_s())
 
     def _is_disk_behind(self) -> bool:
-        """Whether the disk lags so far that a crash here could undo a delete that was purged."""
+        """Whether no owner may purge, because a crash here could undo a purged delete."""
         return self._journal is not None and self._journal.is_behind(self._node.environment.now())
 
     def _is_memory_behind(self) -> bool:
@@ -389,7 +389,7 @@ class DigestAnswers:
         self._enqueue(ctx, _QueuedQuery(asker="", question=asked, ring=None, answer=answer))
 
     def get_root_sums(self, ctx: Context[DigestTimer], asked: GetRootSums) -> None:
-        """Answer, for each given peer, with the sum of the roots of the shared partitions.
+        """Sum the roots of the partitions shared with each given peer, and answer with the sums.
 
         Anti-entropy skips a comparison if the sum is unchanged. A peer is therefore omitted if it
         needs one regardless: a shared partition has stale digests or records waiting to be purged.

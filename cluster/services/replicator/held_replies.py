@@ -41,7 +41,7 @@ from cluster.services.replicator.destinations import AnswersByNode, RepliesBySes
 HELD_MAX_S: Final = 60.0
 """Age at which held replies may be dropped; equal to the longest request timeout."""
 TRACED_S: Final = 0.001
-"""The part of a wait that is not disk I/O is traced only if it is at least this long."""
+"""Minimum duration for tracing the part of a wait that is not disk I/O."""
 STUCK_S: Final = 1.0
 """The disk counts as stuck once a reply has waited this long."""
 
@@ -161,8 +161,7 @@ class ReservedReplies:
         self._time: Final = time
         self._replicas: Final = replicas
         self._abstained: Final[set[tuple[int, int]]] = set()
-        """(session, request id) of each open request for whose whole duration the disk was
-        stuck."""
+        """The (session, request id) of open requests that have only run while the disk is stuck."""
         self.sessions: Final[set[int]] = set()
         self._flush = 0
         """The flush that replies to `sessions` must wait for."""

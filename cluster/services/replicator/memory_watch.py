@@ -31,12 +31,12 @@ FILLING_BYTES_PER_S: Final = 2 << 30
 spare memory would last at this rate, which no node reaches, but at most `INTERVAL_MAX_S`."""
 
 RECOVERED_FACTOR: Final = 2
-"""The warning is cleared only when this multiple of the records would not trigger it, which
-prevents flapping."""
+"""To prevent flapping, the low memory warning is rearmed only once it would not fire even if the
+records were this many times larger."""
 
 BUGGIFIED_INTERVAL_S: Final = 0.5
 BUGGIFIED_RATE: Final = 0.15
-"""The interval at which buggify decides whether a container is full, and the probability."""
+"""How often buggify decides whether a container is full, and the probability that it is."""
 
 _FULL: Final = Spare("a simulated container", 1024 * MIB, 8 * MIB, 64 * MIB)
 _EMPTY: Final = Spare("a simulated container", 1024 * MIB, 1024 * MIB, 64 * MIB)

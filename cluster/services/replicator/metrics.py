@@ -168,7 +168,7 @@ class ReplicatorMetrics:
             self._trace.add("note", self._path, "Size", chain=done.chain, bytes=size_bytes)
 
     def _note_slow(self, done: PendingRequest, outcome: str, wall_ms: int) -> None:
-        """Add a request to the list of the slowest, unless it is a Redis command or reserved.
+        """Add a request to the slow list, unless it is a Redis command or uses reserved keys.
 
         The Redis port records its commands itself, and reserved keys belong to ordered databases.
         """

@@ -107,7 +107,7 @@ class RecordQueries:
             ctx.fail(error)  # invalid records from a peer must not crash this actor
 
     def statistics(self, ctx: Context[Never], message: GetReplicatorStatistics) -> None:
-        """Answer with the counters of all components, and the following.
+        """Answer with the counters of all components, plus the fields below.
 
         Returns:
             records: records in the table; further fields that begin with `records_`, such as

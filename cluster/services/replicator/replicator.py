@@ -162,7 +162,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
         self._sent_positions = self._known_boots.journals.as_rows()
         """The peer boots and journal positions that the front door has been sent."""
         self._idle_waiters: list[Reply[None]] = []
-        """Pending `WaitIdle` requests, with which a clean shutdown waits for all replies."""
+        """Pending `WaitIdle` requests. A clean shutdown sends one to wait for all replies."""
 
     async def started(self, ctx: _Context) -> None:
         """Restore the saved state, if any, and request the current peers and ring."""
@@ -179,7 +179,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
             now = ctx.now()
             self._time.now = now
             self._time.wall_ms = self._node.environment.wall_ms(now)
-        # Direct reads change nothing, so for a `ClientBatch`, `serve` calls this only if needed.
+        # A `ClientBatch` may hold only direct reads, so `serve` decides whether to call this.
         if type(message) is not ClientBatch:
             self._before_change()
         parts = self._parts

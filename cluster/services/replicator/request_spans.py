@@ -1,8 +1,8 @@
 """OpenTelemetry spans for the replicator's requests.
 
-A traced request has one span (`Set`, `Get`, `Delete` ...) from its arrival to its reply. That has a
-`ReplicaFanout` child for each other owner contacted, whose children are the spans of that owner's
-work. Pairing `CLIENT` and `SERVER` spans in this way lets tracing backends show which node calls
+A traced request has one span (`Set`, `Get`, `Delete` ...) from its arrival to its reply. Each other
+owner that is contacted adds a `ReplicaFanout` child span, which is the parent of that owner's own
+spans. This pairing of `CLIENT` and `SERVER` spans lets tracing backends show which node calls
 which.
 
 A *context* is an OpenTelemetry trace id followed by a span id, and is passed along in messages. A

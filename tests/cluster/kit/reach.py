@@ -71,7 +71,7 @@ def final_names(kind):
 
 
 def is_mutable(thing):
-    """Whether an object itself can change: it is not frozen, and has attributes without `Final`."""
+    """Whether an object itself can change. Frozen and all-`Final` objects of ours cannot."""
     kind = type(thing)
     if isinstance(thing, FIXED) or kind is object or kind.__setattr__ is Sharing.__setattr__:
         return False

@@ -2,8 +2,8 @@
 
 Invariant: at QUORUM or ALL, a read returns a record only once a quorum has it or a newer one.
 
-Example: n1 reads its own replica and queries n2. If they agree, the read is complete. If n2 has a
-newer record, n1 writes it back to a quorum before answering.
+Example: at QUORUM with three owners, n1 reads its own replica and queries n2. If they agree, the
+read is complete. If n2 has a newer record, n1 writes it back to a quorum before answering.
 
 * Requests from one batch share a round if they need the same number of answers. A round whose keys
   have different owners is passed to `mixed_reads`. Keys whose owners are changing or recovering, or
@@ -285,7 +285,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
     def _copy_records(self, round_: ReadRound, part: RequestPart) -> None:
         """Copy a part's records from the round into its request."""
         request = part.request
-        # Only a fill has a `kind` here. It must stamp its records above any eviction watermark.
+        # Only a fill has a `kind` here. It needs the eviction watermarks to choose its stamps.
         found = round_.found if request.kind is None else list(round_.with_watermarks)
         if len(part.indices) == len(found) == len(request.keys):  # the request has the whole round
             request.records = found
@@ -296,9 +296,9 @@ class ReadCoordinator(RequestHandler[ReadRound]):
     def _compare(self, round_: ReadRound) -> ReadOutcome:
         """Compare the answers, and queue follow-ups for keys whose replicas differ.
 
-        A record that is not on a write quorum is written back before the read is answered.
-        Otherwise, stale owners are repaired later. A register without a quorum is resolved through
-        Paxos.
+        Except at ONE, a record that no quorum is known to hold is written back before the read is
+        answered, or resolved through Paxos if it is a register. If a quorum holds the record, stale
+        owners are repaired in the background.
         """
         outcome = round_.resolve()
         self._report_stale(round_, outcome)

@@ -1,6 +1,6 @@
 """The coordinator's write path: sends records to all owners, and acts on their answers.
 
-Invariant: a write gets a new stamp only if no quorum read can have returned it under the old one.
+Invariant: a write is restamped only if no quorum read can return it under its old stamp.
 
 Example: n1 stamps a QUORUM write from its clock (a *guess*), stores it, and sends it to n2 and n3.
 The ack of n2 completes it, and the round stays open for n3 (`stragglers`). If both had refused it
@@ -81,7 +81,7 @@ from cluster.core.storage.record import stamp_of
 from cluster.core.values import BootId, NodeId, Stamp
 
 _PERMANENT_REFUSALS: Final = frozenset((FailureCode.INVALID, FailureCode.TOO_OLD))
-"""Refusals that a resend cannot fix, so a delivery fails immediately."""
+"""Refusals that a resend cannot fix. A delivery that gets one fails immediately."""
 
 LARGE_KEYS: Final = 100
 """Rounds with at least this many keys are sent before they are applied locally."""
@@ -126,7 +126,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             records: the records by key index; not None for any index in `groups`.
             kind: whether the stamps are guessed or final; see `WriteKind`.
             origin: the reason for the write, as an `Origin`.
-            is_admitted: skip those checks, for example because an owner may already have the key.
+            is_admitted: never fail keys here, for example because an owner may have the record.
             may_mix: whether keys with different owners may share a round.
         """
         if not request.size_bytes:
@@ -712,8 +712,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     def restart(self, round_: WriteRound) -> None:
         """Send unfinished writes to the owners in the new ring, with the same stamps.
 
-        A delivery fails instead, so that its requester can retry it. A round that no request is
-        waiting for ends, and reports the owners that may have missed it.
+        A delivery fails instead, so that its requester can retry it. If no request is waiting for
+        the round, it ends and reports the owners that may have missed it.
         """
         if _is_delivery(round_):
             text = "may no longer own it, as the ring has changed: deliver again"

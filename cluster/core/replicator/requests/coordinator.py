@@ -326,9 +326,10 @@ class Coordinator:
         parts.writes.submit(pending, groups, records, WriteKind.GUESS)
 
     def _can_stamp_locally(self, reading: int, groups: Iterable[int]) -> bool:
-        """Whether this node owns all keys on stable routes, and `reading` is high enough.
+        """Whether this node is a voting owner of all keys, and `reading` is high enough.
 
-        It must exceed the stamps of handed-over writes, which may be ahead of the local clock.
+        No owner may be recovering or changing. The reading must exceed the stamps of handed-over
+        writes, which may be ahead of the local clock.
         """
         routes = map(self.routes.route, groups)
         return reading > self._taken_over and all(each.local and each.is_stable for each in routes)
@@ -385,7 +386,7 @@ class Coordinator:
         return outcome is not None
 
     def _answer_inquiry(self, session: SessionReplies, inquiry: Inquiry) -> bool:
-        """Reply with the listed requests that are not in progress. Return False if none is."""
+        """Tell the client which requests are not in progress. Return whether it got a reply."""
         asked = inquiry.asked[:INQUIRY_IDS_MAX]
         absent = [request_id for request_id in asked if not session.is_under_way(request_id)]
         if absent:
@@ -424,7 +425,7 @@ class Coordinator:
     # ------------------------------------------------------------------ 2. its rounds start
 
     def flush(self) -> bool:
-        """Start the backlogged writes that now fit in memory, and all gathered rounds.
+        """Start the backlogged writes that now fit in memory, and then all unsent rounds.
 
         Returns:
             Whether large writes remain to be applied locally. The caller sends the output and calls
@@ -446,7 +447,7 @@ class Coordinator:
         if parts.writes.unapplied:
             self._apply_own(parts.writes.take_unapplied())
         queues = parts.key_queues
-        # Starting a round can gather new ones, so repeat until none is left.
+        # Starting a round can create new ones, so repeat until none is left.
         while (queues.ready and queues.has_room) or self._rounds.gathered:
             if queues.ready:
                 parts.proposer.propose()
@@ -461,7 +462,7 @@ class Coordinator:
         return bool(parts.writes.unapplied)
 
     def _apply_own(self, rounds: Iterable[WriteRound]) -> None:
-        """Apply rounds locally that have already been sent to the other owners."""
+        """Apply already sent rounds to the local replicas."""
         for round_ in rounds:
             self._parts.writes.apply_own(round_)
             self._follow_agenda()
@@ -542,7 +543,7 @@ class Coordinator:
     # ------------------------------------------------------------------ 4. follow-ups
 
     def _follow_agenda(self) -> None:
-        """Execute the follow-ups depth first: any that one adds run before its successors."""
+        """Execute the follow-ups depth first: newly added ones run before those already queued."""
         agenda = self._agenda
         stack: list[FollowUp] = []
         while agenda or stack:
@@ -672,7 +673,7 @@ class Coordinator:
         must belong to the same epoch.
         """
         known = self.routes.view
-        while self.flush():  # start already gathered rounds under the old ring
+        while self.flush():  # start the unsent rounds under the old ring
             pass
         self.routes.set_view(view)
         if known is None or known.digest == view.digest:

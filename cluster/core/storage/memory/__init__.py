@@ -1,1 +1,1 @@
-"""The memory limit of a record table, and the popularity counts and watermarks of eviction."""
+"""A record table's memory limit, and the popularity counts and watermarks used for eviction."""

@@ -56,8 +56,7 @@ class JournalExchange:
             held: the replies that are waiting for the disk.
             time: the time of the current batch.
             trace: the node's trace.
-            on_saved: called after the ledger has recorded a `ChangesSaved`, before replies are
-                sent.
+            on_saved: called once the ledger has recorded a save, before any reply is sent.
             send_released: sends released replies. Its last argument is `ChangesSaved.disk_s`.
         """
         self._answers: Final = answers

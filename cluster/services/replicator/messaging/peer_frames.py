@@ -141,7 +141,7 @@ class PeerFrames:
     def _take_relayed(
         self, ctx: Context[DigestTimer | RecoveryTimer], sender: str, message: RelayedMessage
     ) -> None:
-        """Handle a message of a pull that bypasses a broken link, as its relay or its receiver."""
+        """Forward or handle a pull message that is being relayed around a broken link."""
         receiver = message.source if isinstance(message, RelayedRead) else message.puller
         if receiver != self._node.node_id:
             self._relay(receiver, message)
