@@ -182,7 +182,7 @@ class DigestAnswers:
         question: DigestRequest | RecordsRequest,
         ring: int,
     ) -> None:
-        """Queue a peer's query, or refuse it if the queue is full; see `_QueuedQuery.ring`."""
+        """Queue a peer's query, unless the queue is full. `ring` is the peer's ring digest."""
         if any(each.asker == sender and each.question == question for each in self._waiting):
             return  # a resend of a query that is still queued
         if len(self._waiting) < WAITING_MAX:
