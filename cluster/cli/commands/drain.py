@@ -10,13 +10,15 @@ from typing import Final
 
 import trio
 
-from cluster.cli.asking import EACH_BY_ITSELF, ask_all, ask_member, member_named, members_of
+from cluster.cli.asking import EACH_BY_ITSELF, Question, ask_member, member_named, members_of
 from cluster.cli.exits import DONE
 from cluster.cli.parsing import Commands
 from cluster.cli.shell import Shell
 from cluster.core.messages.operations import FailureDetail
 from cluster.errors import ClusterError, Timeout, Unavailable
+from cluster.management.control.node_reports import SLOW_ADVICE
 from cluster.management.diagnosis.answers import ALIVE, SurveyedMember
+from cluster.net.dial_causes import DialCause, cause_of
 from cluster.process.starting import STOPPED_WITHIN_S
 
 AGAIN_S: Final = 0.5
@@ -40,19 +42,16 @@ async def _drain(shell: Shell, arguments: argparse.Namespace) -> int:
     member = member_named(await _find_members(shell, arguments.node), arguments.node, "drain")
     try:
         boot = (await ask_member(shell, member, "status"))["boot"]
-    except Unavailable as error:
-        if member.state == ALIVE or not _is_refused(error):
-            raise
-        return _print_ended(shell, member, "had already stopped")
+    except (Unavailable, Timeout) as error:
+        if member.state != ALIVE and _is_refused(error):
+            return _print_ended(shell, member, "had already stopped")
+        is_late = isinstance(error, Timeout) or cause_of(error) is DialCause.NO_ANSWER
+        if member.state == ALIVE and is_late:
+            raise type(error)(f"{error}, but {member.id} counts as alive{SLOW_ADVICE}") from error
+        raise
     await _begin(shell, member, is_forced=arguments.force)
-    with trio.move_on_after(STOPPED_WITHIN_S):
-        while await _runs(shell, member, boot):  # noqa: ASYNC110 - of another machine
-            await trio.sleep(LOOK_S)
-        return _print_ended(shell, member, "has stopped")
-    raise Timeout(
-        f"{member.id} is shutting down, but has not stopped within {STOPPED_WITHIN_S:g} s: "
-        "see its log"
-    )
+    await _wait_for_exit(shell, member, boot)
+    return _print_ended(shell, member, "has stopped")
 
 
 def _print_ended(shell: Shell, member: SurveyedMember, outcome: str) -> int:
@@ -64,13 +63,22 @@ def _print_ended(shell: Shell, member: SurveyedMember, outcome: str) -> int:
 
 
 async def _find_members(shell: Shell, wanted: str) -> list[SurveyedMember]:
-    """Return all members that any target knows: one that has just started may know none yet.
+    """Return the members that the targets know: one that has just started may know none yet.
+
+    A silent target is awaited for the whole timeout only if no other one knows the wanted member.
 
     Raises:
         Unavailable: no target answered.
     """
     targets = [SurveyedMember(each, each) for each in shell.options.targets]
-    answers = await ask_all(shell, targets, "members")
+    question = Question(shell, targets, "members")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(question.ask)
+        await question.wait_for_most()
+        bodies = [each.body for each in question.answers() if each.body is not None]
+        if any(row["id"] == wanted for body in bodies for row in body["members"]):
+            nursery.cancel_scope.cancel()
+    answers = question.all_answers()
     if found := await members_of(shell, answers):
         return found
     reasons = "; ".join(each.error for each in answers)
@@ -103,27 +111,36 @@ async def _begin(shell: Shell, member: SurveyedMember, *, is_forced: bool) -> No
             return
 
 
-async def _runs(shell: Shell, member: SurveyedMember, boot: int) -> bool:
-    """Whether this boot of the node still runs; a supervisor may have started another one."""
-    try:
-        status = await ask_member(shell, member, "status")
-    except ClusterError as error:
-        return not _nobody_listens(error)
-    return bool(status["boot"] == boot)
+async def _wait_for_exit(shell: Shell, member: SurveyedMember, boot: int) -> None:
+    """Wait until this boot of the node has ended; a supervisor may have started another one.
+
+    Raises:
+        Timeout: it still runs, or that is unknown, as behind a tunnel that leads only to it.
+    """
+    last_seen = "it does not answer"
+    with trio.move_on_after(STOPPED_WITHIN_S):
+        while True:
+            try:
+                if (await ask_member(shell, member, "status"))["boot"] != boot:
+                    return
+                last_seen = "it still runs"
+            except ClusterError as error:
+                if _nobody_listens(error):
+                    return
+                last_seen = str(error)
+            await trio.sleep(LOOK_S)
+    raise Timeout(
+        f"{member.id} is shutting down, but its exit was not confirmed within "
+        f"{STOPPED_WITHIN_S:g} s ({last_seen}): see its log"
+    )
 
 
 def _nobody_listens(error: ClusterError) -> bool:
     """Whether the node could not be dialled; one that is stopping still listens for a while."""
-    if error.detail == FailureDetail.NOT_LISTENING:  # as found by a relay
-        return True
     lost = error.__cause__
-    return lost is not None and isinstance(lost.__cause__, OSError)
+    return _is_refused(error) or (lost is not None and isinstance(lost.__cause__, OSError))
 
 
-def _is_refused(error: BaseException | None) -> bool:
-    """Whether the machine answered that no process listens at the address of the node."""
-    if isinstance(error, BaseExceptionGroup):
-        return all(map(_is_refused, error.exceptions))
-    return error is not None and (
-        isinstance(error, ConnectionRefusedError) or _is_refused(error.__cause__)
-    )
+def _is_refused(error: ClusterError) -> bool:
+    """Whether the node's machine refused the connection of this command, or that of a relay."""
+    return cause_of(error) is DialCause.NOT_LISTENING or error.detail == FailureDetail.NOT_LISTENING

@@ -12,7 +12,7 @@ from cluster.cli.asking import find_members
 from cluster.cli.commands.survey import waiting_line
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.progress import shown_progress
-from cluster.errors import ClusterError, Unavailable
+from cluster.errors import ClusterError, Timeout, Unavailable
 
 LOOK_S: Final = 0.5
 """Pause between two checks of a ring change."""
@@ -29,15 +29,18 @@ async def ask_any(
 ) -> Any:
     """Return the answer of the first node that gives one, or raise its refusal.
 
+    The next node is asked only after a connection failure, which is an error with a cause.
+
     Raises:
         Unavailable: a node refuses for now; or, with a cause, no node is reachable.
+        Timeout: a node got the request but did not answer, or the only node is silent.
     """
     lost: list[ClusterError] = []
     for address in addresses:
         try:
             return await shell.ask_node(address, topic, arguments, timeout_s)
-        except Unavailable as error:
-            if error.__cause__ is None:
+        except (Unavailable, Timeout) as error:
+            if error.__cause__ is None or len(addresses) == 1:
                 raise
             lost.append(error)
     raise Unavailable("; ".join(map(str, lost))) from lost[0]

@@ -85,7 +85,7 @@ async def ask_node(
         Unavailable: the node cannot be reached, or refused the connection.
         Unauthorized: the node does not accept the token.
         Forbidden: the client lacks the permission.
-        Timeout: the node did not answer in time.
+        Timeout: the node did not answer in time. It has a `__cause__` if the request was not sent.
         InvalidValue: the node refused the request. Other refusals raise their own errors.
     """
     if address == UNKNOWN_ADDRESS:
@@ -118,10 +118,11 @@ async def ask_node(
         raise
     except (ConnectionLost, HandshakeRefused) as error:
         raise Unavailable(str(error)) from error
-    except trio.TooSlowError:
+    except trio.TooSlowError as error:
         way = "" if streams is None else f" by {type(streams).__name__}"
         why = f": {TOKEN_UNCHECKED}" if token_sent.is_set() and found is None else ""
-        raise Timeout(f"{address}{way} did not answer within {timeout_s:g} s{why}") from None
+        cause = error if found is None else None
+        raise Timeout(f"{address}{way} did not answer within {timeout_s:g} s{why}") from cause
 
 
 def is_stranger(found: Welcome, cluster_ids: Sequence[int]) -> bool:

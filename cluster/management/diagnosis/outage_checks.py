@@ -161,7 +161,7 @@ def _hidden(situation: Situation, check: str, seen: str) -> Finding:
     hidden = situation.that_are(Presence.HIDDEN)
     asker = situation.survey.asker
     here = asker or "here"
-    otherwise = "ask from another machine, or give a busy node a longer --timeout"
+    otherwise = "ask from another machine, or give a slow node a longer --timeout"
     if asker:
         otherwise = "check whether the machines are busy, or open another node's console"
     remedy = f"do not restart {named(hidden, ', ')}: fix the network from {here}, {otherwise}"

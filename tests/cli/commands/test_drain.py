@@ -11,6 +11,7 @@ import trio
 from cluster.core.membership.restart import LASTING, TWO_REPLICAS
 from cluster.core.messages.operations import FailureCode
 from cluster.errors import ConnectionLost, Unavailable, error_for
+from cluster.net.dial_causes import NoAnswer, NotListening
 from tests.cli.kit.fake_shell import World
 
 NEEDED = "n1 is needed: n2 cannot be reached"
@@ -98,10 +99,26 @@ async def test_force_asks_once(autojump_clock):
     assert node.forced == [True]
 
 
-async def test_a_node_that_does_not_end_is_no_success(autojump_clock):
+async def test_an_unconfirmed_exit_fails_with_the_last_error(autojump_clock):
     ran = await world(Node(looks=10**6)).run("drain", "n1")
-    assert ran.code == 3
-    assert "has not stopped within 45 s" in ran.err
+    assert (ran.code, round(trio.current_time())) == (3, 45)
+    assert "the connection was closed" in ran.err
+
+
+async def test_a_silent_target_does_not_use_up_the_timeout(autojump_clock):
+    made = world(Node())
+    made.delays["n2:1"] = 3600
+    made.environment["HYPERCACHE_TARGET"] = "n2:1,n1:1"
+    assert (await made.run("drain", "n1", "--timeout", "10m")).code == 0
+    assert trio.current_time() < 2
+
+
+async def test_a_slow_target_is_awaited_if_only_it_knows_the_member(autojump_clock):
+    made = world(Node())
+    made.delays["n1:1"] = 3
+    made.nodes["n2:1"] = {"members": {"members": []}, "status": {"node": "n2"}}
+    made.environment["HYPERCACHE_TARGET"] = "n2:1,n1:1"
+    assert (await made.run("drain", "n1", "--timeout", "10s")).code == 0
 
 
 async def test_a_target_that_knows_nobody_yet_is_no_obstacle(autojump_clock):
@@ -112,32 +129,26 @@ async def test_a_target_that_knows_nobody_yet_is_no_obstacle(autojump_clock):
     assert (await made.run("drain", "n1")).code == 0
 
 
-def refused(address, reason):
-    lost = ConnectionLost(f"cannot connect to {address}")
-    lost.__cause__ = reason
-    error = Unavailable(str(lost))
-    error.__cause__ = lost
+def dial_error(address, reason):
+    error = Unavailable(f"cannot connect to {address}")
+    error.__cause__ = reason(str(error))
     return error
-
-
-ALL_REFUSED = OSError("no address answers")
-ALL_REFUSED.__cause__ = ExceptionGroup("", [ConnectionRefusedError(), ConnectionRefusedError()])
 
 
 @pytest.mark.parametrize(
     ("state", "reason", "code"),
     [
-        ("left", ConnectionRefusedError(), 0),
-        ("dead", ALL_REFUSED, 0),
-        ("alive", ConnectionRefusedError(), 3),  # others may still reach it
-        ("dead", TimeoutError(), 3),  # it may still run behind a broken network
+        ("left", NotListening, 0),
+        ("dead", NotListening, 0),
+        ("alive", NotListening, 3),  # others may still reach it
+        ("dead", NoAnswer, 3),  # it may still run behind a broken network
     ],
 )
 async def test_a_node_that_had_ended_before_is_no_failure(state, reason, code):
     made = world(Node())
     rows = [{"id": "n1", "address": "n1:1", "state": state}]
     made.nodes["n2:1"] = {"members": {"members": rows}, "status": {"node": "n2"}}
-    made.nodes["n1:1"] = {"status": refused("n1:1", reason)}
+    made.nodes["n1:1"] = {"status": dial_error("n1:1", reason)}
     made.environment["HYPERCACHE_TARGET"] = "n2:1"
     ran = await made.run("drain", "n1")
     assert ran.code == code
