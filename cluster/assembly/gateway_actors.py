@@ -286,6 +286,7 @@ def _front_door(
             answer=_control_with_standby(wiring, gateway).answer_to,
             known_boots=boots,
             tickets=tickets,
+            probe_timeout_s=wiring.config.probe_timeout_s,
             has_saved_ring=wiring.has_saved_ring,
             on_bound=gateway.on_bound,
             clients_max=gateway.budget.clients,

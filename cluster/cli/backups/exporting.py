@@ -106,7 +106,8 @@ class Exporter:
     ) -> None:
         self._shell: Final = shell
         self._control: Final = control
-        self._listing: Final = KeyListing(control, OwnerPoll(), prefix)
+        poll = OwnerPoll(patience_s=shell.options.timeout_s / 2)
+        self._listing: Final = KeyListing(control, poll, prefix)
         self._store: Final = store
         self._writer: Final = writer
         self._prefix: Final = prefix

@@ -13,7 +13,7 @@ from cluster.errors import ClusterError, Timeout
 HEDGE_S: Final = 0.25
 """How long the first owners may take before the spare ones are asked as well."""
 PATIENCE_S: Final = 1.0
-"""How long the last owners may take once enough of them have answered."""
+"""How long the last owners may take once enough of them have answered, by default."""
 HUNG_S: Final = 10.0
 """How long further pages do not wait for an owner that has let one wait in vain."""
 
@@ -24,10 +24,12 @@ class OwnerPoll:
     Args:
         first: ask this owner, and as few others as are needed; None: ask all, which also finds
             keys that only a minority has.
+        patience_s: how long the last owners may take once enough of them have answered.
     """
 
-    def __init__(self, first: str | None = None) -> None:
+    def __init__(self, first: str | None = None, patience_s: float = PATIENCE_S) -> None:
         self._first: Final = first
+        self._patience_s: Final = patience_s
         self._late: Final[dict[str, float]] = {}
         """When owners have last failed to answer in time."""
 
@@ -58,7 +60,7 @@ class OwnerPoll:
                 ask_next(1, ask)
             awaited.remove(owner)
             if len(answers) >= len(owners) - spared:
-                wait_s = PATIENCE_S if asks_all and awaited - hung else 0.0
+                wait_s = self._patience_s if asks_all and awaited - hung else 0.0
                 scope = nursery.cancel_scope
                 scope.deadline = min(scope.deadline, trio.current_time() + wait_s)
 

@@ -60,7 +60,7 @@ from cluster.gateway.websocket.metrics import FrontDoorMetrics
 from cluster.gateway.websocket.readers import ClientReader, PeerReader, ReaderContext, may_follow
 from cluster.gateway.websocket.request_samples import RequestSamples
 from cluster.net.compressed_connection import compressed
-from cluster.net.handshake import Ask, Seal, accept_handshake, dial_handshake
+from cluster.net.handshake import HANDSHAKE_TIMEOUT_S, Ask, Seal, accept_handshake, dial_handshake
 from cluster.net.interface import AcceptedConnection, Connection, Keep
 from cluster.net.websocket.pending_handshakes import PendingHandshakes
 from cluster.services.decisions import DecisionSums, SumsDue
@@ -120,12 +120,14 @@ CONNECTION_BITS: Final = 40
 AnswerTo: TypeAlias = Callable[[Principal, str, Mapping[str, Any], float], Awaitable[Any]]
 """Answers a control request, given its principal, topic, arguments and timeout in seconds."""
 
-ANSWER_TIMEOUT_S: Final = 1.0
-"""Longest wait for the answer; shorter than the new node waits for its `Welcome`."""
+CHECK_MIN_S: Final = 1.0
+CHECK_MAX_S: Final = 0.6 * HANDSHAKE_TIMEOUT_S
+"""Bounds on the timeout of `still_runs`, which is twice the probe timeout: the check takes up to
+five round trips, and the new node waits only so long for its `Welcome`."""
 
 
 async def still_runs(
-    known: PeerConnection, environment: Environment, limits: FrameLimits, token: str | None
+    known: PeerConnection, environment: Environment, options: "FrontDoorOptions", token: str | None
 ) -> bool:
     """Whether a node still answers at its address in the boot that was connected.
 
@@ -134,19 +136,20 @@ async def still_runs(
     Args:
         known: the connection of that boot to this node.
         environment: the network.
-        limits: of frames.
+        options: the frame limits and the probe timeout.
         token: that nodes use to authenticate as clients.
     """
     dial = environment.transport.dial
-    with trio.move_on_after(ANSWER_TIMEOUT_S):
+    timeout_s = min(max(CHECK_MIN_S, 2 * options.probe_timeout_s), CHECK_MAX_S)
+    with trio.move_on_after(timeout_s):
         try:
-            async with dial(known.address, timeout_s=ANSWER_TIMEOUT_S) as connection:
+            async with dial(known.address, timeout_s=timeout_s) as connection:
                 # Dial as a client, which every release accepts. Nothing is requested, so the
                 # session has no effect.
                 found = await dial_handshake(
                     connection,
                     client_hello(known.boot),
-                    Codec("msgpack", limits),
+                    Codec("msgpack", options.limits),
                     credential=ClientAccess(token=token).credential(environment.entropy),
                 )
         except ClusterError:
@@ -175,6 +178,7 @@ class FrontDoorOptions:
         ring_within_s: seconds after which a starting node has a ring, if that is known. Clients
             that connect earlier wait for it. With 0 they are accepted at once, and learn that there
             is no ring.
+        probe_timeout_s: the failure detector's timeout, which operators raise on slow networks.
     """
 
     bind: Callable[[], str]
@@ -188,6 +192,7 @@ class FrontDoorOptions:
     has_saved_ring: bool = False
     clients_max: int = CLIENTS_MAX
     ring_within_s: float = 0.0
+    probe_timeout_s: float = 0.0
 
 
 @attrs.frozen
@@ -506,7 +511,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
 
     async def _still_runs(self, other: PeerConnection) -> bool:
         node = self._node
-        return await still_runs(other, node.environment, self._options.limits, node.token())
+        return await still_runs(other, node.environment, self._options, node.token())
 
     def _note_boot(self, node_id: str, boot: int) -> None:
         """Remember the highest boot in which a peer was connected, for the most recent peers."""

@@ -54,7 +54,7 @@ ANSWER_SHARE: Final = 0.5
 DATABASES_SHARE: Final = 0.4
 """The share for checking the ordered databases afterwards."""
 DEAD_WAIT_S: Final = 0.25
-"""The most by which a member that counts as dead delays each overview."""
+"""How long an overview waits for a member that counts as dead, if all members are near."""
 TIMES_KEPT: Final = 3
 """A node is slow if it was each of the last times."""
 EVENTS_MAX: Final = 20
@@ -211,7 +211,7 @@ class Overview:
         try:
             if node_id == self._node.node_id:
                 body = await self._ask_self("report", arguments, timeout_s)
-            elif row["state"] != ALIVE and not await self._has_actor_problems(row):
+            elif row["state"] != ALIVE and not await self._has_actor_problems(row, timeout_s):
                 answers[node_id] = Answer(
                     member, None, f"{self._node.node_id} sees it as {row['state']}"
                 )
@@ -226,16 +226,16 @@ class Overview:
         watched.took_s = [*watched.took_s, environment.now() - began][-TIMES_KEPT:]
         answers[node_id] = Answer.of(member, "report", body, sent_s, min(watched.took_s))
 
-    async def _has_actor_problems(self, row: Mapping[str, Any]) -> bool:
-        """Whether a member may only seem dead, as when its failure detector is stuck."""
+    async def _has_actor_problems(self, row: Mapping[str, Any], timeout_s: float) -> bool:
+        """Whether a member may only seem dead, as when its failure detector is stuck.
+
+        It gets twice as long as the slowest member needed for earlier overviews.
+        """
+        slowest_s = max(min(each.took_s, default=0) for each in self._watched.values())
+        wait_s = min(max(DEAD_WAIT_S, 2 * slowest_s), ANSWER_SHARE * timeout_s)
         try:
             status = await ask_member(
-                self._node,
-                row["id"],
-                row["address"],
-                "status",
-                {"partial": 1},
-                DEAD_WAIT_S,
+                self._node, row["id"], row["address"], "status", {"partial": 1}, wait_s
             )
         except ClusterError:
             return False

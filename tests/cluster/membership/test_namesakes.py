@@ -46,6 +46,19 @@ async def test_a_node_with_the_id_of_one_that_runs_ends_and_the_data_stays(optio
 
 @pytest.mark.slow
 @virtual()
+async def test_a_duplicate_of_a_distant_node_is_refused():
+    async with memory_cluster(3, probe_timeout_s=2.0, probe_interval_s=4.0) as cluster:
+        cluster.network.faults.delay("n1", ["n2", "n3"], 0.7, 0.7)
+        second = await start_namesake(cluster, "n1", seeds=("n2", "n3"))
+        with trio.fail_after(PATIENCE_S):
+            await second.ended.wait()
+        assert f"n1:{PORT}" in str(second.failure)
+        assert not second.node.serving.is_set()
+        assert not cluster["n1"].ended.is_set()
+
+
+@pytest.mark.slow
+@virtual()
 @pytest.mark.parametrize("order", ["n1 elsewhere n2 n3 n4", "elsewhere n4 n3 n2 n1"])
 async def test_of_two_founders_with_one_id_one_ends_and_the_others_found(order):
     async with empty_cluster() as cluster:

@@ -96,6 +96,19 @@ def test_the_actor_is_the_only_root_cause(actor, problem):
     play(scenario, options=OPTIONS)
 
 
+def test_the_overview_names_a_stuck_failure_detector_in_another_region():
+    async def scenario(world):
+        world.delay("n2", ["n1", "n3"], 60, 60, both=True)
+        await world.ask("n1", "overview")
+        world.freeze_actor("n2", paths_of(world)["failure_detector"])
+        await world.sleep(10)
+        overview = await world.ask("n1", "overview")
+        assert overview["nodes"][1]["state"] != "alive"
+        assert "Actor failure_detector of n2 is stuck" in root_causes(overview["findings"])
+
+    play(scenario, options=OPTIONS)
+
+
 @pytest.mark.parametrize(("takes_s", "problem"), [(0.1, None), (0.6, "slow"), (60, "stuck")])
 def test_a_handler_that_takes_long_is_named(monkeypatch, takes_s, problem):
     async def receive(*_):
