@@ -13,10 +13,10 @@ import trio
 from cluster.core.ring.change_request import NodeReport
 from cluster.core.ring.placement.limits import PLACEMENT_VERSION
 from cluster.core.ring.ring_spec import RingMember
-from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.values import NodeId
 from cluster.errors import ClusterError, Timeout
 from cluster.management.control.forwarding import ask_member
+from cluster.management.diagnosis.answers import memory_of
 from cluster.services.asking import ask
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers, GetUnreachable
 from cluster.services.node_context import NodeContext
@@ -92,7 +92,7 @@ def _with_status(report: NodeReport, status: Mapping[str, Any]) -> NodeReport:
         report,
         unfit=unfit,
         held_bytes=status["bytes"],
-        memory_bytes=status["bytes"] + RECORD_OVERHEAD_BYTES * status["records"],
+        memory_bytes=memory_of(status),
         memory_max_bytes=status.get("memory_max", 0),
         is_too_small=status.get("too_small", False),
         is_recovering=bool(status.get("warming")),
