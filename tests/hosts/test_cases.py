@@ -8,6 +8,7 @@ import pytest
 
 from chaos.history.result import Verdict
 from chaos.runner.scenario import run_simulated
+from tests.hosts.__main__ import NAMES
 from tests.hosts.cases import CASES, ONLY_ON_HOSTS
 from tests.hosts.network import why_unavailable
 from tests.hosts.world import ROOT
@@ -47,7 +48,7 @@ def test_nodes_without_a_failure_detector_replace_dead_connections():
 
 
 @pytest.mark.process
-@pytest.mark.parametrize("name", nightly_except(["short"]))
+@pytest.mark.parametrize("name", nightly_except(["short"], NAMES))
 def test_on_hosts(name):
     if reason := why_unavailable():
         pytest.skip(reason)

@@ -2,7 +2,7 @@
 
 import subprocess
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from itertools import product
 from pathlib import Path
 
@@ -58,9 +58,10 @@ class HostsWorld(ProcessWorld):
         raise NotPossible("the test bed has a fixed number of hosts")
 
 
-def run_on_hosts(scenario, folder, *, seed, commit=None, earlier=()):
-    """Run a scenario and return its violations. The `earlier` nodes, or all, run `commit`."""
-    nodes = [f"n{number}" for number in range(1, scenario.nodes + 1)]
+@contextmanager
+def open_hosts(count, folder, *, seed, commit=None, earlier=()):
+    """Yield a network with a host per node. The `earlier` nodes, or all, run `commit`."""
+    nodes = [f"n{number}" for number in range(1, count + 1)]
     if commit:
         files = subprocess.check_output(["git", "archive", commit, "actors", "cluster"], cwd=ROOT)
         subprocess.run(["tar", "-x", "-C", folder], input=files, check=True)
@@ -69,22 +70,27 @@ def run_on_hosts(scenario, folder, *, seed, commit=None, earlier=()):
             is_earlier = commit and node in (earlier or nodes)
             (folder / f"{node}.source").symlink_to(folder if is_earlier else ROOT)
             (folder / f"{node}.net").symlink_to(network.namespaces[node])
-        return trio.run(_run, scenario, folder, seed, network)
+        yield network
 
 
-async def _run(scenario, folder, seed, network):
+def launch_on_hosts(network, folder, options):
     command = (
         *("nsenter", f"--net={folder}/{{node}}.net", "env", f"PYTHONPATH={folder}/{{node}}.source"),
         *(sys.executable, "-P", "-m", "cluster.node"),
     )
     binds = [(f"{network.addresses[node]}:7946", "off") for node in network.namespaces]
+    return launch_cluster(len(binds), options=options, command=command, binds=binds, log_dir=folder)
+
+
+def run_on_hosts(scenario, folder, *, seed, **release):
+    """Run a scenario and return its violations."""
+    with open_hosts(scenario.nodes, folder, seed=seed, **release) as network:
+        return trio.run(_run, scenario, folder, seed, network)
+
+
+async def _run(scenario, folder, seed, network):
     options = flags_of({"virtual_nodes": 256, **scenario.options})
-    async with (
-        launch_cluster(
-            scenario.nodes, options=options, command=command, binds=binds, log_dir=folder
-        ) as local,
-        trio.open_nursery() as nursery,
-    ):
+    async with launch_on_hosts(network, folder, options) as local, trio.open_nursery() as nursery:
         world = HostsWorld(seed, local, nursery, folder, network)
         try:
             with trio.fail_after(HORIZON_S):
