@@ -14,7 +14,7 @@ from cluster.core.storage.memory.sizing import (
 )
 from cluster.gateway.access.buffer_limit import BUDGET_BYTES_MAX
 
-MEASURED_S: Final = 0.1
+MEASURE_INTERVAL_S: Final = 0.1
 """Minimum interval between measurements of free memory."""
 
 
@@ -61,7 +61,7 @@ class ClientBudget:
             return self._left_after_records(machine.planned_bytes())
         now = self._now()
         if now >= self._measure_at:
-            self._measure_at = now + MEASURED_S
+            self._measure_at = now + MEASURE_INTERVAL_S
             self._measured_bytes = spared_for_clients(machine.spare(), self._kept_bytes())
         return min(self._left_after_records(machine.planned_bytes()), self._measured_bytes)
 

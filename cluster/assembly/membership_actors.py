@@ -108,7 +108,7 @@ def _saved_cluster_ids(wiring: Wiring, journal: FoundJournal) -> ClusterIds:
     has_moved = journal.start_at(config.node_id, _place(config))
     ring = journal.ring
     if has_moved and ring is not None and len(ring.everyone()) > 1:
-        wiring.say(
+        wiring.log(
             "info" if config.has_seeds else "warning",
             "--data-dir: it was written at another address, and may be a copy. This node "
             "therefore finds other members only through its own --seed or theirs",
@@ -177,7 +177,7 @@ def _peers(
         config.seeds,
         options,
         clock_offset_max_ms=config.clock_offset_max_ms,
-        log_held=wiring.say_held,
+        log_held=wiring.log_suppressed,
         cluster_ids=cluster_ids,
     )
 

@@ -76,7 +76,7 @@ M = TypeVar("M")
 DRAIN_TIMEOUT_S: Final = 3.0
 REDIS_TIMEOUT_S: Final = 5.0
 """Timeout for draining the Redis port, whose own grace period for commands is shorter."""
-PART_TIMEOUT_S: Final = 4.0
+DISCONNECT_TIMEOUT_S: Final = 4.0
 LEAVE_TIMEOUT_S: Final = 1.0
 HINTS_TIMEOUT_S: Final = 1.0
 RING_TIMEOUT_S: Final = 3.0
@@ -165,7 +165,7 @@ class Node:
             machine=machine,
         )
         self.journal: Final = journal
-        self._log: Final = self._wiring.log
+        self._log: Final = self._wiring.logger
         if found is not None and config.accept_old_journals:
             self._accept_old_journals(found)
         self.config: Final = config
@@ -322,7 +322,7 @@ class Node:
         await self._stop_step(refs.ordered, Drain(), DRAIN_TIMEOUT_S)
         idle = await self._stop_step(refs.replicator, WaitIdle(), DRAIN_TIMEOUT_S)
         await self._stop_step(
-            refs.front_door, DisconnectClients(idle=drained and idle), PART_TIMEOUT_S
+            refs.front_door, DisconnectClients(idle=drained and idle), DISCONNECT_TIMEOUT_S
         )
         if refs.hint_queue is not None:
             await self._deliver_hints(refs.hint_queue)
@@ -384,7 +384,11 @@ class Node:
             (
                 members_spec(wiring, found, self._on_outdated, look_up, source, self._own_address),
                 *(() if "failure_detector" in wiring.absent else (detector_spec(wiring),)),
-                *((journal_spec(wiring, journal, on_failure, self._inherit),) if journal else ()),
+                *(
+                    (journal_spec(wiring, journal, on_failure, self._hand_over_ledger),)
+                    if journal
+                    else ()
+                ),
                 replicator_spec(lambda: self._replicator.actor),
                 repair_spec(wiring),
                 gateway_spec(wiring, gateway, found.known_boots if found else None),
@@ -394,7 +398,7 @@ class Node:
 
     # ------------------------------------------------------------------ callbacks from actors
 
-    def _inherit(self) -> FlushAnswers:
+    def _hand_over_ledger(self) -> FlushAnswers:
         """Give the stopped replicator's ledger to the journal for the final flush.
 
         This is a direct call because a crashed replicator cannot send a message.
@@ -474,7 +478,7 @@ class Node:
 
     def _on_slow(self, slow: SlowHandler) -> None:
         text = f"{slow.path} took {slow.took_s * 1000:.0f} ms for {slow.type}"
-        self._wiring.say("warning", text, about=f"{slow.path} is slow to handle {slow.type}")
+        self._wiring.log("warning", text, about=f"{slow.path} is slow to handle {slow.type}")
 
 
 def _failure_message(error: StartFailed | RestartLimit) -> str:

@@ -36,7 +36,7 @@ def lua_refusals(wiring: Wiring) -> Callable[[], None]:
         "hypercache_dist_scripts_without_lua_total",
         "Scripts rejected because the `lua` extra is missing.",
     ).labels()
-    log = wiring.say
+    log = wiring.log
 
     def note() -> None:
         refused.value += 1

@@ -95,10 +95,10 @@ class Wiring:
         self.trace: Final = trace
         self._find_actor: Final = find_actor
         self.limits: Final = FrameLimits(frame_bytes_max=config.frame_max_bytes)
-        self.log: Final = logger.bind(node=config.node_id)
+        self.logger: Final = logger.bind(node=config.node_id)
         self._throttle: Final = LogThrottle(all_matter=True)
         self.environment: Final = NodeClock(
-            environment, config.node_id, config.clock_offset_max_ms, self.registry, self.say
+            environment, config.node_id, config.clock_offset_max_ms, self.registry, self.log
         )
         self._emit_span: Final = emit_span
         self._spans: Final = emit_span and Spans(
@@ -137,7 +137,7 @@ class Wiring:
             refs=NodeRefs.found_by(self._find_actor, self.absent),
             new_id=self.trace.new_id,
             trace=self.trace,
-            log=self.say,
+            log=self.log,
             happened=self.happened,
             spans=self._spans,
             token=self.access_control.authority.own_token,
@@ -195,10 +195,10 @@ class Wiring:
             self._emit_span(span)
         except Exception as error:  # noqa: BLE001 - third-party code
             text = f"--otlp: spans are lost: {type(error).__name__}: {error}"
-            if self.say("error", text, about="spans are lost"):
+            if self.log("error", text, about="spans are lost"):
                 self.happened("spans", self.config.node_id, text)
 
-    def say(
+    def log(
         self, level: str, text: str, about: str = "", *, peer: str = "", depth: int = 1
     ) -> bool:
         """Log a message, throttling repeats; see `telemetry.log_throttle`.
@@ -215,15 +215,15 @@ class Wiring:
         """
         suffix = self._throttle.suffix(f"{level} {about or text}", self.environment.now())
         if suffix is not None:
-            log = self.log.bind(peer=peer) if peer else self.log
+            log = self.logger.bind(peer=peer) if peer else self.logger
             log.opt(depth=depth).log(level.upper(), "{}{}", text, suffix)
         return suffix is not None
 
-    def say_held(self) -> None:
+    def log_suppressed(self) -> None:
         """Log the repeat counts of throttled messages that have stopped. Called every minute."""
         for line, suffix in self._throttle.held(self.environment.now()):
             level, _, text = line.partition(" ")
-            self.log.log(level.upper(), "{}{}", text, suffix)
+            self.logger.log(level.upper(), "{}{}", text, suffix)
 
 
 def resp_advertised(config: Config, bound: Mapping[PortKind, str]) -> dict[PortKind, str]:

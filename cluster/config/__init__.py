@@ -209,9 +209,6 @@ class Config(
             "network is trusted"
         )
 
-    doubt = advertise_warning
-    openness = open_access_warning
-
     def as_json(self) -> dict[str, Any]:
         """Return every option by its TOML key, as plain data with the unit in the field's name."""
         from cluster.parsing.converter import plain  # noqa: PLC0415 - as in `load`

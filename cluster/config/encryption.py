@@ -76,8 +76,6 @@ class EncryptionOptions:
             "node without --tls-mode prefer once all others, and all clients, use TLS"
         )
 
-    plainness = plaintext_warning
-
     def check_encryption(self) -> None:
         """Check the relations between these options.
 

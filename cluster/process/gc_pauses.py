@@ -80,9 +80,6 @@ def collect_and_freeze() -> None:
     gc.collect()
 
 
-leave_alone: Final = collect_and_freeze
-
-
 @contextlib.contextmanager
 def tuned_collector(registry: Registry) -> Iterator[None]:
     """In the block, collections skip existing objects and are timed, and full ones are rare."""

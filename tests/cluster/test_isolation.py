@@ -22,7 +22,7 @@ ALLOWED = {
     "metrics: every actor counts": ("*", "Registry MetricFamily Counter Gauge Histogram"),
     "the log and the ids of the trace: every actor writes": (
         "*",
-        "Wiring.say Wiring.say_held Wiring.happened EventLog ThrottledLog count.__next__",
+        "Wiring.log Wiring.log_suppressed Wiring.happened EventLog ThrottledLog count.__next__",
     ),
     "plug-in errors and actor crashes are telemetry like the log, and only reports read them": (
         "*",
@@ -44,7 +44,7 @@ ALLOWED = {
     "the node above the actors knows their names and its address, and ends them": (
         "*",
         "Wiring.local Node._bind_address Node._client_environment Node._on_bound",
-        "Node._on_outdated Node._on_fenced Node._inherit Node._make_standby",
+        "Node._on_outdated Node._on_fenced Node._hand_over_ledger Node._make_standby",
     ),
     "a message for several peers is encoded once": ("peers link-* front_door session-*", "Codec"),
     "frozen, with a dict or list that is filled once": ("*", "RingView Hello"),

@@ -37,7 +37,7 @@ IMAGE = dict(re.findall(r"(HYPERCACHE_\w+)=(\S+)", DOCKERFILE))
 LONGEST_STOP_S = (
     node.REDIS_TIMEOUT_S
     + 3 * node.DRAIN_TIMEOUT_S
-    + node.PART_TIMEOUT_S
+    + node.DISCONNECT_TIMEOUT_S
     + node.HINTS_TIMEOUT_S
     + node.RING_TIMEOUT_S
     + node.LEAVE_TIMEOUT_S

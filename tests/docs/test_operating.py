@@ -38,7 +38,7 @@ def test_a_node_accepts_the_complete_configuration_with_its_certificates_and_ide
 
     assert (config.node_id, config.founding.founders, len(config.seeds)) == ("n1", 3, 2)
     assert (config.resp_ordered, config.resp_redeliver) == ("0.0.0.0:6379", "all")
-    assert config.openness() == config.doubt() == ""
+    assert config.open_access_warning() == config.advertise_warning() == ""
     files = TlsFiles(config.tls_cert, config.tls_key, config.tls_ca)
     name, _, _ = config.advertise.partition(":")
     assert name in Certificates(files, config.tls_client_auth).current.names

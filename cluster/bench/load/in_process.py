@@ -17,7 +17,7 @@ from cluster.client import Cache, connect
 from cluster.config import Config
 from cluster.environment import RealEnvironment, random_stream
 from cluster.net.simulation.network import MemoryNetwork
-from cluster.process.gc_pauses import leave_alone
+from cluster.process.gc_pauses import collect_and_freeze
 
 NODES: Final = 3
 PORT: Final = 7946
@@ -73,7 +73,7 @@ async def connect_in_process(timeout_s: float) -> AsyncIterator[Cache]:
         with trio.fail_after(READY_S):
             for node in nodes:
                 await node.serving.wait()
-        leave_alone()  # as a node process does
+        collect_and_freeze()  # as a node process does
         environment = RealEnvironment(None, network.transport("client"))
         async with connect(*addresses, timeout=timeout_s, environment=environment) as cache:
             yield cache

@@ -33,7 +33,7 @@ class PermissiveMode:
         certificates: Certificates | None,
         registry: Registry,
     ) -> None:
-        self._plainness: Final = config.plainness()
+        self._plaintext_warning: Final = config.plaintext_warning()
         self._authority: Final = authority
         self._plain: Final = None if certificates is None else certificates.plain
         registry.gauge(
@@ -44,8 +44,8 @@ class PermissiveMode:
     def texts(self) -> Sequence[str]:
         """Describe each kind of unprotected access that is still allowed, and how to end it."""
         found = [*self._authority.leniency()]
-        if self._plainness:
-            found.insert(0, f"{self._plainness} ({self._plain_hosts_text()})")
+        if self._plaintext_warning:
+            found.insert(0, f"{self._plaintext_warning} ({self._plain_hosts_text()})")
         return found
 
     def _plain_hosts_text(self) -> str:

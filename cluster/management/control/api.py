@@ -380,7 +380,7 @@ class ControlApi(ControlAccess):
             "hypercache_dist_access_unrestricted",
             "1: other machines can reach this node, and it has no access control or accepts "
             "tokens without TLS. --insecure sets it to 0.",
-        ).labels().set(float(bool(config.openness())))
+        ).labels().set(float(bool(config.open_access_warning())))
 
     async def answer(
         self,
@@ -542,7 +542,7 @@ class ControlApi(ControlAccess):
             "uptime_s": round(self._node.environment.now() - self._started_at, 3),
             "clock_offset_max_ms": self._config.clock_offset_max_ms,
             "identities": not self.access_control.authority.is_open,
-            "open": self._config.openness(),
+            "open": self._config.open_access_warning(),
             "lenient": self._permissive_mode.texts(),
         }
 

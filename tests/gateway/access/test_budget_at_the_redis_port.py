@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.assembly.client_budget import MEASURED_S, ClientBudget
+from cluster.assembly.client_budget import MEASURE_INTERVAL_S, ClientBudget
 from cluster.config import Config
 from cluster.core.storage.memory.sizing import MIB, MachineMemory, Spare
 from cluster.gateway.access.buffer_limit import Held
@@ -110,7 +110,7 @@ async def test_without_a_limit_clients_get_half_of_what_is_free_above_the_reserv
     kept_bytes = 400 * MIB
     for others_mib, expected_mib in ((100, 400), (500, 200), (950, 50)):
         others_bytes = others_mib * MIB
-        await trio.sleep(MEASURED_S)
+        await trio.sleep(MEASURE_INTERVAL_S)
         assert budget.size_bytes() == expected_mib * MIB
 
 
