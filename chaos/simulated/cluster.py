@@ -42,7 +42,7 @@ from cluster.errors import NodeFailed
 from cluster.net.interface import ConnectionLimits
 from cluster.net.simulation.network import MemoryNetwork
 from cluster.redis.port.parsing import check_parser
-from cluster.services.journal.loading import LoadedJournal, load_journal, set_journal_aside
+from cluster.services.journal.loading import LoadedJournal, load_journal, quarantine_journal
 from cluster.services.journal.memory_files import MemoryFiles
 from cluster.wire.client_messages import RingRequest, RingState
 from cluster.wire.dissect import message_names
@@ -397,7 +397,7 @@ class SimulatedCluster:
                 await node.run(task_status=task_status)
             except NodeFailed:
                 if node.has_old_journal and node.journal is not None:
-                    await set_journal_aside(node.journal)
+                    await quarantine_journal(node.journal)
                 if not (node.is_fenced or node.is_rolled_back):
                     boots_left = 0 if node.serving.is_set() else boots_left - 1
                 if not (node.outdated_by and boots_left):

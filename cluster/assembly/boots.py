@@ -49,7 +49,7 @@ from cluster.process.reloaded_files import ReloadedFiles
 from cluster.redis.port.parsing import check_parser
 from cluster.redis.port.port import Handle, RespStream, SocketPort, open_resp
 from cluster.services.journal.files import Directory
-from cluster.services.journal.loading import LoadedJournal, load_journal, set_journal_aside
+from cluster.services.journal.loading import LoadedJournal, load_journal, quarantine_journal
 from cluster.wire.formats import rows  # noqa: F401 - preloaded so that no request waits for the import
 from cluster.wire.formats.limits import offered
 
@@ -313,7 +313,7 @@ def _warn_if_over_limit(config: Config, found: FoundJournal) -> None:
 async def _quarantine_journal(config: Config, journal: LoadedJournal) -> None:
     """Quarantine a journal that a peer reported as outdated, so the next boot starts empty."""
     try:
-        await set_journal_aside(journal)
+        await quarantine_journal(journal)
     except OSError as error:
         text = (
             f"--data-dir: the records in {config.data_dir} are out of date, and cannot be renamed: "

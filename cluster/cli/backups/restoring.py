@@ -31,9 +31,9 @@ from cluster.redis.core.ordered.snapshots import Loading, Snapshot, SnapshotPage
 from cluster.redis.core.ordered.storing import page_prefix, register_key
 from cluster.redis.core.ordered.tree import PageCache
 from cluster.services.journal.files import HISTORY
-from cluster.services.journal.set_aside import (
+from cluster.services.journal.offline import (
     ALL,
-    SetAsideJournal,
+    OfflineJournal,
     all_states,
     journals_in,
     merge_journal,
@@ -44,7 +44,7 @@ _Files: TypeAlias = list[tuple[int, Path]]
 
 
 @attrs.frozen
-class SetAsideRecords:
+class RestoredRecords:
     """The contents of some journals.
 
     Attributes:
@@ -57,7 +57,7 @@ class SetAsideRecords:
         lacking: says which snapshots are missing; empty if none is.
     """
 
-    journals: Sequence[SetAsideJournal]
+    journals: Sequence[OfflineJournal]
     cluster: str
     prefix: bytes
     records: dict[bytes, bytes]
@@ -88,9 +88,9 @@ class SetAsideRecords:
         return {"keys": total, "expired": len(self.records) - len(visible)}
 
 
-async def read_set_aside(
+async def read_offline_journals(
     directories: Sequence[str], prefix: bytes, wall_ms: int, *, snapshots: bool = False
-) -> SetAsideRecords:
+) -> RestoredRecords:
     """Read all journals that are set aside in these directories, or with `snapshots` those in use.
 
     Raises:
@@ -141,7 +141,7 @@ async def read_set_aside(
     for key in {*locks, *unwanted, *reserved}:
         del newest[key]
     locks_left_out = sum(key.startswith(prefix) for key in locks)
-    return SetAsideRecords(
+    return RestoredRecords(
         journals, "".join(clusters), prefix, newest, locks_left_out, ordered, lacking
     )
 
@@ -160,9 +160,9 @@ def _files_in(name: str, *, is_snapshot: bool) -> list[_Files]:
 
 async def _merge_trusted(
     files: Sequence[_Files],
-    read: Sequence[tuple[SetAsideJournal, Replay | None]],
+    read: Sequence[tuple[OfflineJournal, Replay | None]],
     newest: dict[bytes, bytes],
-) -> tuple[list[SetAsideJournal], str]:
+) -> tuple[list[OfflineJournal], str]:
     """Merge the trusted replicas of snapshots; returns the journals and what is missing."""
     journals = [journal for journal, _ in read]
     replays = {at: replay for at, (_, replay) in enumerate(read) if replay and replay.ring}
@@ -191,7 +191,7 @@ async def _merge_trusted(
     return journals, ""
 
 
-def _refuse_strangers(journals: Sequence[SetAsideJournal]) -> None:
+def _refuse_strangers(journals: Sequence[OfflineJournal]) -> None:
     for one, other in combinations(journals, 2):
         if one.cluster == other.cluster and are_strangers(one.cluster_ids, other.cluster_ids):
             raise ConfigError(

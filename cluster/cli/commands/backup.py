@@ -34,7 +34,7 @@ from cluster.cli.backups.json_lines import is_json_lines, parts_in
 from cluster.cli.backups.ordered_keys import lacking_databases
 from cluster.cli.backups.redis_link import is_url, linked, parse_url
 from cluster.cli.backups.replacing import keep_if_fuller
-from cluster.cli.backups.restoring import SetAsideRecords, parts_with, read_set_aside
+from cluster.cli.backups.restoring import RestoredRecords, parts_with, read_offline_journals
 from cluster.cli.backups.retrying import retrying
 from cluster.cli.exits import DONE, INTERRUPTED, NOT_FOUND
 from cluster.cli.parsing import Commands, checked
@@ -467,7 +467,7 @@ async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
     if name is not None and (name == STREAM or await trio.Path(name).exists()):
         raise ConfigError(f"restore: --to-file needs the name of a new file, not {name}")
     wall_ms = int(shell.wall_s() * 1000)
-    found = await read_set_aside(
+    found = await read_offline_journals(
         arguments.directories, arguments.prefix, wall_ms, snapshots=arguments.snapshots
     )
     if not shell.output.as_json:
@@ -492,7 +492,7 @@ async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
 
 
 async def _add_missing(
-    shell: Shell, found: SetAsideRecords, *, expects_empty: bool
+    shell: Shell, found: RestoredRecords, *, expects_empty: bool
 ) -> dict[str, int]:
     """Store the records whose keys have no value in the cluster; returns the counts."""
     _, status = await first_answer(shell, "status", {})

@@ -43,7 +43,7 @@ class BeginTurn:
         again_from: the next partition to save again; None if that is not under way.
         is_full: whether the last flush failed for lack of room.
         is_incomplete: whether segments are missing, so that everything has to be saved again.
-        has_set_aside: whether the journal has obeyed `FlushStart.sets_aside` in this boot.
+        has_quarantined: whether the journal has obeyed `FlushStart.quarantines` in this boot.
     """
 
     due_at: float = 0.0
@@ -52,7 +52,7 @@ class BeginTurn:
     again_from: int | None = None
     is_full: bool = False
     is_incomplete: bool = False
-    has_set_aside: bool = False
+    has_quarantined: bool = False
 
 
 @attrs.frozen
@@ -66,7 +66,7 @@ JournalQuestion: TypeAlias = BeginTurn | ContinueTurn
 class VoidJournal(enum.Enum):
     """What becomes of the journal that a node had when its replicas became void."""
 
-    SET_ASIDE = "set aside"
+    QUARANTINED = "set aside"
     """The earlier segments are that journal."""
     KEEP = "keep"
     """The node has not been refilled yet."""
@@ -87,7 +87,7 @@ class FlushStart:
         state: ring, vote and replicas at the moment at which its keys were taken.
         begins_again: whether it begins to save all partitions again, in a new segment.
         again_from: `BeginTurn.again_from` of the next flush.
-        sets_aside: whether the earlier segments are to be kept.
+        quarantines: whether the earlier segments are to be kept.
         void_journal: what to do with the journal of void replicas, if there is one.
     """
 
@@ -97,7 +97,7 @@ class FlushStart:
     state: SavedState
     begins_again: bool
     again_from: int | None
-    sets_aside: bool
+    quarantines: bool
     void_journal: VoidJournal
 
 

@@ -85,7 +85,7 @@ class JournalLedger:
         self._founding = found.founding
         self._has_dropped = False
         """Whether replicas were dropped since the last flush began."""
-        self._sets_aside = False
+        self._quarantines = False
         """Whether the present segments are to be kept, since they have discarded records."""
         self._void_flush = 0
         """The first flush since the node last dropped its replicas as void; 0: it has not."""
@@ -113,12 +113,12 @@ class JournalLedger:
         place = attrs.evolve(known.place, address=address)
         self._cluster_ids = SavedClusterIds(place, merged(known.cluster_ids, cluster_ids))
 
-    def note_dropped(self, partitions: Sequence[int], *, sets_aside: bool) -> None:
+    def note_dropped(self, partitions: Sequence[int], *, quarantines: bool) -> None:
         """Note that replicas are about to be dropped, and whether to keep the files with them."""
         self._has_dropped |= bool(partitions)
         self.trimmed.difference_update(partitions)
-        if sets_aside and any(map(self.table.size_of, partitions)):
-            self._sets_aside = True
+        if quarantines and any(map(self.table.size_of, partitions)):
+            self._quarantines = True
 
     def note_void(self) -> None:
         """Note that the replicas were dropped as void: the next flush sets the journal aside."""
@@ -155,10 +155,10 @@ class JournalLedger:
     ) -> FlushStart:
         """Take the unsaved keys, the partitions that are saved again, and the state, at once."""
         self.unsaved.failed()  # a flush that was saved has been reported before this question
-        sets_aside = self._sets_aside and not asked.has_set_aside
+        quarantines = self._quarantines and not asked.has_quarantined
         if self.saved.flush < self._void_flush:
-            void = VoidJournal.SET_ASIDE
-        needs_all = sets_aside or void is VoidJournal.SET_ASIDE or asked.is_incomplete
+            void = VoidJournal.QUARANTINED
+        needs_all = quarantines or void is VoidJournal.QUARANTINED or asked.is_incomplete
         begins_again, again_from = self._note_saved_again(asked, needs_all=needs_all)
         self.unsaved.begin()
         self._portions = self.unsaved.portions(self.table)
@@ -175,7 +175,7 @@ class JournalLedger:
             founding=self._founding,
         )
         return FlushStart(
-            self.flush, now, wall_ms, state, begins_again, again_from, sets_aside, void
+            self.flush, now, wall_ms, state, begins_again, again_from, quarantines, void
         )
 
     def _note_saved_again(self, asked: BeginTurn, *, needs_all: bool) -> tuple[bool, int | None]:

@@ -111,10 +111,10 @@ class Upkeep:
         again_from: the next partition to save again; None if that is not under way.
         again_in: the segment in which that began.
         is_incomplete: see `BeginTurn`.
-        has_set_aside: see `BeginTurn`.
+        has_quarantined: see `BeginTurn`.
         end_ms: the latest wall clock in a frame of this boot; 0 until a replica is complete.
         aside: segments that are renamed in place of being deleted, with their endings.
-        set_aside_bytes: size of the files with records that were set aside.
+        quarantined_bytes: size of the files with records that were set aside.
         has_void_journal: whether the journal of void replicas is set aside.
         has_ordered: whether records of ordered databases were loaded or saved in this boot.
         saved: the last report.
@@ -126,10 +126,10 @@ class Upkeep:
     again_from: int | None = None
     again_in: int = 0
     is_incomplete: bool = False
-    has_set_aside: bool = False
+    has_quarantined: bool = False
     end_ms: int = 0
     aside: dict[int, str] = attrs.field(factory=dict)
-    set_aside_bytes: int = 0
+    quarantined_bytes: int = 0
     has_void_journal: bool = False
     has_ordered: bool = False
     saved: ChangesSaved = attrs.field(factory=ChangesSaved)

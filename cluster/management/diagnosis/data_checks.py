@@ -64,7 +64,7 @@ def check_data(situation: Situation) -> Iterator[Finding]:
     yield from _void(situation)
     if situation.has_disks:
         yield _disks(situation)
-        yield _set_aside(situation)
+        yield _quarantined(situation)
         yield from _history(situation)
     yield _certificates(nodes)
 
@@ -318,7 +318,7 @@ def _history(situation: Situation) -> Iterator[Finding]:
         )
 
 
-def _set_aside(situation: Situation) -> Finding:
+def _quarantined(situation: Situation) -> Finding:
     """Check for journals that nodes have set aside: they may have the only replicas of keys."""
     nodes = situation.nodes
     sizes = {each.id: (each.status.get("disk") or {}).get("set_aside_bytes") for each in nodes}

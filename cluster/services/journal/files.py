@@ -69,7 +69,7 @@ class JournalFiles(Protocol):
     async def truncate(self, number: int, size: int) -> None:
         """Cut a segment off after this many bytes."""
 
-    async def set_aside_bytes(self, ending: str = OLD) -> int:
+    async def quarantined_bytes(self, ending: str = OLD) -> int:
         """Return the size of all files with an ending."""
 
     async def end_void(self, *, keeps: bool) -> None:
@@ -78,7 +78,7 @@ class JournalFiles(Protocol):
     async def delete(self, number: int) -> None:
         """Delete a segment; returns once that is on the disk."""
 
-    async def set_aside(self, number: int, why: str) -> None:
+    async def quarantine(self, number: int, why: str) -> None:
         """Rename a segment so that it ends with `.` and `why`: it is kept, and not read again."""
 
     async def move_to_history(self, number: int) -> None:
@@ -146,7 +146,7 @@ class Directory:
                 with contextlib.suppress(FileNotFoundError):
                     yield path.name, path.stat().st_size
 
-    async def set_aside_bytes(self, ending: str = OLD) -> int:
+    async def quarantined_bytes(self, ending: str = OLD) -> int:
         """Return the size of all files with an ending."""
         return await self._in_thread(
             lambda: sum(n for name, n in self._files() if name.endswith(ending))
@@ -213,7 +213,7 @@ class Directory:
         await self._in_thread(partial(Path(self._at(number)).unlink, missing_ok=True))
         await self._in_thread(self._sync_names)
 
-    async def set_aside(self, number: int, why: str) -> None:
+    async def quarantine(self, number: int, why: str) -> None:
         """Rename a segment so that it ends with `.` and `why`, and is not read again."""
         path = Path(self._at(number))
         await self._in_thread(partial(path.rename, path.with_name(f"{path.name}.{why}")))
@@ -222,7 +222,7 @@ class Directory:
     async def move_to_history(self, number: int) -> None:
         """Like `delete`, but keep the file with the ending `HISTORY`."""
         with contextlib.suppress(FileNotFoundError):  # the disk may have been replaced
-            await self.set_aside(number, HISTORY.removeprefix("."))
+            await self.quarantine(number, HISTORY.removeprefix("."))
 
     async def history_sizes(self) -> list[tuple[int, int]]:
         """Like `sizes`, for the segments in the history."""

@@ -161,7 +161,7 @@ class Journal(Behaviour[ToJournal]):
         registry.gauge(
             "hypercache_dist_journal_set_aside_bytes",
             "Size of quarantined journal files.",
-        ).follow(lambda: upkeep.set_aside_bytes)
+        ).follow(lambda: upkeep.quarantined_bytes)
         self._written: Final = registry.counter(
             "hypercache_dist_journal_written_bytes_total", "Bytes written to the journal."
         ).labels()
@@ -208,7 +208,7 @@ class Journal(Behaviour[ToJournal]):
                     self._behind_s(),
                     upkeep.bytes,
                     upkeep.saved.failure,
-                    upkeep.set_aside_bytes,
+                    upkeep.quarantined_bytes,
                     self._history.cut_to_s(ctx.now()),
                 )
                 ctx.answer(message, JournalStatus(*status))
@@ -302,7 +302,7 @@ class Journal(Behaviour[ToJournal]):
             again_from=upkeep.again_from,
             is_full=self._is_full,
             is_incomplete=upkeep.is_incomplete,
-            has_set_aside=upkeep.has_set_aside,
+            has_quarantined=upkeep.has_quarantined,
         )
 
     async def _look_for_lost_segments(self) -> None:
@@ -317,10 +317,10 @@ class Journal(Behaviour[ToJournal]):
         if start.begins_again:
             self._number, upkeep.again_in = 0, self._next_number
         old = (number for number in upkeep.sizes if number < self._next_number)
-        if start.sets_aside:
+        if start.quarantines:
             upkeep.aside = dict.fromkeys(old, old_ending(self._node.boot)) | upkeep.aside
-            upkeep.has_set_aside = True
-        elif start.void_journal is VoidJournal.SET_ASIDE and not upkeep.has_void_journal:
+            upkeep.has_quarantined = True
+        elif start.void_journal is VoidJournal.QUARANTINED and not upkeep.has_void_journal:
             # If there is one already, the node was never refilled, and that one has more.
             upkeep.aside = dict.fromkeys(old, old_ending(self._node.boot, VOID)) | upkeep.aside
 
@@ -330,7 +330,7 @@ class Journal(Behaviour[ToJournal]):
         if upkeep.has_void_journal and fate in (VoidJournal.DELETE, VoidJournal.HAND_OVER):
             await self._files.end_void(keeps=fate is VoidJournal.HAND_OVER)
             upkeep.has_void_journal = False
-            upkeep.set_aside_bytes = await self._files.set_aside_bytes()
+            upkeep.quarantined_bytes = await self._files.quarantined_bytes()
 
     async def _write(self, ctx: _Context, *, is_last: bool) -> bool:
         """Get the changes from the replicator, write them as one flush, and report that.
@@ -463,11 +463,11 @@ class Journal(Behaviour[ToJournal]):
     async def _delete(self, ctx: _Context) -> None:
         """Delete the segments whose states have all been saved again, the oldest first."""
         upkeep = self._upkeep
-        has_old = bool(upkeep.set_aside_bytes or upkeep.aside)
+        has_old = bool(upkeep.quarantined_bytes or upkeep.aside)
         try:
             for number in upkeep.obsolete(self._options.partitions):
                 if number in upkeep.aside:
-                    await self._files.set_aside(number, upkeep.aside[number])
+                    await self._files.quarantine(number, upkeep.aside[number])
                     upkeep.has_void_journal |= upkeep.aside.pop(number).endswith(VOID)
                 elif self._needs_history():
                     await self._history.add(number, upkeep.sizes[number], ctx.now())
@@ -479,7 +479,7 @@ class Journal(Behaviour[ToJournal]):
                 await self._history.trim(ctx.now())
             if has_old and self._node.environment.now() >= self._listed_at + SIGN_S:
                 self._listed_at = self._node.environment.now()
-                upkeep.set_aside_bytes = await self._files.set_aside_bytes()
+                upkeep.quarantined_bytes = await self._files.quarantined_bytes()
         except OSError as error:
             self._on_failure(ctx, error)
 

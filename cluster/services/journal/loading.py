@@ -85,8 +85,8 @@ async def load_journal(
     """
     sizes = await files.sizes()
     upkeep = Upkeep(dict(sorted(sizes)))
-    upkeep.set_aside_bytes = await files.set_aside_bytes()
-    upkeep.has_void_journal = bool(await files.set_aside_bytes(VOID))
+    upkeep.quarantined_bytes = await files.quarantined_bytes()
+    upkeep.has_void_journal = bool(await files.quarantined_bytes(VOID))
     if not sizes:
         return LoadedJournal(FoundJournal(), upkeep, files)
     limit = LoadedLimit(partitions, evicts_above, uncounted_bytes_max) if evicts_above else None
@@ -163,7 +163,7 @@ def _note_gaps(
         )
 
 
-async def set_journal_aside(journal: LoadedJournal) -> None:
+async def quarantine_journal(journal: LoadedJournal) -> None:
     """Rename all segments, the oldest first, so that the node starts without records.
 
     This is needed once another node has found that the journal is outdated (`peer_journals`). If
@@ -175,7 +175,7 @@ async def set_journal_aside(journal: LoadedJournal) -> None:
     found = journal.found.replay
     boot = 0 if found is None else found.boot
     for number, _ in await journal.files.sizes():
-        await journal.files.set_aside(number, old_ending(boot))
+        await journal.files.quarantine(number, old_ending(boot))
 
 
 async def _read(files: JournalFiles, number: int) -> Segment:

@@ -143,7 +143,7 @@ class MemoryFiles:
         await self._wait()
         return sorted((number, len(file.data)) for number, file in self._files.items())
 
-    async def set_aside_bytes(self, ending: str = OLD) -> int:
+    async def quarantined_bytes(self, ending: str = OLD) -> int:
         """Return the size of all files with an ending."""
         return sum(len(data) for (_, why), data in self.aside.items() if why.endswith(ending))
 
@@ -202,7 +202,7 @@ class MemoryFiles:
         await self._name(number, None)
         self.deleted.append(number)
 
-    async def set_aside(self, number: int, why: str) -> None:
+    async def quarantine(self, number: int, why: str) -> None:
         """Move a segment to `aside`, where it is not read again."""
         await self._wait()
         self.aside[number, why] = bytes(self._file(number).data)

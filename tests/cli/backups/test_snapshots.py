@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from chaos.runner.scenario import Scenario, run_simulated
-from cluster.cli.backups.restoring import read_set_aside
+from cluster.cli.backups.restoring import read_offline_journals
 from cluster.core.journal import upkeep
 from cluster.core.storage.record import has_value, value_of
 from tests.cli.backups.test_commits import copy_disk
@@ -34,7 +34,7 @@ async def snapshot(world, home, *nodes):
 
 def restored(home, *nodes):
     directories = [str(home / node) for node in nodes]
-    found = trio.run(lambda: read_set_aside(directories, b"", 0, snapshots=True))
+    found = trio.run(lambda: read_offline_journals(directories, b"", 0, snapshots=True))
     values = {k.decode(): value_of(x).decode() for k, x in found.records.items() if has_value(x)}
     return values, found
 

@@ -129,7 +129,7 @@ async def test_a_later_boot_outdates_a_journal_only_if_the_node_ran_without_it(d
         await trio.sleep(3)
         await cluster.serving("n1")
         assert life.earlier, "its peers have refused a boot"
-        assert bool(await cluster.disks["n1"].set_aside_bytes()) == (data_dir is None)
+        assert bool(await cluster.disks["n1"].quarantined_bytes()) == (data_dir is None)
 
 
 @pytest.mark.swarm
@@ -184,7 +184,7 @@ async def test_a_start_with_a_clock_that_is_ahead_hides_no_old_copy(is_old):
         await trio.sleep(3)
         await cluster.serving("n1")
         assert await cache.get_many(KEYS, consistency=ALL) == {}
-        assert bool(await cluster.disks["n1"].set_aside_bytes()) == is_old
+        assert bool(await cluster.disks["n1"].quarantined_bytes()) == is_old
 
 
 @pytest.mark.nightly

@@ -101,7 +101,7 @@ async def test_a_discarded_journal_is_kept_though_the_node_crashes_before_it_is_
         await go_on_without_n3(cluster)
         disk = cluster.disks["n3"]
         old = {number for number, _ in await disk.sizes()}
-        with patch.object(type(disk), "set_aside", side_effect=OSError(errno.EIO, "planted")):
+        with patch.object(type(disk), "quarantine", side_effect=OSError(errno.EIO, "planted")):
             await back(cluster, "n3")
             await trio.sleep(SAVED_S)
             cluster.kill("n3")

@@ -89,7 +89,7 @@ async def test_an_old_journal_gets_no_vote_through_a_relay_that_has_lost_its_dis
         async with cluster.client() as cache:
             assert await cache.get_many(KEYS, consistency=QUORUM) == {}
             assert await cache.get_many(KEYS, consistency=ALL) == {}
-        assert await cluster.disks["n3"].set_aside_bytes()
+        assert await cluster.disks["n3"].quarantined_bytes()
 
 
 async def pages_given_to_n1(cluster, boot, *, in_same_ring=True):

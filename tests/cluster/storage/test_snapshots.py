@@ -87,7 +87,7 @@ async def test_a_snapshot_from_before_a_purge_is_set_aside(event, skew_ms):
         await event(cluster)
         await restart(cluster, "n3", disk, skew_ms=skew_ms)
         assert await read(cluster) == {}
-        assert await cluster.disks["n3"].set_aside_bytes()
+        assert await cluster.disks["n3"].quarantined_bytes()
 
 
 @virtual(horizon_s=1000)
@@ -110,7 +110,7 @@ async def test_a_rolled_back_journal_does_not_vouch_for_the_writes_that_it_has_l
                 await cache.get(KEYS[0])
         await restart(cluster, "n1")
         assert await read(cluster) == NEW
-        assert not await cluster.disks["n3"].set_aside_bytes()
+        assert not await cluster.disks["n3"].quarantined_bytes()
 
 
 @pytest.mark.parametrize("purges", [pytest.param(False, marks=pytest.mark.nightly), True])
@@ -133,7 +133,7 @@ async def test_snapshots_of_different_ages_keep_the_keys_that_predate_them(purge
         for name in disks:
             await restart(cluster, name)
         assert await read(cluster) == OLD
-        assert not any([await disk.set_aside_bytes() for disk in cluster.disks.values()])
+        assert not any([await disk.quarantined_bytes() for disk in cluster.disks.values()])
 
 
 @pytest.mark.parametrize("age_s", [25, pytest.param(PURGED_S, marks=pytest.mark.nightly)])

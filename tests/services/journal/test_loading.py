@@ -298,7 +298,7 @@ async def test_segments_in_a_directory(tmp_path):
     await directory.create(12, b"d")
     assert await directory.sizes() == [(1, 3), (12, 1)]
     assert (await directory.read(1))[:] == b"abc"
-    await directory.set_aside(1, "damaged")
+    await directory.quarantine(1, "damaged")
     await directory.delete(12)
     assert await directory.sizes() == []
     assert sorted(each.name for each in tmp_path.iterdir()) == [

@@ -161,7 +161,7 @@ class DiskRecovery:
                 was_source and view.table_number == before.epoch
             )
             is_void = self._own in view.void
-            self.note_dropped(dropped, sets_aside=not is_safe_to_drop and not is_void)
+            self.note_dropped(dropped, quarantines=not is_safe_to_drop and not is_void)
             if is_void and dropped:
                 self._ledger.note_void()
                 self._may_have_lost = any(self._reports_loss.values())
@@ -176,9 +176,9 @@ class DiskRecovery:
         is_owner = view is not None and voting.confirmed and self._own not in view.void
         return VoidJournal.DELETE if is_owner and not voting.recovering_bits else VoidJournal.KEEP
 
-    def note_dropped(self, partitions: Sequence[int], *, sets_aside: bool) -> None:
+    def note_dropped(self, partitions: Sequence[int], *, quarantines: bool) -> None:
         """Tell the journal that replicas are about to be dropped, and whether to keep its files."""
-        self._ledger.note_dropped(partitions, sets_aside=sets_aside)
+        self._ledger.note_dropped(partitions, quarantines=quarantines)
 
     # ------------------------------------------------------------------ what others are told
 

@@ -124,7 +124,7 @@ class Recovery:
         if self.disk is not None:
             self.disk.enter_ring(view, before, dropped)
             if stray_records:
-                self.disk.note_dropped(dropped, sets_aside=True)
+                self.disk.note_dropped(dropped, quarantines=True)
         self._drop(dropped)
         if before is None or view.epoch != before.epoch:
             self.receiver.start_over(view.epoch)
@@ -341,7 +341,7 @@ class Recovery:
         listed = list(bits_of(partitions))
         # The journal sets its files aside if they may be the last ones with these records.
         may_be_last = keep_from is None or bool(partitions & self.disk.replicas.whole)
-        self.disk.note_dropped(listed, sets_aside=may_be_last)
+        self.disk.note_dropped(listed, quarantines=may_be_last)
         for partition in listed:
             records = table.partition(partition)
             table.drop(partition)

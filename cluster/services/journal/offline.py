@@ -30,7 +30,7 @@ _NAME: Final = re.compile(r"journal-([0-9]{10})\.([0-9a-f]{16})" + re.escape(OLD
 
 
 @attrs.frozen
-class SetAsideJournal:
+class OfflineJournal:
     """A journal that was read.
 
     Attributes:
@@ -96,7 +96,7 @@ async def merge_journal(
     newest: dict[bytes, bytes],
     trusted: int | None = None,
     salvaged: int = ALL,
-) -> tuple[SetAsideJournal, Replay | None]:
+) -> tuple[OfflineJournal, Replay | None]:
     """Merge the records of a journal into `newest`, tombstones and expired ones too.
 
     For a snapshot, `trusted` is the bitmap of the partitions to merge. Only their final state
@@ -111,9 +111,9 @@ async def merge_journal(
     heads = (segment_of(number, PagedFile(file)).head for number, file in files)
     head = next(filter(None, heads), None)
     if head is None:
-        return SetAsideJournal(str(path)), None
+        return OfflineJournal(str(path)), None
     replay = (
-        _SetAsideReplay(head.partitions, newest)
+        _QuarantineReplay(head.partitions, newest)
         if trusted is None
         else _MergingReplay(head.partitions, newest, trusted, salvaged)
     )
@@ -124,9 +124,9 @@ async def merge_journal(
         segment = following or segment
     replay.end(first)
     replay.finish()
-    until_ms = replay.until_ms if isinstance(replay, _SetAsideReplay) else replay.saved_ms
+    until_ms = replay.until_ms if isinstance(replay, _QuarantineReplay) else replay.saved_ms
     saved = next(map(SavedClusterIds.from_row, replay.state[2:3]), SavedClusterIds())
-    journal = SetAsideJournal(
+    journal = OfflineJournal(
         str(path), head.cluster, head.node_id, until_ms, replay.is_whole, saved.cluster_ids
     )
     return journal, replay
@@ -165,7 +165,7 @@ class _MergingReplay(Replay):
                 newest[key] = record
 
 
-class _SetAsideReplay(_MergingReplay):
+class _QuarantineReplay(_MergingReplay):
     """Also merges purged deletes, and the records from before the node discarded its replicas."""
 
     def __init__(self, partitions: int, newest: dict[bytes, bytes]) -> None:
