@@ -43,7 +43,7 @@ Two actors, one of which asks the other::
 
     trio.run(main)
 
-Inside, modules import only from lower layers, which the import contracts enforce. The one import
+Modules import only from the layers below their own, as listed in `.importlinter`. The one import
 cycle is in `_runtime`: a `Behaviour` gets a `Context`, which is the interface to one `Incarnation`
 of a `Cell` in an `ActorSystem`, which in turn creates cells for behaviours.
 """

@@ -94,7 +94,7 @@ def _lines(
 ) -> Iterator[str]:
     """Return the lines of the selected view of messages or decisions."""
     if args.story:
-        if not args.json:  # JSON output keeps its released rows
+        if not args.json:  # JSON output omits these rows, for backward compatibility
             boots = boots_in(args.files, errors=[])  # the streams report the same errors
             streams = [*streams, story_view.ends_of(boots, wanted)]
         story = story_view.gather(merged(streams), args.story, args.since, args.until)

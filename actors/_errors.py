@@ -7,7 +7,7 @@ their own exceptions.
 
 
 class ActorError(Exception):
-    """Base class of all `actors` errors."""
+    """Base class of the runtime's errors."""
 
 
 class AskError(ActorError):
@@ -52,7 +52,7 @@ class AskTimeout(AskError):
 class AskCycle(AskError):
     """The receiver is waiting for the sender, directly or indirectly.
 
-    Raised immediately, to avoid a deadlock. Asks from helper tasks do not count.
+    Raised immediately, to avoid a deadlock. Helper tasks block no actor, so their asks are exempt.
     """
 
     def __init__(self, asker: str, path: str) -> None:
@@ -73,7 +73,7 @@ class NotAnAsk(ActorError):
 
 
 class OfferInHandler(ActorError):
-    """A handler called `offer`, which could deadlock two full actors."""
+    """A handler called `offer`, which could deadlock two actors with full mailboxes."""
 
 
 class NoSuchActor(ActorError):
@@ -89,7 +89,7 @@ class StartFailed(ActorError):
 
 
 class RestartLimit(ActorError):
-    """A group exceeded its restart limit. The cause is the last crash."""
+    """A group exceeded its restart limit. If a crash triggered this, it is the cause."""
 
 
 class InjectedCrash(ActorError):

@@ -41,7 +41,7 @@ _GOLDEN: Final = 0x9E3779B97F4A7C15  # Fibonacci hashing (Knuth, TAOCP 3, 6.4)
 
 
 def sampled(chain: int, share: float) -> bool:
-    """Whether a trace id is in the sample. All nodes agree, and 0 always is."""
+    """Whether a trace id is sampled (0 always is). Nodes with the same `share` agree."""
     return not chain or ((chain * _GOLDEN) & _MASK) < share * (1 << 64)
 
 

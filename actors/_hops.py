@@ -52,7 +52,7 @@ class HopLog:
         ))  # fmt: skip
 
     def lead(self, subject: int, to: int, name: str = "", peer: str = "") -> None:
-        """Record that `subject` causes the subject `to`. With a name, `--handlers` lists it."""
+        """Record that `subject` causes the subject `to`. `--handlers` lists `to` if it is named."""
         self._sink((
             self._next_seq(), self.clock(), "lead", "", 0, to, subject, 0,
             name, 0, 0.0, 0.0, peer, 0,

@@ -38,9 +38,9 @@ class Kind(enum.StrEnum):
     """The kinds of trace records. Words listed after a colon are the values of `outcome`."""
 
     SEND = "send"
-    """A message was queued. `queue_len` counts user messages, including this one."""
+    """A message was accepted. `queue_len` is the user lane's length afterwards."""
     DROP = "drop"
-    """A full mailbox, or an asker that gave up: reject, drop_new, drop_old or expired."""
+    """A message was discarded: reject, drop_new, drop_old, or expired if its asker gave up."""
     DELIVER = "deliver"
     """A message was dequeued after `waited` seconds."""
     HANDLE = "handle"
@@ -161,8 +161,8 @@ class TraceLog:
             capacity: Maximum number of records, about 200 bytes each.
             clock: Returns the time in seconds.
             boot_id: Identifies this run in trace files.
-            anchor_s: Wall clock minus `trio.current_time()`, for merging files. Do not use
-                `time.monotonic()`, which differs by hours.
+            anchor_s: Wall clock minus `clock()`, for merging files. trio's clock differs from
+                `time.monotonic()` by hours.
         """
         if not 0 <= prefix <= PREFIX_MAX:
             raise ValueError(f"a trace prefix must be 0 to {PREFIX_MAX}, not {prefix}")

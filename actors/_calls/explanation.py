@@ -29,9 +29,8 @@ NEXT_ROUND_S: Final = 0.02  # likewise for a new round, which no timer would sta
 QUICK_S: Final = 0.01  # shorter times get no "cause unknown", and are omitted next to an error
 SHARE_MIN: Final = 0.1
 PARTS_MAX: Final = 3
-NETWORK_MIN_S: Final = (
-    0.1  # shorter trips are not blamed on the network: a client could miss a stall
-)
+# Shorter round trips are not blamed on the network: a client's timers can miss a stall that short.
+NETWORK_MIN_S: Final = 0.1
 UNKNOWN: Final = "(cause unknown)"
 INSIDE: Final = "inside that node"
 ROUND_TRIP: Final = "the round trip from"
@@ -160,7 +159,10 @@ def _stalls_around(call: CallStructure, end: CallEvent, line: str) -> str:
 
 
 def _concurrent_faults(call: CallStructure, end: CallEvent, line: str) -> str:
-    """List the faults active when a call failed, since nodes do not contact unreachable owners."""
+    """Describe the faults that were active when a call ended as `timeout` or `unavailable`.
+
+    They may not appear on its critical path, because nodes send nothing to unreachable owners.
+    """
     if end.record.outcome not in {"timeout", "unavailable"}:
         return ""
     places = {each.place for each in call.works.values()}
@@ -181,7 +183,7 @@ def _covers(span: CallEvent | _Leg, at_s: float) -> bool:
 
 
 def _trips(exchange: PeerExchange) -> Iterator[_Leg]:
-    """Yield each interval from a send to the next answer, ending at infinity if there is none."""
+    """Yield each round trip, from its first send to the next answer (infinity if none came)."""
     answered_s = -math.inf
     for send in exchange.sends:
         if send.end_s >= answered_s:
@@ -376,7 +378,7 @@ class _CriticalPath:
         return _Blame(peer, f"{ROUND_TRIP} {first.place}")
 
     def _holds_at(self, place: str, at_s: float, until_s: float = -math.inf) -> list[CallEvent]:
-        """Return the holds at `at_s`, except those that ended too long before `until_s`."""
+        """Return the holds at `at_s`, except those too early to explain a wait until `until_s`."""
         return [
             each
             for each in self._holds

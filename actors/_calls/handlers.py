@@ -281,7 +281,7 @@ class _Search:
             self._in_hand[record[ACTOR]] = entry
         elif kind in {"handle", "fail"}:
             self._in_hand.pop(record[ACTOR], None)
-        elif self._hops and record[OUTCOME] != "drop_old":  # that is about an older message
+        elif self._hops and record[OUTCOME] != "drop_old":  # `drop_old` is for an older message
             if texts := [_text_of(hop) for _, place, hop in self._hops if place == node]:
                 self._step_of(entry).about = list(dict.fromkeys(texts))
             self._hops = []

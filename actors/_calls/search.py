@@ -165,7 +165,7 @@ def _read(
     in_hand: dict[str, Entry] = {}  # each actor's current batch, to which its notes belong
     for entry in entries:
         record = entry[RECORD]
-        if record[KIND] in {"deliver", "handle"}:  # only `deliver` has `waited`
+        if record[KIND] in {"deliver", "handle"}:  # `handle` ends the batch: its `waited` is 0
             in_hand[record[ACTOR]] = entry
         if not record[CHAIN_ID] and record[KIND] not in OF_CALLS:
             continue

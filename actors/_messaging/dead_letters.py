@@ -85,7 +85,7 @@ class DeadLetters:
 
 @attrs.define(eq=False)
 class _Limited:
-    """Forwards one dead letter per interval and counts the rest, so that a burst floods no log."""
+    """Forwards one dead letter per interval and counts the rest, to avoid flooding the log."""
 
     callback: Callable[[DeadLetter], None]
     interval_s: float

@@ -44,7 +44,7 @@ class MailboxSpec:
     weigh: Callable[[Any], int] | None = None
     """Returns a message's weight, which is traced as `bytes`."""
     weight_max: int | None = attrs.field(default=None, validator=optional(ge(1)))
-    """Maximum total weight. An empty mailbox accepts one message of any weight."""
+    """Maximum total weight. An empty mailbox accepts any weight, so oversized messages can pass."""
 
 
 class _Wake(enum.Enum):
@@ -82,7 +82,7 @@ class Mailbox:
             spec.capacity + 1
         )
         self._control: _ControlLane | None = None
-        """Created on first use, to save memory for each idle client."""
+        """Created on first use, to save memory: every idle client connection has a mailbox."""
         # Bound once: these two run for every message.
         self._send: Callable[[Envelope], None] = self._user_in.send_nowait
         self._receive: Callable[[], Envelope | _Wake] = self._user_out.receive_nowait

@@ -33,8 +33,8 @@ ASK_TIMEOUT_S: Final = 5.0
 class Ref(Generic[M_contra]):
     """An actor's unique reference, valid across restarts.
 
-    `chain` is the trace id. `cause` defaults to the sender's current message or, in
-    `Behaviour.settled`, its last one.
+    When sending, `chain` is the trace id. `cause` defaults to the id of the sender's current
+    message or, in `Behaviour.settled`, its last one.
     """
 
     __slots__ = ("_recipient", "path")
@@ -85,8 +85,7 @@ class Ref(Generic[M_contra]):
         """Send a request and return its answer. Enclosing trio deadlines also apply.
 
         Raises:
-            AskError: The base of `AskFailed`, `AskRefused`, `ActorStopped`, `AskTimeout` and
-                `AskCycle`.
+            AskError: One of `AskFailed`, `AskRefused`, `ActorStopped`, `AskTimeout` or `AskCycle`.
         """
         asked = self._recipient
         now = asked.trace.clock()
@@ -231,7 +230,7 @@ class Recipient(Waiter):
         return None
 
     def _not_accepted(self, envelope: Envelope) -> bool:
-        """Handle a message for a full or closed mailbox; return whether it was still queued."""
+        """Handle a message for a full or closed mailbox; return whether it was queued anyway."""
         if self.mailbox.closed:
             self.dead_letter(envelope, DeadReason.ENDED)
             return False

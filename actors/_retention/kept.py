@@ -1,9 +1,9 @@
 """Decides which records of calls a node keeps.
 
 A client reports a slow call a second later, when a busy node's ring buffer has already overwritten
-it. Each node therefore keeps whatever it saw as slow or failed: calls, requests, waits and holds
-(see `is_hold`). Its `Watched` notes give its longest delays in each interval, so that a missing
-record can be interpreted. Fast calls never displace these records.
+its records. Each node therefore keeps whatever it saw as slow or failed: calls, requests, waits and
+holds (see `is_hold`). Its `Watched` notes give its longest delays in each interval, which bounds
+how slow an unrecorded request can have been. Fast calls never displace these records.
 """
 
 import itertools
@@ -120,7 +120,7 @@ class KeptCalls:
         return silence_s
 
     def sift(self) -> None:
-        """Retain the notable and pinned records in `fresh`, and discard the rest."""
+        """Empty `fresh`, keeping the story and the records of notable, pinned and open calls."""
         if self.fresh:
             block = RecordBlock(self.fresh.copy())
             times = [self._recorded_at, *self.fresh[AT::WIDTH]]
@@ -219,7 +219,7 @@ def _group_of(record: Record) -> str:
 
 
 def _delay_name(record: Record, group: str) -> str:
-    """Return a delay's name in `Watched` notes; empty for calls, which span other nodes."""
+    """Return a delay's name in `Watched` notes; empty for a call, which may be slow elsewhere."""
     if group == "call":
         return ""
     if record[KIND] == "fault":

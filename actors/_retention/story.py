@@ -25,16 +25,16 @@ class KeptStory:
     def __init__(self) -> None:
         self.dropped_until: float | None = None
         self._records: Final[dict[int, Record]] = {}
-        """By sequence number, ordered by last update."""
+        """Keyed by `_count` at their last update, in that order."""
         self._sums: Final[dict[_Subject, int]] = {}
-        """The sequence number of the latest record for each decision that has an amount."""
+        """For each decision that has an amount, the key of its latest record in `_records`."""
         self._count = 0
 
     def __iter__(self) -> Iterator[Record]:
         return iter(self._records.values())
 
     def add(self, record: Record) -> None:
-        """Keep a record, merging it with a recent one for the same decision."""
+        """Keep a record. A decision with an amount is merged with a recent one of the same kind."""
         self._count += 1
         if record[KIND] == "decision" and record[BYTES]:
             subject = _subject_of(record)

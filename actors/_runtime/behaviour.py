@@ -51,8 +51,8 @@ class Behaviour(Generic[M]):
     never_waits: ClassVar[bool] = False
     """Declares that `receive` returns None for timer and `Ref.hand_over` messages.
 
-    An idle actor then handles them in the sender's task. If `settled` must wait, it runs in the
-    actor's own task.
+    An idle actor then handles them in the timer's or sender's task. If `settled` returns a
+    coroutine, it is called again in the actor's own task.
     """
 
     async def started(self, ctx: "Context[M]") -> None:
@@ -68,7 +68,7 @@ class Behaviour(Generic[M]):
     def settled(self, ctx: "Context[M]") -> Awaitable[None] | None:
         """Run after each batch of messages, before the actor yields or waits.
 
-        Override it to send the output of several `receive` calls together. It is free otherwise.
+        Override it to send the output of several `receive` calls together.
         """
 
     async def stopping(self, ctx: "Context[M]") -> None:

@@ -81,7 +81,7 @@ class Context(Generic[M_contra]):
     async def ask(
         self, ref: Ref[T], request: Askable[T, R], *, timeout_s: float = ASK_TIMEOUT_S
     ) -> R:
-        """Like `Ref.ask`, but keep the current trace id, and the current request's deadline."""
+        """Like `Ref.ask`, with the current trace id and within the current ask's deadline."""
         envelope = ACTIVE.get().in_hand
         if envelope is None:
             return await ref.ask(request, timeout_s=timeout_s)
@@ -93,7 +93,10 @@ class Context(Generic[M_contra]):
     # Answering.
 
     def answer(self, _request: Request[R], value: R, /) -> None:
-        """Answer the current request. Raises `NotAnAsk` unless an answer is pending."""
+        """Answer the current request. The first argument only lets type checkers verify `value`.
+
+        Raises `NotAnAsk` unless an answer is pending.
+        """
         self.reply(value)
 
     def answer_later(self, _request: Request[R], /) -> Reply[R]:
@@ -183,7 +186,7 @@ class Context(Generic[M_contra]):
     def lookup(self, path: str) -> Ref[Any]:
         """Find an actor by its path, absolute or relative to this actor's parent.
 
-        Raises `NoSuchActor`.
+        Raises `NoSuchActor` if there is none.
         """
         return self._cell.system.find(path, beside=self.path)
 

@@ -4,8 +4,8 @@ The actor's task handles up to `BATCH` messages, or as many as fit in `batch_s`.
 `settled` and yields, so that other tasks do not starve. A crash is stored in `failure` instead of
 being raised, so no actor's exception reaches its supervisor's nursery.
 
-The task is shielded from outside cancellation, which makes the supervisors stop their children
-gracefully instead. An actor that exceeds its grace period is then cancelled.
+The task is shielded, so outside cancellation reaches only the supervisors, which then stop their
+children gracefully. An actor that exceeds its grace period is cancelled.
 """
 
 import math
@@ -151,7 +151,7 @@ class Incarnation:
     # Graceful stop.
 
     def request_stop(self) -> None:
-        """Stop after the current message, or cancel it when the grace period expires."""
+        """Stop after the current message. The actor is cancelled if its grace period expires."""
         if self.stopping:
             return
         self.stopping = True
@@ -170,7 +170,7 @@ class Incarnation:
             self._scope.deadline = min(self._scope.deadline, deadline)
 
     async def _stop_children(self) -> None:
-        """Stop the children, each within its own grace period, then restart the parent's."""
+        """Stop the children. This actor's own grace period starts again once they have stopped."""
         if self.group is not None:
             self._scope.deadline = self._cell.system.stop_deadline
             await self.group.shut_down()
@@ -346,7 +346,7 @@ class Incarnation:
                 self._cell.post_control(then(outcome), cause, chain, self._cell.incarnation)
             elif outcome.error is not None:
                 self.crash(outcome.error)
-        except Exception as error:  # noqa: BLE001  # `then` is the actor's code, so it crashes
+        except Exception as error:  # noqa: BLE001  # an error in `then` crashes the actor
             self.crash(error)
         finally:
             self.helpers -= 1

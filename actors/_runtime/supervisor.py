@@ -30,7 +30,7 @@ class Child(Protocol):
 
     @property
     def restart(self) -> Restart:
-        """When it is restarted."""
+        """Its restart type."""
 
     async def incarnate(self, on_ready: Callable[[], None]) -> Exception | None:
         """Run one incarnation, shielded; return the error that ended it, if there was one."""

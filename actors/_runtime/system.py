@@ -155,7 +155,7 @@ class ActorSystem:
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Start all actors, and run them until `stop` or cancellation.
 
-        Actors start in order, and always stop gracefully in reverse order. A system runs only once.
+        Actors start in order and stop in reverse, each with a grace period. A system runs once.
 
         Raises:
             StartFailed: If an actor could not start. Earlier ones are stopped.
@@ -196,7 +196,7 @@ class ActorSystem:
         """Crash an actor with `InjectedCrash`. Normal supervision applies.
 
         Raises:
-            NoSuchActor: Unless the actor is running.
+            NoSuchActor: If the actor does not exist or is not running.
         """
         cell = self.cell(path)
         if cell.state is not State.RUNNING or cell.current is None or cell.current.failure:

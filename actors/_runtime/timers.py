@@ -179,7 +179,7 @@ class Timers(TimerTable):
                 was_handled_here = self._fire(due)
 
     def _fire(self, due: Due) -> bool:
-        """Run the tick now if its actor can take it, or else queue it. Return whether it could."""
+        """Deliver a tick: inline to an idle `never_waits` actor (returning True), else by queue."""
         owner, (message, cause), trace = due.owner, due.payload, due.owner.trace
         envelope = (message, trace.new_id(), cause, 0, trace.clock(), None, 0)
         handle_now = owner.free()

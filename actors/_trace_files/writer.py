@@ -73,7 +73,8 @@ class TraceWriter:
                 always written.
             buffer_max: Maximum buffered records.
             file_bytes_max: Maximum file size.
-            threads: Use a thread, so that slow disks delay no actor. Pass False in virtual time.
+            threads: Write in a thread, so that a slow disk cannot block actors. Pass False in
+                virtual time, which cannot wait for threads.
             older_files: Rotated files to keep (`n1.older1.trace`, ...). With 0, tracing ends at the
                 size limit.
         """
@@ -210,7 +211,7 @@ class TraceWriter:
                 if self.dropped > self._dropped_noted:
                     self._write(self._file, self._packer.pack(self._note_of_dropped()))
             finally:
-                self._file.close()  # only here: a stuck thread may still be writing
+                self._file.close()  # under the lock: an abandoned thread may still be writing
 
     def _pack_slice(self) -> bytes:
         """Take up to `SLICE` records and pack them; drop them if the file is at its limit."""
@@ -313,7 +314,7 @@ def _is_vacated(path: Path, written: os.stat_result) -> bool:
 
 
 def _is_trace_or_free(path: Path) -> bool:
-    """Whether rotation may use this path. It must never move or replace other files."""
+    """Whether a path is unused, empty or a trace. Rotation must not touch any other file."""
     try:
         if not stat.S_ISREG(path.lstat().st_mode):
             return False
@@ -358,7 +359,7 @@ def _lock(file: io.FileIO) -> None:
 
 
 def write_ring(trace: TraceLog, path: str | Path) -> int:
-    """Write the buffered records to a file, and return their number."""
+    """Write the ring buffer's records to a file, and return their number."""
     records = trace.raw()
     packer = msgpack.Packer()
     with Path(path).open("wb") as file:

@@ -131,7 +131,7 @@ def _of_fault(fault: CallEvent, depth: int) -> _ShownStep:
 def tree(call: CallStructure) -> Iterator[str]:
     """Yield the steps as indented lines, followed by the explanation."""
     steps = _steps(call)
-    for each in call.decisions:  # omitted from JSON, which keeps its released rows
+    for each in call.decisions:  # JSON output omits these, for backward compatibility
         steps.append(_ShownStep(1, each.end_s, each, f"{each.record.type} {each.record.outcome}"))
     yield f"chain {call.chain:x} at {time_text(steps[0].at_s)}"
     for step in steps:

@@ -92,7 +92,7 @@ class FollowedFile:
             return False  # removed: the open file may still grow
 
     def _is_renamed(self) -> bool:
-        """Whether the open file was renamed instead of overwritten, so its rest is readable."""
+        """Whether the open file was renamed, not overwritten, and can still be read to its end."""
         assert self._file is not None
         is_same = os.path.samestat(os.fstat(self._file.fileno()), Path(self.name).stat())
         return not (is_same or self._broken)

@@ -88,7 +88,7 @@ class _Drawing:
     entries: list[Entry]
     diagram: Diagram
     arrived: set[int]
-    """Messages that were delivered, dropped or dead letters. Their `send` gets no arrow."""
+    """Messages that were delivered, dropped or dead-lettered. Their `send` gets no arrow."""
     received: set[tuple[int, str]]
     """The (cause id, node) pairs of all records."""
     nodes: set[str]

@@ -97,7 +97,7 @@ class FakeRef(Ref[Any]):
         self,
         request: Askable[Any, R],
         *,
-        timeout_s: float = ASK_TIMEOUT_S,  # noqa: ARG002  # time never advances here
+        timeout_s: float = ASK_TIMEOUT_S,  # noqa: ARG002  # the answer is immediate
         cause: int = 0,  # noqa: ARG002
         chain: int = 0,  # noqa: ARG002
     ) -> R:

@@ -57,7 +57,7 @@ class Probe(Generic[M]):
         raise AssertionError(f"no message matched within {timeout_s} s; got {self.messages}")
 
     async def wait_count(self, count: int, *, timeout_s: float = PATIENCE_S) -> list[M]:
-        """Wait for `count` messages, and return all. Raises like `wait_for`."""
+        """Return all messages once there are at least `count`. Raises like `wait_for`."""
         with trio.move_on_after(timeout_s):
             while len(self.messages) < count:
                 await self._news.wait()

@@ -280,7 +280,7 @@ def run_virtual(
 
     This seeds trio's scheduler and disables the garbage collector, whose timing varies. Derive all
     other randomness from the seed. Raises `Deadlock`, `HorizonPassed` or `Spinning` if the run is
-    stuck. Ctrl-C always raises a bare `KeyboardInterrupt`, whatever else it made fail.
+    stuck. Ctrl-C always raises a bare `KeyboardInterrupt`, even if it caused other errors.
     """
     clock = VirtualClock(horizon_s=horizon_s)
     interrupts = InterruptWatch(clock.interrupt)
