@@ -67,7 +67,7 @@ SECOND_PASS_S: Final = 1.0
 RECORDS_AT_ONCE: Final = 4
 """Maximum number of concurrent record requests, which limits the memory for their replies."""
 DIGESTS_AT_ONCE: Final = 4
-"""The same for digest requests. Their replies hold up to 8,192 sums, or 0.5 ms of work."""
+"""The same for digest requests. Their replies hold up to 8,192 sums, compared in 0.5 ms."""
 PAIRS_AT_ONCE: Final = 250
 """Pairs to compare in one slice. Each differing pair takes 2 to 3 microseconds."""
 _END_OF_SLICE: Final = 0.0
@@ -335,7 +335,7 @@ class Comparison:
         before = self._result.bytes_in
         chunks = hash_chunks(key_hashes, apart)
         todo: deque[list[int]] = deque()
-        # Start with one request: on a slow link, several large replies could time out the session.
+        # On a slow link, concurrent large replies could outlast the session before one is merged.
         at_once = 1
         while not self.full_here and (some := self._next_chunks(todo, chunks, at_once)):
             if self._result.bytes_in - before > self._limits.bytes:

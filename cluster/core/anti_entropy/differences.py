@@ -7,9 +7,9 @@ differences need no repair:
   passes. A node is repaired only if, in the second pass, it still lacks the newest version of the
   *first* pass. Any later version may itself be in flight.
 * **Purgeable records.** One node may lack an old tombstone, or a record that expired longer ago
-  than the maximum clock offset. It purged that record on proof that no owner holds anything older,
-  so nothing needs restoring. For registers the difference is still reported, because a retired
-  register is removed only when no owner holds its record (see `retired_register_gc`).
+  than the maximum clock offset. It may have purged that record, on proof that no owner holds
+  anything older, so the record is not restored. For registers the difference is still reported,
+  because a retired register is removed only when no owner holds its record (`retired_register_gc`).
 
 A comparison only adds missing records. It never removes any.
 """

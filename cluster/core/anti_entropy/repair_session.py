@@ -2,9 +2,9 @@
 
 `comparison` decides what to request next. This module sends those requests a few at a time, resends
 them until they are answered, and validates the replies. A session ends early if it times out, if
-the peer becomes unreachable or restarts, or if a reply is a refusal or invalid. It only merges
-records, so there is nothing to undo. A completed session reports which partitions were equal, and
-which of their leaves were not. That is the proof needed to purge tombstones.
+the peer is lost or restarts, if the ring changes, or on a refusal or an invalid reply. It only
+merges records, so there is nothing to undo. A completed session reports which partitions were
+equal, apart from which leaves. That is the proof needed to purge tombstones.
 
 The caller performs the returned actions and reports their results. This module does no I/O and
 reads no clock.
@@ -44,8 +44,8 @@ WINDOW: Final = 4
 """Maximum number of queries in flight."""
 DIGESTS_BYTES: Final = 2 << 20
 RECORDS_BYTES: Final = 7_000_000
-"""Transfer sizes for which progress postpones the timer. Records have an unknown size, so they get
-about half of `SESSION_S` on the slowest supported link."""
+"""Assumed transfer sizes, which limit how long progress on the link may postpone the timer. The
+size of records is unknown; `RECORDS_BYTES` takes about half of `SESSION_S` on the slowest link."""
 
 
 class RepairSession:
@@ -138,7 +138,7 @@ class RepairSession:
         return [AskPeer(request) for request in self._unanswered()]
 
     def progressed(self, now: float) -> None:
-        """Postpone resends for a limited time, since a large message makes progress on the link.
+        """Postpone resends, for a limited time, while a large message is in transit on the link.
 
         The second pass waits too. It would find that message's records missing and send them again.
         """

@@ -2,19 +2,20 @@
 
 `interval_s` is the normal maximum gap between two comparisons of a pair. The node with the lower id
 starts one after three quarters of that time. The other node starts one only if none has happened by
-the end of the interval. So a pair compares once per interval, even if one node fails to start.
+the end of the interval. So they do not duplicate work, but compare even if one fails to start.
 
-The gap shrinks, down to a sixteenth of the interval, when a peer becomes reachable, when a session
-repairs records or fails, or when partitions are marked because the peer missed a write. It doubles
-again with each comparison that repairs nothing. It also doubles if a node has no memory for the
-missing records, since comparing sooner would not help. Marks stay until a comparison completes.
+The gap shrinks, down to a sixteenth of the interval, when a session repairs records, leaves work
+over or fails, when partitions are *marked* because the peer may have missed a write, and, if hints
+are disabled, when a peer becomes reachable. It doubles again with each comparison that repairs
+nothing. It also doubles if a node has no memory for the missing records, since comparing sooner
+would not help. A mark stays until this node has started and completed a comparison.
 
-A comparison is postponed in three cases:
+Unless it is forced, a due comparison is postponed in three cases:
 
 * Hints for the peer are waiting, for up to one interval. Comparing during their replay would send
   the same records twice, just when the peer is furthest behind.
-* This node receives more data than it holds (a *burst*), for up to `BURST_GAPS` intervals. Digests
-  cost most then, and most differing records would be overwritten before their repair.
+* This node is in a write *burst* and the peer has no marks, for up to `BURST_GAPS` intervals.
+  Digests cost most then, and most differing records would be overwritten before their repair.
 * A large message to or from the peer is in transit, with the same limit. A comparison would find
   its records missing and send them again.
 
@@ -67,9 +68,9 @@ class _ComparedPeer:
     gap_s: float
     due_at: float
     compared_at: float
-    """The time of the last completed comparison, or of a check that replaced one."""
+    """When the current gap began: at a completed comparison, a check, `peer_up` or a pause."""
     session_at: float
-    """The time of the last completed comparison, not counting checks."""
+    """The time of the last completed comparison, not counting checks; initially of `peer_up`."""
     root: int | None = None
     """The root sum that both nodes had at that time; None if they differed or may differ now."""
     marked: dict[int, None] = attrs.field(factory=dict)
@@ -84,7 +85,7 @@ class RepairSchedule:
     """When to compare with each peer. Times are seconds on the node's clock.
 
     Attributes:
-        in_burst: whether this node receives more data than it holds.
+        in_burst: whether more keys changed in the last few seconds than this node has records.
         marks: number of partitions marked so far.
     """
 
@@ -322,7 +323,7 @@ class RepairSchedule:
         return self._interval_s * (LOWER_STARTS if starts else 1.0)
 
     def _first_delay_s(self, node: NodeId) -> float:
-        """Return the delay of the first comparison. Without hints, the lower id starts early."""
+        """Return the first comparison's delay. It is short for the lower id if hints are off."""
         starts = self._node_id < node and not self._patient
         return self._shortest_s if starts else self._longest_s(node)
 

@@ -10,7 +10,8 @@ A *mark* requests an early comparison of a partition in which a peer may have mi
 *root* is the digest of a whole partition. Once two nodes were found equal, each only *checks* the
 sum of their shared roots, and postpones the next session while that sum is unchanged.
 
-A crash of this actor loses only marks. The next comparison covers all partitions anyway.
+A crash of this actor aborts its sessions and loses its marks. That only delays repairs, because
+comparisons cover unmarked partitions too.
 """
 
 from collections.abc import Sequence
@@ -87,7 +88,7 @@ class _RunningSession:
     syncs: list[ForcedSync]
     """The sync requests that arrived before the session began, and so get its result."""
     their_ms: int = 0
-    """The peer's clock in its latest reply."""
+    """The peer's latest known clock reading when its last reply arrived."""
 
 
 AntiEntropyMessage: TypeAlias = ToAntiEntropy | _Wake | SumsDue
@@ -121,7 +122,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         self._syncs: Final = ForcedSyncs()
         self._decisions: Final = DecisionSums(node.trace)
         self._in_doubt: Final[set[str]] = set()
-        """Members that were unreachable, or had a session that was not clean, since last equal."""
+        """Members that were lost, differed or failed a session since they were last found equal."""
         self._limits = Limits()
         if environment.buggify("repair_does_little"):
             self._limits = BUGGIFIED_LIMITS
@@ -337,7 +338,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         self._node.spans.work("MerkleSync", now - result.took_s, now, attributes)
 
     def _trace_result(self, ctx: _Context, node: str, running: _RunningSession) -> None:
-        """Trace a session's result, unless it only confirms replicas that were not in doubt."""
+        """Trace a session's result, unless a routine session found equal replicas, as expected."""
         result = running.session.result
         add = self._decisions.add
         if result.outcome in {"clean", "settled"}:  # no differences, or they went away
@@ -467,7 +468,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
     # ------------------------------------------------------------------ forced comparisons
 
     def _on_sync(self, ctx: _Context, message: SyncNow) -> None:
-        """Force a comparison with every reachable member, and reply once the results are in."""
+        """Force a comparison with every reachable member. Reply when all end, or after `wait_s`."""
         now = ctx.now()
         view = self._ring.view
         members = [] if view is None else [each.id for each in view.everyone()]
@@ -493,5 +494,5 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
 
 
 def _sent_at_ms(heard: DigestHeard) -> int:
-    """Return the wall clock part of the hybrid clock reading in a peer's frame."""
+    """Return the wall clock part of the latest hybrid clock reading received from the peer."""
     return heard.clock >> COUNTER_BITS

@@ -1,7 +1,7 @@
 """Anti-entropy metrics: session outcomes, repaired records and marked partitions.
 
-A comparison that finds no difference increases only the counter of clean comparisons. If any other
-counter increases in an idle cluster, something is wrong.
+A comparison that finds no difference increases only the counter of clean comparisons. Any other
+counter that increases in an idle cluster is therefore worth investigating.
 """
 
 from collections.abc import Callable
