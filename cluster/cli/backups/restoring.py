@@ -91,7 +91,7 @@ class RestoredRecords:
 async def read_offline_journals(
     directories: Sequence[str], prefix: bytes, wall_ms: int, *, snapshots: bool = False
 ) -> RestoredRecords:
-    """Read all journals that are set aside in these directories, or with `snapshots` those in use.
+    """Read the quarantined journals in these directories, or with `snapshots` the active ones.
 
     Raises:
         ConfigError: a directory has none or cannot be read, or they are of several clusters.

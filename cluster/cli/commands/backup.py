@@ -1,7 +1,7 @@
 """`hypercache export` and `import`: all keys of a cluster in one file, and back.
 
-`import` also copies a running Redis. `hypercache restore` imports the records that nodes have set
-aside.
+`import` also copies a running Redis. `hypercache restore` imports quarantined records or disk
+snapshots.
 """
 
 import argparse

@@ -89,7 +89,7 @@ class Moment:
         state: `SavedState.as_rows`; empty: those of the frame before.
         ceiling: a clock reading that the tokens of locks stay below, until the next one is on the
             disk; 0: that of the frame before. It counts even if its flush does not.
-        aside: the numbers and endings of earlier segments that are still to be set aside.
+        aside: the numbers and endings of earlier segments that await quarantine.
         position: the `JournalPosition` of the flush; empty up to release 0.6.0.
     """
 

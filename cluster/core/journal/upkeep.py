@@ -114,8 +114,8 @@ class Upkeep:
         has_quarantined: see `BeginTurn`.
         end_ms: the latest wall clock in a frame of this boot; 0 until a replica is complete.
         aside: segments that are renamed in place of being deleted, with their endings.
-        quarantined_bytes: size of the files with records that were set aside.
-        has_void_journal: whether the journal of void replicas is set aside.
+        quarantined_bytes: size of the quarantined files.
+        has_void_journal: whether the journal of void replicas is quarantined.
         has_ordered: whether records of ordered databases were loaded or saved in this boot.
         saved: the last report.
     """

@@ -319,7 +319,7 @@ def _history(situation: Situation) -> Iterator[Finding]:
 
 
 def _quarantined(situation: Situation) -> Finding:
-    """Check for journals that nodes have set aside: they may have the only replicas of keys."""
+    """Check for quarantined journals: they may have the only replicas of keys."""
     nodes = situation.nodes
     sizes = {each.id: (each.status.get("disk") or {}).get("set_aside_bytes") for each in nodes}
     names = named((f"{node} ({size_text(size)})" for node, size in sizes.items() if size), ", ")

@@ -29,7 +29,7 @@ T = TypeVar("T")
 
 LOCK: Final = "lock"
 OLD: Final = ".old"
-"""The ending of files with records that were set aside."""
+"""The suffix of quarantined files."""
 VOID: Final = ".void"
 """The ending of the journal of void replicas, until the node has been refilled."""
 HISTORY: Final = ".history"
@@ -38,7 +38,7 @@ _SEGMENT: Final = re.compile(r"journal-([0-9]{10})")
 
 
 def old_ending(boot: int, kind: str = OLD) -> str:
-    """Return the ending that all segments of one journal get when it is set aside."""
+    """Return the suffix that all segments of one journal get when it is quarantined."""
     return f"{boot:016x}{kind}"
 
 

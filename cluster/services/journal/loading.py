@@ -145,7 +145,7 @@ async def _replay_all(
 def _note_gaps(
     upkeep: Upkeep, replay: Replay, damaged: set[int], warn: Callable[[str], object]
 ) -> None:
-    """Plan to save everything again if segments are missing, damaged or still to be set aside."""
+    """Plan to save everything again if segments are missing, damaged or awaiting quarantine."""
     upkeep.is_incomplete = not damaged and not replay.is_whole
     if upkeep.is_incomplete:
         warn(

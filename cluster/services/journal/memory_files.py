@@ -41,7 +41,7 @@ class MemoryFiles:
         failure: error number of each access; 0: none fails. With `errno.ENOSPC`, only writes do.
         crashes: how many crashes it has been through.
         deleted: numbers of deleted segments, in order.
-        aside: the segments that were set aside, by number and ending.
+        aside: the quarantined segments, by number and suffix.
         history: the compacted segments that are retained.
         room_bytes: the space that would be free without these.
     """

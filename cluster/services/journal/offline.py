@@ -1,4 +1,4 @@
-"""Reads the journals that nodes have set aside, or disk snapshots, and merges their records.
+"""Reads quarantined journals or disk snapshots, and merges their records.
 
 It takes no lock and changes nothing, so the nodes may run meanwhile. Unlike a node that starts, it
 also uses the states before damage: they may be the only ones that are left.
@@ -57,7 +57,7 @@ class OfflineJournal:
 
 
 def journals_in(directory: Path) -> Iterator[list[tuple[int, Path]]]:
-    """Yield the numbers and files of the segments of each journal that is set aside in a directory.
+    """Yield the numbers and files of the segments of each quarantined journal in a directory.
 
     The segments of one journal have the same boot in their names, and consecutive numbers.
 
