@@ -41,7 +41,7 @@ class VoidMember(Healthy):
     """The disk of n3 is full. It is excluded, and its journal still holds the revoked sessions."""
 
     options = {"tombstone_max_bytes": 64 << 10}  # noqa: RUF012
-    findings = ("nodes are ready", "disks keep what nodes hold")
+    findings = ("nodes are ready", "disks keep what nodes hold", "all members hold copies")
 
     async def develop(self, deployment):
         self._repair_disk = deployment.fill_disk("n3")

@@ -99,7 +99,7 @@ async def doctor(deployment):
     findings = {each["check"]: each for each in json.loads(ran.out)["findings"] if each["advice"]}
     if silent := findings.get("members answer"):
         raise Refusal(silent["advice"])
-    assert findings.keys() - {*condition.possible_findings} == {*condition.findings}
+    assert findings.keys() - {*condition.possible_findings} == {*condition.findings}, findings
     assert ran.code == any(not each["ok"] for each in findings.values())
 
 
