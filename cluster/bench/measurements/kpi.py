@@ -16,7 +16,7 @@ from cluster.bench.measurements.elastic import begin_change, farthest_share, unt
 from cluster.bench.measurements.kpi_latency import measure_latencies, rounds_for
 from cluster.bench.measurements.resilience import DEAD, DETECTOR, NO_HINTS
 from cluster.bench.nodes.noticed import check_calm, failure_rate
-from cluster.bench.nodes.stage import NODES, VALUE_BYTES, Stage, open_stage
+from cluster.bench.nodes.stage import BATCH_TIMEOUT_S, NODES, VALUE_BYTES, Stage, open_stage
 from cluster.client import connect
 
 DRAIN_S_MAX: Final = 120.0
@@ -161,7 +161,8 @@ async def measure_divergence(stage: Stage, begin: Begin) -> Figure:
     await stage.wait_states(DEAD, STATES_S)  # writes are not sent again to a dead node
     items = {f"diverged-{number}": b"d" * VALUE_BYTES for number in range(DIVERGENT)}
     addresses = [node.ws for node in stage.others]
-    async with connect(*addresses, direct=False) as coordinated:  # this client reaches all nodes
+    # A direct client would reach the partitioned node.
+    async with connect(*addresses, direct=False, timeout=BATCH_TIMEOUT_S) as coordinated:
         written = await attrs.evolve(stage, cache=coordinated).write(items, WRITE_BATCH)
     sample = written[:: max(1, len(written) // SAMPLE)]
     diverged = await stage.missing_at_victim(sample)

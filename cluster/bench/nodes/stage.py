@@ -160,7 +160,7 @@ async def open_stage(
     """
     async with (
         launch_cluster(NODES, options=options, log_dir=log_dir, node_prefix="r") as cluster,
-        connect(*cluster.addresses, timeout=CONNECT_TIMEOUT_S) as cache,
+        connect(*cluster.addresses, timeout=BATCH_TIMEOUT_S) as cache,
     ):
         load = SteadyLoad(cache, rate=rate, timeout_s=OPERATION_TIMEOUT_S)
         await load.fill()
