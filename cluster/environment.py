@@ -122,7 +122,7 @@ class _BaseEnvironment:
         seed: seed of all random streams.
         transport: the network.
         skew_ms: added to the wall clock; may be changed at any time.
-        on_call: if set, receives every completed client call, which is then not reported to nodes.
+        on_call: if set, completed client calls are passed to it instead of being reported to nodes.
     """
 
     checks_invariants = False
@@ -202,7 +202,7 @@ class RealEnvironment(_BaseEnvironment):
         self._wall_ns: Final = _wall_clock()
 
     entropy = staticmethod(os.urandom)
-    """Never derived from the seed, which would make secrets predictable."""
+    """Entropy is never derived from the seed, because that would make secrets predictable."""
 
     def wall_ms(self) -> int:
         """Return the machine's wall clock, plus skew."""
@@ -266,7 +266,7 @@ class SimulatedEnvironment(_BaseEnvironment):
         return self._wall_start_ms + int(self.now() * 1000) + self.skew_ms
 
     async def wait_until_idle(self) -> None:
-        """Wait for the host's CPU. Without one, work takes no time, so just yield."""
+        """Wait until the simulated CPU is idle. With no CPU, work is instant, so just yield."""
         if self._processor is None:
             await trio.lowlevel.checkpoint()
         else:
@@ -274,6 +274,6 @@ class SimulatedEnvironment(_BaseEnvironment):
 
 
 def random_stream(seed: int, name: str) -> random.Random:
-    """Return the generator for a seed and name: the same in every process and on every machine."""
+    """Return a generator that depends only on `seed` and `name`, not on the process or machine."""
     digest = hashlib.blake2b(f"{seed}/{name}".encode(), digest_size=_SEED_BYTES).digest()
     return random.Random(int.from_bytes(digest, "big"))  # noqa: S311 - reproducible on purpose

@@ -17,7 +17,8 @@ if __name__ == "__main__":
     # handler. Nothing needs a clean shutdown yet, so exit immediately.
     for _number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(_number, lambda *_: os._exit(0))
-    gc.disable()  # imports create no garbage, and collections would take a seventh of their time
+    # Imports create no garbage, yet collections would take a seventh of the import time.
+    gc.disable()
 
 import contextlib
 import errno
@@ -84,7 +85,7 @@ def _configure(arguments: Sequence[str]) -> Config:
     """Load the configuration, set up logging, and warn about questionable settings.
 
     Raises:
-        ConfigError: an option is invalid. The one-line message names it.
+        ConfigError: an option is invalid. The one-line message names the option.
     """
     files: list[str] = []
     limit = SystemMemory().container
@@ -114,7 +115,7 @@ def _configure(arguments: Sequence[str]) -> Config:
 async def serve(config: Config) -> int:
     """Run one node in this process until a signal stops it. Returns the exit code."""
     threading.Thread(target=use_huge_pages, name="huge pages", daemon=True).start()
-    # Until `receive_signals`, a signal ends the process immediately, even in a slow DNS lookup.
+    # Before `receive_signals`, a signal ends the process immediately, even in a slow DNS lookup.
     memory = SystemMemory()
     budget = make_budget(has_transport=config.transport is not None)
     boots = await Boots.open(config, budget, memory.for_node(config.memory_max_in))

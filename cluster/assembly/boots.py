@@ -162,9 +162,9 @@ class Boots:
         """Run the node until it is stopped, and return the `Node` of its last boot.
 
         If the wall clock was ahead in an earlier run, peers may know a higher boot id for this
-        node. The node then restarts with an id above that one. If it was already serving, it fails
-        instead, because its records are lost and its supervisor should notice. A node that was
-        fenced, or whose journal was rolled back, always restarts and keeps its journal.
+        node. The node then restarts with an even higher id. If the node was already serving, it
+        fails instead, because its records are lost and its supervisor should notice. A node that
+        was fenced, or whose journal was rolled back, always restarts and keeps its journal.
 
         Raises:
             NodeFailed: see `Node.run`.
@@ -255,7 +255,7 @@ def leaves_of(error: BaseException) -> Iterator[BaseException]:
 
 
 async def _prepare_restart(config: Config, node: Node, failure: NodeFailed, boots_left: int) -> int:
-    """Quarantine an outdated journal after a failed boot. Returns the number of boots left."""
+    """After a failed boot, quarantine the journal if it is outdated. Returns the attempts left."""
     if node.has_old_journal and node.journal is not None:
         await _quarantine_journal(config, node.journal)
     if node.is_fenced or node.is_rolled_back:

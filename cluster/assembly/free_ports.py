@@ -8,11 +8,11 @@ from cluster.net.tcp.bind import is_taken
 from cluster.parsing.values import PORT_MAX, port_of
 
 TRIED_MAX: Final = 100
-"""How many ports above a taken one to try before suggesting port 0."""
+"""How many higher port numbers to try before suggesting port 0."""
 
 
 def flags_for_taken_ports(config: Config) -> str:
-    """Return flags with a free port for each taken one, such as `--http 127.0.0.1:8947`.
+    """Return flags that replace each taken port with a free one, such as `--http 127.0.0.1:8947`.
 
     Returns an empty string if no port is taken. The node must have closed its own ports first.
     """

@@ -57,7 +57,7 @@ def members_spec(
     )
     plan = _start_plan(wiring.config, consensus, journal)
     if plan.saved_ring is not None and "failure_detector" not in wiring.absent:
-        # Do this before any client connects, so the node knows that it must compare clocks first.
+        # Set the members before any client connects, so the node knows it must compare clocks.
         wiring.environment.set_members(each.id for each in plan.saved_ring.members)
     names = [seed for seed in wiring.config.seeds if is_name(seed)]
     finders = []
@@ -92,8 +92,9 @@ def detector_spec(wiring: Wiring) -> ChildSpec:
 def _place(config: Config) -> NodePlace:
     """Return the address and seeds that a node compares to detect that its disk has moved.
 
-    The seeds are omitted if they could lead to different machines from a different host, which is
-    the case with host names, plug-ins, and loopback seeds of a node with a non-loopback address.
+    The seeds are omitted if another host could reach different machines through the same seeds.
+    That applies to host names, to plug-ins, and to loopback seeds if the node's own address is not
+    a loopback address.
     """
     address = advertised(config.advertise, config.bind)
     is_relative = any(map(is_local, config.seeds)) and not is_local(address)

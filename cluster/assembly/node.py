@@ -1,8 +1,8 @@
 """A complete node: its supervision tree, startup and shutdown.
 
 Each group in the tree restarts a crashed actor individually. The root supervisor restarts nothing,
-so a group that exceeds its restart limit stops the node. So does any crash of the replicator, which
-is a direct child of the root: all guarantees depend on the state that is lost with it.
+so a group that exceeds its restart limit stops the node. Any crash of the replicator also stops the
+node, because all guarantees depend on its state. It is therefore a direct child of the root.
 """
 
 import math
@@ -75,7 +75,7 @@ M = TypeVar("M")
 
 DRAIN_TIMEOUT_S: Final = 3.0
 REDIS_TIMEOUT_S: Final = 5.0
-"""Timeout for draining the Redis port, whose own grace period for commands is shorter."""
+"""Timeout for draining the Redis port. It exceeds the port's own grace period for commands."""
 DISCONNECT_TIMEOUT_S: Final = 4.0
 LEAVE_TIMEOUT_S: Final = 1.0
 HINTS_TIMEOUT_S: Final = 1.0
@@ -117,7 +117,7 @@ class Node:
             environment: clocks, randomness and network.
             http_listeners: listening sockets for HTTP; empty if HTTP is off.
             resp_ports: the Redis ports, if any.
-            threads: whether to use threads for file writes and DNS. Never under virtual time.
+            threads: whether to use threads for file writes and DNS. False under virtual time.
             above: a boot id that peers know for this node. The new id will be higher.
             faults: fault injection controls, or None to disable fault injection.
             identities: the known identities. By default, they are loaded according to `config`.
@@ -126,8 +126,8 @@ class Node:
             certificates: TLS certificates for HTTP and Redis. The transport gets them separately.
             journal: the journal loaded from disk, or None to keep records in memory only.
             machine: the process's memory, or None if the node shares a process or is simulated.
-            plugins: by default, they are created from `config`. The caller must also install the
-                transport plug-in in `environment`.
+            plugins: the plug-ins, created from `config` by default. The caller must also install
+                the transport plug-in in `environment`.
 
         Raises:
             ConfigError: the configuration conflicts with the journal, or an identity is invalid.
@@ -332,7 +332,7 @@ class Node:
         self.system.stop()
 
     async def _deliver_hints(self, hint_queue: Ref[ToHintQueue]) -> None:
-        """Wait briefly for hints to be delivered to reachable peers. Other hints are lost."""
+        """Wait briefly for hints to be delivered to reachable peers. Undelivered hints are lost."""
         with trio.move_on_after(HINTS_TIMEOUT_S):
             try:
                 hints = await hint_queue.ask(GetHints())
@@ -453,10 +453,11 @@ class Node:
         self.system.stop()
 
     def _on_fenced(self, peer: str, known: BootId) -> None:
-        """Restart above a fence, or above a higher boot id that peers have learned indirectly.
+        """Restart with a boot id above `known`, which `peer` has reported for this node.
 
-        In the second case, peers accept this node's connections but ignore its replies. A node that
-        is already serving keeps running, since that boot is probably another node with its id.
+        `known` is either a fence or a higher boot id that peers have learned indirectly. In the
+        second case, peers accept this node's connections but ignore its replies. A node that is
+        already serving then keeps running, since that boot is probably another node with its id.
         """
         if is_fence(known):
             self._on_outdated(
@@ -482,7 +483,7 @@ class Node:
 
 
 def _failure_message(error: StartFailed | RestartLimit) -> str:
-    """Describe a failure: the OS error at startup, or the innermost failed group and its cause."""
+    """Return the message for `NodeFailed`, based on the innermost group that failed, if any."""
     while isinstance(error.__cause__, RestartLimit):
         error = error.__cause__
     cause = error.__cause__

@@ -107,7 +107,7 @@ def ordered_spec(
             await nursery.start(client.run)
             try:
                 found = [key async for keys in keyspace.stored(prefix) for key in keys]
-            except ClusterError as error:  # the nursery would wrap it in a group
+            except ClusterError as error:  # raised below, so the nursery does not wrap it
                 found = error
             nursery.cancel_scope.cancel("the keys are listed")
         if isinstance(found, ClusterError):

@@ -220,7 +220,7 @@ class Wiring:
         return suffix is not None
 
     def log_suppressed(self) -> None:
-        """Log the repeat counts of throttled messages that have stopped. Called every minute."""
+        """Log the repeat counts of throttled messages that no longer recur. Called every minute."""
         for line, suffix in self._throttle.held(self.environment.now()):
             level, _, text = line.partition(" ")
             self.logger.log(level.upper(), "{}{}", text, suffix)
@@ -243,7 +243,10 @@ def resp_advertised(config: Config, bound: Mapping[PortKind, str]) -> dict[PortK
 
 
 def advertised(wanted: str, bound: str) -> str:
-    """Return the address to advertise: `wanted` with port 0 resolved, or `bound` if it is empty."""
+    """Return the address to advertise, which is `wanted` if set and otherwise `bound`.
+
+    Port 0 in `wanted` is replaced by the bound port.
+    """
     if not wanted:
         return bound
     host, port = parse_address(wanted)

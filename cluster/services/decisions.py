@@ -65,7 +65,7 @@ class DecisionSums:
         self._trace: Final = trace
         self._timer: Final = Timer(SumsDue())
         self._sums: Final[dict[tuple[str, str], _Sum]] = {}
-        """Keyed by phrase and peer. The timer is set whenever this is non-empty."""
+        """The sums by phrase and peer. The timer is set whenever there are any."""
 
     def add(self, ctx: Context[SumsDue], what: str, peer: str, amount: int) -> None:
         """Trace a new decision, or add a repeat to its sum. An amount of 0 is ignored."""

@@ -1,4 +1,4 @@
-"""An actor's local copies of the reachable peers and the ring, which other actors publish."""
+"""An actor's local copies of state that other actors publish: the reachable peers and the ring."""
 
 from typing import Final
 
@@ -51,7 +51,7 @@ class FollowedPeers:
 
 
 def header_of(view: RingSpec | None) -> FrameHeader:
-    """Return a frame header that identifies the ring, if any, and has no clock reading."""
+    """Return a frame header for the given ring (or for no ring), without a clock reading."""
     if view is None:
         return FrameHeader(clock=0, epoch=0, digest=0)
     return FrameHeader(clock=0, epoch=view.epoch, digest=view.digest)

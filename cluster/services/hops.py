@@ -1,8 +1,8 @@
 """Traces which work each actor message carries, for `python -m actors --handlers`.
 
-Hops are recorded only in a full trace, without sampling. Requests, rounds, deliveries and
-comparisons already have ids. A write is identified by its stamp, which hints and repairs preserve,
-so it can be linked to them on any node without adding an id to frames.
+These records, called hops, are written only to a full trace, without sampling. Requests, rounds,
+deliveries and comparisons already have ids. A write is identified by its stamp. Hints and repairs
+preserve the stamp, so they can be linked to the write on any node without an extra id in frames.
 """
 
 from collections.abc import Iterable
@@ -72,7 +72,10 @@ def read_from_client(
 
 
 def read_from_peer(hops: HopLog, peer: str, messages: Iterable[ToPeer], took_s: float) -> None:
-    """Record what a peer connection's reader forwards next. Peers never wait for a turn."""
+    """Record the messages that a peer connection's reader forwards next.
+
+    The recorded wait is always 0, because only clients have to wait for their turn.
+    """
     for message in messages:
         hops.read(_id_between_nodes(message), type(message).__name__, peer, 0.0, took_s)
 
@@ -93,14 +96,14 @@ def carry_to_client(
 
 
 def carry_to_peer(hops: HopLog, peer: str, messages: Iterable[ToPeer]) -> None:
-    """Record what the next message carries to a link, and tie hints and repairs to their writes."""
+    """Record the messages about to go to a peer, and link hints and repairs to their writes."""
     for message in messages:
         kind = type(message)
         if subject := _id_between_nodes(message):
             code = getattr(message, "refused", NOT_REFUSED)
             hops.carry(subject, _refusal(kind, code) if code else kind.__name__, peer)
         if isinstance(message, ReplicaWrite) and message.origin in _BACKGROUND:
-            delivery = next(filter(None, message.chains), subject)  # a read repair has none
+            delivery = next(filter(None, message.chains), subject)  # read repairs have no chain
             for write in write_ids(message.records):
                 hops.lead(write, delivery)
 

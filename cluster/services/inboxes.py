@@ -275,7 +275,8 @@ ToFrontDoor: TypeAlias = (
     | GetClientAddresses
 )
 
-# Only the messages sent from outside `cluster.redis`, which defines these actors' full inboxes.
+# `cluster.redis` defines the full inboxes of these two actors. Listed here are only the messages
+# that they receive from outside that package.
 
 StoreToOrdered: TypeAlias = PeerNews | PeerProgress | RingChanged | OrderedHeard | Drain
 StoreToRedisPort: TypeAlias = (

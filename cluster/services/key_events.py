@@ -57,7 +57,7 @@ def verb_of(request: Any) -> str:
 
 
 def trace_arrival(log: KeyLog, session_id: int, requests: Iterable[Any], client: str) -> None:
-    """Record which client sent the requests. They have already passed the permission check."""
+    """Record which client sent these requests, which have already passed the permission check."""
     for request in requests:
         if verb := verb_of(request):
             chain = op.chain_of(session_id, request.request_id)
@@ -95,7 +95,7 @@ def trace_changes(log: KeyLog, expiries: Mapping[bytes, int | None], wall_ms: in
 def trace_delivery(
     log: KeyLog, sender: str, write: op.ReplicaWrite, reply: NodeReply | None
 ) -> None:
-    """Record a hint, repair or write-back from a peer. Coordinators record client writes."""
+    """Record a peer's hint, repair or write-back. Client writes are left to the coordinator."""
     if event := _DELIVERIES.get(write.origin):
         outcomes = _outcomes(reply, len(write.keys))
         chain = write.chains[0] if len(write.chains) == 1 else 0
@@ -142,7 +142,7 @@ def _add(
 
 
 def _stamp(record: bytes) -> bytes:
-    """Return the stamp that clients see."""
+    """Return a record's stamp as clients see it. A bare stamp is returned unchanged."""
     return rec.value_stamp_of(record) if len(record) > STAMP_BYTES else record
 
 
@@ -182,7 +182,7 @@ def _written(stamp: bytes, expiry_ms: int | None, wall_ms: int, outcome: str = O
 
 
 def _merged(record: bytes, outcome: str) -> _Result:
-    """Describe a direct write. A rejected record may be malformed."""
+    """Describe a direct write. A rejected record may be malformed, so only its stamp is read."""
     if outcome != OK:
         return _Result(outcome, _stamp(record))
     expiry_ms = None if rec.is_tombstone(record) else rec.expiry_of(record)

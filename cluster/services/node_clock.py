@@ -1,8 +1,8 @@
 """A node's environment, with a wall clock that follows the majority of the ring members.
 
 `core.membership.agreed_time` explains the algorithm. Links and the failure detector supply other
-members' clock readings. All other code just reads `wall_ms`, except that code that creates stamps
-also checks `why_unsure`.
+members' clock readings. Other code only needs to read `wall_ms`. Code that creates stamps must also
+check `why_unsure`.
 """
 
 from collections.abc import Callable, Iterable
@@ -15,8 +15,8 @@ from cluster.environment import Environment
 
 WRONG_SHARE: Final = 0.5
 RIGHT_SHARE: Final = 0.4
-"""Fractions of the allowed offset. The local clock is reported as wrong above the first, and as
-correct again below the second. The gap prevents repeated reports for a clock near the limit."""
+"""Fractions of the allowed offset. The local clock is reported as wrong above `WRONG_SHARE`, and as
+correct again below `RIGHT_SHARE`. The gap prevents repeated reports for a clock near the limit."""
 
 MAJORITY_WAIT_S: Final = 5.0
 """How long to wait for a majority before logging that two clocks differ."""
@@ -51,7 +51,7 @@ class NodeClock:
         self.entropy: Final = environment.entropy
         self.buggify: Final = environment.buggify
         self.machine_ms: Final = environment.wall_ms
-        """The machine's uncorrected wall clock, which is what other members are sent."""
+        """The machine's uncorrected wall clock, which is the reading sent to other members."""
         self._time: Final = AgreedTime(own, offset_max_ms, environment.now, environment.wall_ms)
         self.wall_ms: Final = self._time.wall_ms
         self.asked: Final = self._time.asked
@@ -90,7 +90,8 @@ class NodeClock:
         share = RIGHT_SHARE if self._is_wrong else WRONG_SHARE
         if abs(ahead_ms) <= share * self._offset_max_ms:
             self._unsure_since = None
-            # Without a majority, nodes follow the earliest clock, which may be this wrong one.
+            # Without a majority, a small offset proves nothing: nodes then follow the earliest
+            # clock, which may be this node's wrong clock.
             if self._is_wrong and self._time.has_majority():
                 self._is_wrong = False
                 self._log("info", "the clock of this machine agrees with the other clocks again")

@@ -15,7 +15,7 @@ class Timer(Generic[M]):
     """Sends a message to its actor when it is due. Use one timer per message type.
 
     Times are in seconds on the actor's clock. The message handler must call `fired`, because `set`,
-    `set_by` and `set_after` rely on `due`. A timer that only uses `restart` can skip this.
+    `set_by` and `set_after` rely on `due`. That call is optional if only `restart` is used.
 
     Attributes:
         due: when the message is due, or None if the timer is not set.
@@ -38,7 +38,7 @@ class Timer(Generic[M]):
         if due == self.due:
             return
         if self.due is not None:
-            # Cancel first: a timer that is just postponed still wakes the node at the old time.
+            # Cancel first, because a postponed timer would still wake the node at the old time.
             ctx.cancel_timer(self._key)
             self.due = None
         if due is not None:

@@ -1,20 +1,20 @@
 """The steps of a repair session, as a generator that decides what to request next.
 
-It locates differences with the Merkle trees of both nodes, as in Dynamo (DeCandia et al., SOSP
-2007, section 4.7). Here the trees have a fixed shape, and every write updates them:
+Differences are located with the Merkle trees of both nodes, as in Dynamo (DeCandia et al., SOSP
+2007, section 4.7). Here the trees have a fixed shape, and every write updates them. The levels are:
 
     level 0  the sum of the roots of all shared partitions; if it differs, every root
     level 1  16 sums for each partition that differs
     level 2  16 leaf sums for each level 1 sum that differs
     level 3  (key hash, version) of each record in a leaf that differs
 
-It then pauses for longer than a write takes, and repeats level 3. It repairs the keys for which a
-node still lacks the newest version of the first pass (see `differences`): it pulls records that are
-newer at the peer, and pushes those that are newer here. Work beyond `Limits` is left to the next
-session.
+The comparison then pauses for longer than a write takes, and repeats level 3. A key is repaired if
+one node still lacks the newest version seen in the first pass (see `differences`). Records that are
+newer at the peer are pulled, and those that are newer here are pushed. Work beyond `Limits` is left
+to the next session.
 
-The generator yields either a list of queries, which it gets back completed, or a pause in seconds.
-`repair_session` sends the queries and validates the replies.
+The generator yields either a pause in seconds or a list of queries. `repair_session` sends the
+queries, validates the replies, and passes the completed queries back to the generator.
 
 Pauses of 0 s split the processing into slices, so that other tasks can run. One slice covers
 `PAIRS_AT_ONCE` pairs plus those of one more leaf, or the sums in `DIGESTS_AT_ONCE` replies.
@@ -67,9 +67,9 @@ SECOND_PASS_S: Final = 1.0
 RECORDS_AT_ONCE: Final = 4
 """Maximum number of concurrent record requests, which limits the memory for their replies."""
 DIGESTS_AT_ONCE: Final = 4
-"""The same for digest requests. Their replies hold up to 8,192 sums, compared in 0.5 ms."""
+"""Maximum concurrent digest requests. Their replies, up to 8,192 sums, take 0.5 ms to compare."""
 PAIRS_AT_ONCE: Final = 250
-"""Pairs to compare in one slice. Each differing pair takes 2 to 3 microseconds."""
+"""(key hash, version) pairs to compare per slice. A differing pair takes 2 to 3 microseconds."""
 _END_OF_SLICE: Final = 0.0
 """A pause of 0 s, which only ends the slice."""
 
@@ -102,7 +102,7 @@ class SessionResult:
             `invalid`, `timeout`, `lost`, `restarted` or `stopped`.
         reason: a message that explains an early end or a failed repair.
         at_ms: wall clock before the comparison began.
-        equal: partitions whose replicas are equal except for the leaves of `except_leaves`.
+        equal: partitions whose replicas are equal outside the leaves in `except_leaves`.
         except_leaves: the leaves that differed, each as partition * 256 + leaf.
         lacking_leaves: leaves in which only one node holds a purgeable register record; see
             `retired_register_gc`.
@@ -212,8 +212,9 @@ class Comparison:
         """Compare the roots of all shared partitions.
 
         Returns:
-            The partitions that differ, marked ones first, and those that may be reported as equal.
-            The latter exclude partitions that either node is recovering or lists as `hinted`.
+            Two lists: the partitions that differ, with marked partitions first, and the partitions
+            that may be reported as equal. The second list omits any partition that either node is
+            recovering or lists as `hinted`.
         """
         shared = self._geometry.shared
         request = DigestRequest(self._new_id(), ROOT_LEVEL, items=[])
@@ -244,7 +245,8 @@ class Comparison:
         self._result.their_interval_ms = theirs.interval_ms
         self._ages = self._ages.agreed(peer_purges_early=theirs.purges_early)
         self._result.purges_early = self._ages.purges_early
-        # Vary the start, or differences that need no repair could use up every session's limits.
+        # Start at a varying partition. Otherwise, the same differences that need no repair could
+        # use up the limits of every session.
         start = hash_of(b"%d" % self._result.at_ms) % max(1, len(dirty))
         rotated = [*dirty[start:], *dirty[:start]]
         return sorted(rotated, key=lambda each: each not in self._first), eligible
@@ -252,12 +254,12 @@ class Comparison:
     def _compare_sums(
         self, level: int, items: Sequence[int]
     ) -> Generator[Step, _Answered, tuple[list[int], list[int]]]:
-        """Compare the child sums of these items of a tree level.
+        """Compare the sums of the children of `items`, at the given tree level.
 
         Returns:
             The items of the next level that differ, and the items skipped because of the limit.
         """
-        most = self._limits.leaves  # each differing item contains a differing leaf
+        most = self._limits.leaves  # applies to every level, since each item found implies a leaf
         found: list[int] = []
         todo = deque(chunks_of(level, items))
         while todo and len(found) < most:
@@ -369,7 +371,7 @@ class Comparison:
     def _next_chunks(
         self, todo: deque[list[int]], chunks: Iterable[list[int]], count: int
     ) -> list[list[int]]:
-        """Return up to `count` chunks, starting with key hashes that earlier replies omitted."""
+        """Return up to `count` chunks. Key hashes omitted by earlier replies go first."""
         todo.extend(islice(chunks, max(0, count - len(todo))))
         return [todo.popleft() for _ in range(min(count, len(todo)))]
 

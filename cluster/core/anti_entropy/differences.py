@@ -7,9 +7,10 @@ differences need no repair:
   passes. A node is repaired only if, in the second pass, it still lacks the newest version of the
   *first* pass. Any later version may itself be in flight.
 * **Purgeable records.** One node may lack an old tombstone, or a record that expired longer ago
-  than the maximum clock offset. It may have purged that record, on proof that no owner holds
-  anything older, so the record is not restored. For registers the difference is still reported,
-  because a retired register is removed only when no owner holds its record (`retired_register_gc`).
+  than the maximum clock offset. That node may have purged the record after proving that no owner
+  holds anything older, so the record is not restored. For registers the difference is still
+  reported, because a retired register is removed only when no owner holds its record (see
+  `retired_register_gc`).
 
 A comparison only adds missing records. It never removes any.
 """
@@ -28,8 +29,8 @@ ABSENT: Final = b""
 """The version of a key that a node does not hold; lower than every other version."""
 
 EARLY_REPAIR_MS: Final = EARLY_AGE_MS + MESSAGE_LIFETIME_MS - 5_000
-"""Maximum age of the tombstones that are repaired between owners that purge early. It ends shortly
-before either owner can have the proof that allows a purge."""
+"""Maximum age at which a missing tombstone is restored between owners that purge early. This is
+slightly less than the earliest age at which either owner can prove that a purge is safe."""
 
 _TOMBSTONE_VERSION_BYTES: Final = STAMP_BYTES + 1
 _EXPIRING_VERSION_BYTES: Final = _TOMBSTONE_VERSION_BYTES + EXPIRY_BYTES
@@ -44,7 +45,7 @@ class PurgeAges:
     tombstone_ms: int
     """The age of a tombstone, counted from its stamp."""
     offset_ms: int
-    """The time since a record's expiry. It equals the maximum clock offset."""
+    """The age of an expired record, counted from its expiry. Equals the maximum clock offset."""
     purges_early: bool = False
     """Whether this node purges tombstones early if the other owners do; see `tombstone_gc`."""
 
@@ -104,8 +105,8 @@ def compare_pairs(
     """Compare the versions of one leaf.
 
     Returns:
-        The differing keys in hash order, omitting purgeable records that only one node holds, and
-        whether any omitted record is a register.
+        The differing keys in hash order, and a flag. Purgeable records that only one node holds are
+        omitted from the keys. The flag is True if any omitted record is a register.
     """
     held, offered = dict(own), dict(theirs)
     found: dict[int, DifferingKey] = {}

@@ -38,7 +38,7 @@ class InvalidAnswerError(CoreError):
 
 
 class OtherRingError(CoreError):
-    """Raised for results that were found under an earlier ring."""
+    """Raised if the ring has changed since a comparison's results were obtained."""
 
 
 @attrs.frozen
@@ -115,7 +115,7 @@ class Geometry:
 
     shared: Sequence[int]
     shift: int
-    """A key's hash shifted right by this is its partition."""
+    """The number of bits by which to shift a key's hash right to get its partition."""
     ring: int | None = None
     """Digest of the ring in which the partitions are shared."""
 
@@ -159,7 +159,7 @@ def check_answer(question: Question, answer: Answer, geometry: Geometry) -> None
     """Check that a reply matches its request.
 
     Raises:
-        InvalidAnswerError: it does not; the message says why.
+        InvalidAnswerError: the reply does not match. The message says why.
     """
     if isinstance(question, DigestRequest) and isinstance(answer, DigestReply):
         _check_digests(question, answer, geometry)
@@ -220,7 +220,8 @@ def _check_records(question: RecordsRequest, answer: RecordsReply) -> None:
 def is_plausible(told: Compared, shared: frozenset[int], wall_ms: int, offset_max_ms: int) -> bool:
     """Return whether a peer's report of a comparison is plausible.
 
-    It may name only shared partitions, and its time may be ahead by at most the clock offset.
+    The report may name only shared partitions. Its time must not be more than `offset_max_ms` ahead
+    of this node's clock.
 
     Args:
         told: the peer's report.

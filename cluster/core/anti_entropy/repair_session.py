@@ -2,9 +2,10 @@
 
 `comparison` decides what to request next. This module sends those requests a few at a time, resends
 them until they are answered, and validates the replies. A session ends early if it times out, if
-the peer is lost or restarts, if the ring changes, or on a refusal or an invalid reply. It only
-merges records, so there is nothing to undo. A completed session reports which partitions were
-equal, apart from which leaves. That is the proof needed to purge tombstones.
+the peer is lost or restarts, if the ring changes, or on a refusal or an invalid reply. A session
+only merges records, so there is nothing to undo. A completed session reports the partitions that
+were equal, along with any leaves in them that differed. That report is the proof needed to purge
+tombstones.
 
 The caller performs the returned actions and reports their results. This module does no I/O and
 reads no clock.
@@ -39,13 +40,15 @@ RESEND_S: Final = 1.0
 SESSION_S: Final = 30.0
 """Timeout of a whole session."""
 YIELD_S: Final = 0.3
-"""Extra pause for one node of a pair. If both start at once, it notices the other's transfer."""
+"""Extra pause before the second pass, for one node of each pair. If both nodes start a session at
+once, that node then notices the other's transfer instead of duplicating it."""
 WINDOW: Final = 4
 """Maximum number of queries in flight."""
 DIGESTS_BYTES: Final = 2 << 20
 RECORDS_BYTES: Final = 7_000_000
 """Assumed transfer sizes, which limit how long progress on the link may postpone the timer. The
-size of records is unknown; `RECORDS_BYTES` takes about half of `SESSION_S` on the slowest link."""
+real size of records is unknown, so `RECORDS_BYTES` is what the slowest supported link carries in
+about half of `SESSION_S`."""
 
 
 class RepairSession:
@@ -69,7 +72,7 @@ class RepairSession:
 
         Args:
             peer: the peer to compare with.
-            boot: its boot id; a reply from another boot ends the session.
+            boot: the peer's boot id. A reply from another boot ends the session.
             geometry: the partitions that both nodes own, ascending, and how keys map to them.
             new_id: returns ids that are unique within this node.
             now: seconds on the node's clock.
@@ -100,7 +103,7 @@ class RepairSession:
         self._open: dict[int, DigestQuery] = {}
         self._is_pausing = False
         self._timer = ResendTimer()
-        """When the pause ends, or else when the unanswered requests are resent."""
+        """Due when the current pause ends or, outside a pause, when requests must be resent."""
         self._yield_s: Final = YIELD_S if yields else 0.0
 
     # ------------------------------------------------------------------ called by the actor
@@ -140,7 +143,8 @@ class RepairSession:
     def progressed(self, now: float) -> None:
         """Postpone resends, for a limited time, while a large message is in transit on the link.
 
-        The second pass waits too. It would find that message's records missing and send them again.
+        The second pass is postponed too, because it would find that message's records missing and
+        send them again.
         """
         self._now = now
         self._timer.note_progress(now)
@@ -160,7 +164,7 @@ class RepairSession:
         return self._on_answer(answer, own=False)
 
     def on_merged(self, exchange_id: int, news: int) -> list[Action]:
-        """Record that pulled records were merged; `news` of them were new to this node."""
+        """Record the end of a merge. `news` is the number of records that were new to this node."""
         self.result.pulled += news
         return self._action_done(exchange_id)
 
@@ -195,7 +199,7 @@ class RepairSession:
     # ------------------------------------------------------------------ queries
 
     def _on_answer(self, answer: Answer, *, own: bool) -> list[Action]:
-        """Validate and store a local or remote reply. A refusal or invalid one ends the session."""
+        """Validate and store a reply. A refusal or an invalid reply ends the session."""
         query = self._open.get(answer.exchange_id)
         if self.has_ended or query is None or query.request is None:
             return []

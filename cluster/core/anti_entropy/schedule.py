@@ -2,13 +2,13 @@
 
 `interval_s` is the normal maximum gap between two comparisons of a pair. The node with the lower id
 starts one after three quarters of that time. The other node starts one only if none has happened by
-the end of the interval. So they do not duplicate work, but compare even if one fails to start.
+the end of the interval. This avoids duplicate work, without relying on one node alone.
 
-The gap shrinks, down to a sixteenth of the interval, when a session repairs records, leaves work
-over or fails, when partitions are *marked* because the peer may have missed a write, and, if hints
-are disabled, when a peer becomes reachable. It doubles again with each comparison that repairs
-nothing. It also doubles if a node has no memory for the missing records, since comparing sooner
-would not help. A mark stays until this node has started and completed a comparison.
+The gap shrinks, to as little as a sixteenth of the interval, when a session repairs records, leaves
+work unfinished or fails. It also shrinks when partitions are *marked* because the peer may have
+missed a write and, if hints are disabled, when a peer becomes reachable. The gap doubles with each
+comparison that repairs nothing. It also doubles if a node has no memory for the missing records,
+since comparing sooner would not help. A mark stays until this node completes its own comparison.
 
 Unless it is forced, a due comparison is postponed in three cases:
 
@@ -48,8 +48,9 @@ SHORTEST: Final = 1 / 16
 LOWER_STARTS: Final = 0.75
 """The fraction of the interval after which the node with the lower id starts a comparison."""
 HIGHER_STARTS: Final = 0.85
-"""The same for the node with the higher id, while its peer may rely on checks and so miss a change.
-The peer's session can still finish first, and the repair still fits into the interval."""
+"""The fraction of the interval after which the node with the higher id starts a comparison, if the
+roots were last equal. Its peer may then rely on checks, which miss changes on this node. The value
+lets a session of the peer finish first, and still leaves time to repair within the interval."""
 CHECK_EVERY: Final = 0.5
 """Time between two checks of the local root sums, as a fraction of the interval."""
 CHECK_PEERS_MIN: Final = 3
@@ -70,9 +71,9 @@ class _ComparedPeer:
     compared_at: float
     """When the current gap began: at a completed comparison, a check, `peer_up` or a pause."""
     session_at: float
-    """The time of the last completed comparison, not counting checks; initially of `peer_up`."""
+    """When the last comparison was completed, not counting checks. Starts as the `peer_up` time."""
     root: int | None = None
-    """The root sum that both nodes had at that time; None if they differed or may differ now."""
+    """The root sum that both nodes had at `session_at`. None if they may not be equal now."""
     marked: dict[int, None] = attrs.field(factory=dict)
     in_session: bool = False
     forced: bool = False
@@ -144,7 +145,7 @@ class RepairSchedule:
             peer.progress_at = now
 
     def keep(self, members: Iterable[NodeId]) -> None:
-        """Handle a new ring: drop all root sums, and the marks of unreachable non-members."""
+        """After a ring change, forget all root sums, and the marks of unreachable non-members."""
         for peer in self._peers.values():
             peer.root = None  # the shared partitions may have changed
         for node in self._marks_of_unreachable.keys() - set(members):
@@ -294,9 +295,10 @@ class RepairSchedule:
     # ------------------------------------------------------------------ gaps
 
     def _notice_pause(self, now: float) -> None:
-        """Postpone unforced comparisons after a pause of this node, since peers now replay hints.
+        """Postpone unforced comparisons if this node has just been paused.
 
-        This happens at most once in two intervals, so a node that is always late still compares.
+        Peers replay their hints after a pause. Comparisons are postponed at most once in two
+        intervals, so that a node that is always late still compares.
         """
         wake_at = self.wake_at
         late = not self._was_at_limit and wake_at is not None and now - wake_at > self._shortest_s
@@ -323,7 +325,10 @@ class RepairSchedule:
         return self._interval_s * (LOWER_STARTS if starts else 1.0)
 
     def _first_delay_s(self, node: NodeId) -> float:
-        """Return the first comparison's delay. It is short for the lower id if hints are off."""
+        """Return the delay before the first comparison with a peer.
+
+        The delay is short if hints are disabled and this node has the lower id.
+        """
         starts = self._node_id < node and not self._patient
         return self._shortest_s if starts else self._longest_s(node)
 

@@ -2,13 +2,13 @@
 
 `core.anti_entropy.schedule` decides when to compare with each peer, and
 `core.anti_entropy.repair_session` runs one comparison, called a *session*. This actor requests
-digests from the local and remote replicators. The local one merges records that are newer at the
-peer, and delivers those that are newer here. Both nodes then learn which partitions were equal,
+digests from the local and remote replicators. The local replicator merges records that are newer at
+the peer, and delivers those that are newer here. Both nodes then learn which partitions were equal,
 which allows them to purge tombstones.
 
 A *mark* requests an early comparison of a partition in which a peer may have missed a write. A
-*root* is the digest of a whole partition. Once two nodes were found equal, each only *checks* the
-sum of their shared roots, and postpones the next session while that sum is unchanged.
+*root* is the digest of a whole partition. Once two nodes have found their replicas equal, each only
+*checks* its own sum of the shared roots, and postpones the next session while the sum is unchanged.
 
 A crash of this actor aborts its sessions and loses its marks. That only delays repairs, because
 comparisons cover unmarked partitions too.
@@ -122,7 +122,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         self._syncs: Final = ForcedSyncs()
         self._decisions: Final = DecisionSums(node.trace)
         self._in_doubt: Final[set[str]] = set()
-        """Members that were lost, differed or failed a session since they were last found equal."""
+        """Peers that were unreachable, differed or failed a session since last found equal."""
         self._limits = Limits()
         if environment.buggify("repair_does_little"):
             self._limits = BUGGIFIED_LIMITS
@@ -203,7 +203,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
                 await self._carry_out(ctx, node, running.session.tick(now))
 
     async def _root_sums(self, nodes: Sequence[str]) -> dict[str, int]:
-        """Return the local sum of the roots shared with each peer, where it is available."""
+        """Return the local sum of the roots shared with each peer. Some peers may be missing."""
         shared = {node: each.shared for node in nodes if (each := self._geometry(node))}
         try:
             replicator = self._node.refs.replicator
@@ -338,7 +338,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         self._node.spans.work("MerkleSync", now - result.took_s, now, attributes)
 
     def _trace_result(self, ctx: _Context, node: str, running: _RunningSession) -> None:
-        """Trace a session's result, unless a routine session found equal replicas, as expected."""
+        """Trace a session's result, except for a routine session that found the replicas equal."""
         result = running.session.result
         add = self._decisions.add
         if result.outcome in {"clean", "settled"}:  # no differences, or they went away
@@ -415,7 +415,11 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         self._report(SyncRow(node, UNREACHABLE), self._syncs.waiting_for(node))
 
     def _on_ring(self, ctx: _Context, view: RingView) -> None:
-        """Adopt a ring. If the owners changed, stop all sessions, as their partitions are stale."""
+        """Switch to a new ring.
+
+        If the owners have changed, all sessions are stopped, because the shared partitions may
+        differ now.
+        """
         before = self._ring.view
         self._ring.use(view)
         if before is not None and before.digest == view.digest:
@@ -447,14 +451,14 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             self._mark(ctx, message.node_id, (*message.partitions, *partitions))
 
     def _on_uncertain(self, ctx: _Context, message: UncertainWrites) -> None:
-        """Mark the partitions for all members, reachable or not: any owner may lack the writes."""
+        """Mark the partitions for all peers, reachable or not, as any owner may lack the writes."""
         members = () if self._ring.view is None else self._ring.view.everyone()
         for member in members:
             if member.id != self._node.node_id:
                 self._mark(ctx, member.id, message.partitions)
 
     def _mark(self, ctx: _Context, node: str, partitions: Sequence[int]) -> None:
-        """Mark the partitions that this node shares with a peer; other owners compare the rest."""
+        """Mark the given partitions that are shared with `node`. Other owners compare the rest."""
         geometry = self._geometry(node)
         if geometry is not None:
             shared = frozenset(geometry.shared)
@@ -486,7 +490,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
     def _report(self, row: SyncRow, syncs: Sequence[ForcedSync]) -> None:
         """Pass a result to these sync requests.
 
-        Requests that arrived after the session began need a fresh one, so force that for them.
+        Requests that arrived after the session began need a new session, which is forced here.
         """
         self._syncs.report(row, syncs)
         if self._syncs.waiting_for(row.node):

@@ -11,7 +11,8 @@ from cluster.services.messages.anti_entropy import SyncRow
 UNREACHABLE: Final = "unreachable"
 UNDER_WAY: Final = "under way"
 SYNCS_MAX: Final = 64
-"""Maximum number of pending requests. Beyond it, the oldest is answered with partial results."""
+"""Maximum number of pending requests. When it is reached, a new request causes the oldest one to be
+answered with partial results."""
 
 
 @attrs.define(eq=False)
@@ -33,7 +34,7 @@ class ForcedSyncs:
     def add(
         self, reply: Reply[list[SyncRow]], until: float, peers: Iterable[str], away: Iterable[str]
     ) -> None:
-        """Add a request to compare with `peers`; those in `away` are unreachable."""
+        """Add a request that waits for `peers`. The nodes in `away` are reported as unreachable."""
         if len(self._syncs) >= SYNCS_MAX:
             self._answer(self._syncs[0])
         rows = {node: SyncRow(node, UNREACHABLE) for node in away}
@@ -44,7 +45,7 @@ class ForcedSyncs:
         return [each for each in self._syncs if node in each.waiting]
 
     def report(self, row: SyncRow, syncs: Sequence[ForcedSync]) -> None:
-        """Add a comparison's result to those of `syncs` that still wait for its peer."""
+        """Add `row` to each request in `syncs` that is still waiting for the peer `row.node`."""
         for sync in syncs:
             if row.node in sync.waiting:
                 del sync.waiting[row.node]

@@ -21,7 +21,7 @@ class DigestHeard:
 class Burst:
     """Tells `anti_entropy` that a burst of writes has begun or ended.
 
-    During a burst, a node receives more changes in about 4 s than it has records; see
+    A node is in a burst if it receives more changes in about 4 s than it has records; see
     `core.storage.merkle`.
     """
 

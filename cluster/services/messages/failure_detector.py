@@ -55,12 +55,12 @@ class MemberVerdict:
 
 @attrs.frozen
 class Leave(Request[None]):
-    """Asks the failure detector to announce this node's shutdown, and to answer when it has."""
+    """Asks the failure detector to announce this node's shutdown, and then to answer."""
 
 
 @attrs.frozen
 class IsDegraded(Request[bool]):
-    """Asks whether this node is degraded: most peers answer it late, suggesting a local fault."""
+    """Asks whether most peers answer this node late, which suggests a local fault ("degraded")."""
 
     unless_common: bool = False
     """Answer False if most peers are also degraded, which suggests a network problem instead."""

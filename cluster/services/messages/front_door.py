@@ -30,13 +30,13 @@ class PeerConnection:
     changes_ring: bool = True
     """Whether the peer's release supports ring changes."""
     keeps_hints: bool = True
-    """Whether it keeps hints for coordinators that own no replica."""
+    """Whether the peer keeps hints for coordinators that own no replica."""
     has_ordered: bool = True
-    """Whether it supports ordered databases."""
+    """Whether the peer supports ordered databases."""
     tag_max: int = 0
-    """The highest message tag that it understands; see `Hello`."""
+    """The highest message tag that the peer understands; see `Hello`."""
     knows_void: bool = True
-    """Whether it purges and recovers without the replicas of void members."""
+    """Whether the peer purges and recovers without the replicas of void members."""
 
 
 @attrs.frozen
@@ -124,7 +124,7 @@ class GetClientAddresses(Request[dict[int, str]]):
     chains: tuple[int, ...]
 
 
-@attrs.define  # created per frame, and frozen instances cost three times as much
+@attrs.define  # not frozen: one is created per frame, and frozen ones cost three times as much
 class Replies:
     """Replies for one client session, to be sent in order."""
 
@@ -147,9 +147,9 @@ ToSession: TypeAlias = Replies | CloseSlowClient
 
 @attrs.frozen
 class KeysUsed:
-    """Reports the keys of one sampled Redis request, which represents several requests.
+    """Reports the keys of a sampled Redis request, for `core.telemetry.hot_keys`.
 
-    See `core.telemetry.hot_keys`.
+    Each sample stands for several requests.
     """
 
     keys: list[bytes]

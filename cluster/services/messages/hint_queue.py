@@ -36,9 +36,10 @@ class GetHints(Request[HintStatus]):
 
 @attrs.frozen
 class WaitDrained(Request[None]):
-    """Asks `hint_queue` to answer once it has no hints for `node_id`, or none at all if None.
+    """Asks `hint_queue` to answer once it has no hints for `node_id`.
 
-    Writes that are still in flight may create more hints afterwards.
+    If `node_id` is None, it waits until there are no hints for any peer. Writes that are still in
+    flight may create more hints afterwards.
     """
 
     node_id: str | None = None

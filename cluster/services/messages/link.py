@@ -12,18 +12,18 @@ from cluster.wire.client_messages import FrameHeader
 from cluster.wire.messages import ToPeer
 
 
-@attrs.define  # created per frame, and frozen instances cost three times as much
+@attrs.define  # not frozen: one is created per frame, and frozen ones cost three times as much
 class Outgoing:
     """Messages for one peer. The link batches queued messages into frames."""
 
     header: FrameHeader
     messages: Sequence[ToPeer]
     urgent: bool = False
-    """Whether they skip ahead of queued data, as membership messages do."""
+    """Whether the messages skip ahead of queued data, as membership messages do."""
     heartbeat: bool = False
-    """Whether they come from the failure detector, which keeps sending even in an idle cluster."""
+    """Whether the messages come from the failure detector, which sends even in an idle cluster."""
     has_parts: bool = False
-    """Whether they are parts of a split message, which the link drops if a copy is still queued."""
+    """Whether these are parts of a split message. The link drops a part that is already queued."""
 
 
 @attrs.frozen
@@ -46,7 +46,7 @@ class GetIntroduction(Request[Introduction]):
 
 @attrs.frozen
 class LinkDown:
-    """The link to an address is down; it keeps dialling."""
+    """The link to an address is down. The link keeps dialling."""
 
     address: str
     reason: str

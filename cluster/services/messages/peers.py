@@ -27,17 +27,17 @@ class PeerUp:
     changes_ring: bool = True
     """Whether the peer's release supports ring changes."""
     keeps_hints: bool = True
-    """Whether it keeps hints for coordinators that own no replica."""
+    """Whether the peer keeps hints for coordinators that own no replica."""
     has_ordered: bool = True
-    """Whether it supports ordered databases."""
+    """Whether the peer supports ordered databases."""
     tag_max: int = 0
-    """The highest message tag that it understands; see `Hello`."""
+    """The highest message tag that the peer understands; see `Hello`."""
     knows_void: bool = True
-    """Whether it purges and recovers without the replicas of void members."""
+    """Whether the peer purges and recovers without the replicas of void members."""
 
     @property
     def knows_relayed_pulls(self) -> bool:
-        """Whether its release supports `RelayedRead` and `RelayedReply`."""
+        """Whether the peer's release supports `RelayedRead` and `RelayedReply`."""
         return self.tag_max >= RELAYED_REPLY_TAG
 
 
@@ -49,7 +49,7 @@ class PeerDown:
     boot: int
     reason: str
     has_left: bool = False
-    """Whether it has announced a clean shutdown."""
+    """Whether the peer has announced a clean shutdown."""
 
 
 @attrs.frozen
@@ -105,9 +105,9 @@ class MemberStatus:
     weight: float
     recovering: int
     counter: int = 0
-    """How often it has refuted a suspicion in this boot."""
+    """How many times the member has refuted a suspicion in its current boot."""
     is_owner: bool = True
-    """Whether it is a ring member. Other members coordinate requests but own no partitions."""
+    """Whether this is a ring member. Other members coordinate requests but own no partitions."""
 
 
 Members: TypeAlias = tuple[MemberStatus, ...]
@@ -151,7 +151,10 @@ class OrderedHeard:
 
 @attrs.frozen
 class SeedStandsFor:
-    """Gives `peers` a seed's resolved addresses, or the seed itself if it names one machine."""
+    """Gives `peers` the addresses that a seed's host name resolves to.
+
+    If the name refers to a single machine, `addresses` holds just the seed itself.
+    """
 
     seed: str
     addresses: Sequence[str]

@@ -23,7 +23,7 @@ class PullPartitions:
         view: the current ring.
         partitions: partitions to recover.
         moves: partitions to pull for the target ring.
-        held: the partitions in either list whose records this node mostly has already.
+        held: the partitions in either list for which this node already has most of the records.
         attempt: incremented when replicas are discarded, which invalidates earlier pulls.
         is_returning: whether this node was void, in which case one voting owner may be enough.
     """

@@ -60,7 +60,7 @@ PeerMessage: TypeAlias = (
 )
 
 
-@attrs.define  # created per frame, and frozen instances cost three times as much
+@attrs.define  # not frozen: one is created per frame, and frozen ones cost three times as much
 class ClientBatch:
     """The requests that a client connection submits in one scheduling turn."""
 
@@ -96,7 +96,7 @@ def tell_gone(replicator: Ref[ClientGone], session_id: int, connection: int) -> 
         replicator.tell_control(gone)  # the mailbox is full, but this must not be lost
 
 
-@attrs.define  # created per frame, and frozen instances cost three times as much
+@attrs.define  # not frozen: one is created per frame, and frozen ones cost three times as much
 class PeerBatch:
     """Replication messages that arrived together from one peer."""
 
@@ -238,11 +238,11 @@ class ComparedEqual:
 
     Attributes:
         node_id: the other owner.
-        at_ms: wall time on either node, in milliseconds, from before the comparison began.
+        at_ms: a wall clock reading taken on either node before the comparison began.
         partitions: partitions that were fully compared, except those that either node excludes from
             purging (`DigestReply.hinted`).
         except_leaves: the leaves that differed, each as `partition * 256 + leaf`. A leaf counts as
-            equal if one node only lacks tombstones or expired records (see
+            equal if the only differences are missing tombstones or expired records (see
             `core.replicator.purging.tombstone_gc`).
         boot: the other owner's boot, or 0 if unknown.
         told_ms: the latest known reading of the other owner's clock, or 0.
@@ -296,7 +296,7 @@ class RecordPage:
     epoch: int = 0
     """Epoch of this node's current ring, or 0 if it has none."""
     is_recovering: bool = False
-    """Whether some of its replicas may still lack keys."""
+    """Whether some of this node's replicas may still lack keys."""
     voting: int = 0
     """The partitions whose replicas vote, as a bitmap."""
 
@@ -352,7 +352,7 @@ class EvictionPage:
 
 @attrs.frozen
 class GetEvictions(Request[EvictionPage]):
-    """Asks `replicator` for the evictions after this sequence number that it still remembers."""
+    """Asks `replicator` for the evictions that it still remembers, with numbers above `after`."""
 
     after: int = 0
 
@@ -430,10 +430,10 @@ class PurgingStatus:
 
     Attributes:
         marker_bytes: memory used by tombstones, expiry markers and retired registers.
-        compared: the number of comparisons with each peer since it began sharing partitions with
-            this node. Each is weighted by the fraction of leaves that it found equal.
-        baseline_bytes: for each such peer, `marker_bytes` at the latest comparison or when this
-            node last loaded or pulled replicas, whichever was later.
+        compared: for each peer, the number of comparisons since that peer began sharing partitions
+            with this node. Each comparison is weighted by the fraction of leaves found equal.
+        baseline_bytes: for each peer in `compared`, the value of `marker_bytes` at the latest
+            comparison. If this node has loaded or pulled replicas since, the value at that time.
         is_disk_behind: whether the journal is far behind or lacks the current ring.
         is_full: whether this node has recently rejected a write for lack of memory.
     """

@@ -1,4 +1,4 @@
-"""The message with which a starting actor catches up on the state that others publish."""
+"""The message that a starting actor sends to catch up on the state that others publish."""
 
 from typing import Generic, TypeVar
 

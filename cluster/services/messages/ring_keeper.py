@@ -16,8 +16,8 @@ from cluster.core.ring.ring_spec import RingMember
 class FrameObserved:
     """Tells the ring keeper which ring a peer is using, according to a frame header.
 
-    It is sent if that ring differs from the local one, or if the peer has reported the current ring
-    after a change, so that the ring keeper stops querying it.
+    It is sent if that ring differs from the local one. It is also sent when a peer reports the
+    current ring after a change, so that the ring keeper stops querying that peer.
     """
 
     sender: str
@@ -46,7 +46,7 @@ class MemberMet:
 
 @attrs.frozen
 class RingHeard:
-    """A peer has sent its ring, not yet validated, and the boots of the bootstrap members."""
+    """A peer has sent its ring (not yet validated) and the boots of the bootstrap members."""
 
     sender: str
     view: list[Any]
@@ -81,12 +81,12 @@ class RingChanged:
     founding: tuple[tuple[str, int], ...] = attrs.field(default=(), eq=False)
     """The boots of the members at bootstrap, where known."""
     confirmed: bool = True
-    """Whether this node is known not to have used a later ring in an earlier boot. Until then, it
-    coordinates requests and accepts writes, but does not pull, and its replicas do not vote. The
-    message is sent again when this changes."""
+    """Whether this node has confirmed that none of its earlier boots used a later ring. While this
+    is False, the node coordinates requests and accepts writes, but does not pull, and its replicas
+    do not vote. The message is sent again when this changes."""
     has_bootstrapped_again: bool = False
-    """Whether this node is proven to have bootstrapped a cluster that already existed, which makes
-    its records from that period stray writes. The replicator is notified again when this
+    """Whether there is proof that this node bootstrapped a cluster that already existed. If so, its
+    records from that period are stray writes. The replicator is notified again when this
     changes."""
 
 
@@ -109,7 +109,7 @@ class TargetProgress:
     boot: int
     unsynced: int
     waits_for_disk: bool = False
-    """Whether it has pulled all of them but not yet saved them to disk."""
+    """Whether the member has pulled all its partitions but not yet saved them to disk."""
 
 
 @attrs.frozen
@@ -131,8 +131,7 @@ class RingStatus:
     waits_for: tuple[str, ...] = ()
     """Ids of unreachable nodes that must come back before the change can end."""
     obstacle: str = ""
-    """Why there is no ring yet, and what to do about it. Empty if there is one or no reason is
-    known."""
+    """Why there is no ring yet, and what to do. Empty if a ring exists or the cause is unknown."""
     waits_for_disks: tuple[str, ...] = ()
     """Ids of target members that must save their replicas to disk before the change can end."""
 
@@ -185,5 +184,5 @@ class WaitRingHeard(Request[None]):
     """Asks `ring_keeper` to answer once this node can exit without losing a ring decision.
 
     It answers immediately unless this node has left the ring. In that case it waits until a
-    majority of the ring members know, since this node may be the only one that does.
+    majority of the ring members know of that decision, which otherwise only this node might know.
     """
