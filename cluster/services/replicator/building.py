@@ -1,4 +1,4 @@
-"""Creates the replicator's components and connects them. None holds a reference to the actor."""
+"""Creates and connects the replicator's components, none of which refers back to the actor."""
 
 import attrs
 
@@ -184,8 +184,8 @@ def _build_held_replies(
 ) -> tuple[HeldReplies | None, ReservedReplies | None]:
     """Build the queue of replies that wait for the disk, and the filter that selects them.
 
-    Without a disk, neither is needed. With `--fsync-interval 0` every reply waits, so there is no
-    filter.
+    Without a disk, both are None. With `--fsync-interval 0`, the filter is None because every reply
+    must wait.
     """
     if ledger is None:
         return None, None

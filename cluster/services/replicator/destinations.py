@@ -14,7 +14,8 @@ AnswersByNode: TypeAlias = dict[str, list[ToPeer]]
 RepliesBySession: TypeAlias = dict[int, list[ClientReply | ReplicaReply]]
 
 ENDED_MAX: Final = 8192
-"""Maximum number of sessions whose closed connection is remembered: twice the mailbox capacity."""
+"""Maximum number of disconnected sessions that `ReplyRoutes` remembers. This is twice the capacity
+of the replicator's mailbox, where frames from their closed connections may still be queued."""
 
 
 class PeerLinks:
@@ -28,7 +29,7 @@ class PeerLinks:
         self.peers: Final = FollowedPeers(trace)
         self.ring: Final = FollowedRing()
         self.answers: AnswersByNode = {}
-        """Queued answers by node. The outbox replaces the dict when it takes them."""
+        """Queued answers by node. The outbox replaces this dict on each flush that has output."""
 
     def header(self) -> FrameHeader:
         """Return the frame header for messages that are sent now."""
@@ -48,8 +49,8 @@ class ReplyRoutes:
     """Routes the replies of each client session to its newest connection.
 
     A client that reconnects keeps its session. Frames from the old connection may still arrive
-    afterwards: some are still being read, and others are queued in a full mailbox and were
-    overtaken by `ClientGone`. They must not redirect replies to the closed connection.
+    afterwards, because they were still being read or because `ClientGone` overtook them in a full
+    mailbox. Such frames must not redirect replies to the closed connection.
     """
 
     def __init__(self) -> None:
@@ -67,7 +68,7 @@ class ReplyRoutes:
         return None if known is None else known[1]
 
     def heard(self, session_id: int, connection: int, reply_to: Ref[ToSession]) -> bool:
-        """Record a frame's connection. Return False if it is closed or has been replaced."""
+        """Record a frame's connection. Return False if that connection is closed or replaced."""
         known = self._open.get(session_id)
         if known is not None and known[0] >= connection:
             return known[0] == connection

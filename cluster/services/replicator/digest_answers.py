@@ -1,11 +1,11 @@
 """Maintains the replicator's digests, answers queries about them, and purges tombstones.
 
-The digests of a partition form a Merkle tree with a *root* and *leaves*. During a *burst* of writes
-they are not updated: they become *stale* and are rebuilt later.
+The digests of a partition form a Merkle tree with a *root* and *leaves*. During a *burst* of
+writes, the digests are not updated. They become *stale* and are rebuilt later.
 
 None of this runs on the request path. Queries are queued, and the stale digests that they need are
 rebuilt in slices of about 1 ms, between other messages. Deleted and expired records are checked for
-purging periodically. No timer runs while few records change and none is deleted or expires.
+purging periodically. No timer runs as long as few records change and there is nothing to purge.
 """
 
 from collections import deque
@@ -52,7 +52,7 @@ PURGE_SLICE: Final = 2_500
 """Records checked per purge slice. A slice takes 0.5 ms, or 1 ms if all are deleted or expired."""
 
 SLICE_RECORDS: Final = 1_250
-"""Work per slice of queries or rebuilding, in records read or the equivalent."""
+"""Work budget for one slice of queries or rebuilding. One unit is the cost of reading a record."""
 
 WAITING_MAX: Final = 256
 """Queue length at which further queries from peers are refused."""
@@ -258,7 +258,10 @@ class DigestAnswers:
             self._purge_timer.set_after(ctx, self._purge_interval_s())
 
     def _is_disk_behind(self) -> bool:
-        """Whether no owner may purge, because a crash here could undo a purged delete."""
+        """Whether the journal is so far behind that a crash could bring back deleted keys.
+
+        While it is, no owner may purge tombstones.
+        """
         return self._journal is not None and self._journal.is_behind(self._node.environment.now())
 
     def _is_memory_behind(self) -> bool:
@@ -266,7 +269,10 @@ class DigestAnswers:
         return limit is not None and limit.stays_behind(self._time.now)
 
     def follow_recovery(self) -> None:
-        """Add loaded and pulled markers to the baselines. Runs after each batch of changes."""
+        """Reset `PurgingStatus.baseline_bytes` during and just after loading or pulling replicas.
+
+        This runs after each batch of changes.
+        """
         is_incomplete = bool(self._voting.incomplete or self._voting.recovering_count)
         if is_incomplete or self._was_incomplete:
             self._baseline_bytes = dict.fromkeys(self._compared, self._table.marker_bytes)
@@ -322,7 +328,7 @@ class DigestAnswers:
     # ------------------------------------------------------------------ queries
 
     def answer_some(self, ctx: Context[DigestTimer]) -> None:
-        """Process queued queries for one slice. At least one of them makes progress."""
+        """Work on the queued queries for one slice. At least one query makes progress."""
         one_only = self._node.environment.buggify("digests_one_by_one")
         work_left = SLICE_RECORDS
         while self._waiting and work_left > 0:
@@ -368,7 +374,7 @@ class DigestAnswers:
         return iter(self._responder.needs(asked.asker, question))
 
     def _answer_to(self, asked: _QueuedQuery) -> DigestReply | RecordsReply | list[int]:
-        """Build the answer. For `GetDigests`, that is all roots or one partition's leaves."""
+        """Build the answer to a query. `GetDigests` gets all roots, or one partition's leaves."""
         question = asked.question
         if not isinstance(question, GetDigests):
             return self._responder.answer(asked.asker, question, asked.refused)
@@ -389,10 +395,11 @@ class DigestAnswers:
         self._enqueue(ctx, _QueuedQuery(asker="", question=asked, ring=None, answer=answer))
 
     def get_root_sums(self, ctx: Context[DigestTimer], asked: GetRootSums) -> None:
-        """Sum the roots of the partitions shared with each given peer, and answer with the sums.
+        """Answer with the sum of the root digests of the partitions shared with each given peer.
 
-        Anti-entropy skips a comparison if the sum is unchanged. A peer is therefore omitted if it
-        needs one regardless: a shared partition has stale digests or records waiting to be purged.
+        Anti-entropy skips the comparison with a peer whose sum is unchanged. If a shared partition
+        has stale digests or records waiting to be purged, the comparison must not be skipped, so
+        that peer is omitted from the answer.
         """
         self._note_new_markers()
         to_purge = self.purge.waiting(self._time.wall_ms)

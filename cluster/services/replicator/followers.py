@@ -1,8 +1,8 @@
 """Sends invalidations to *followers*: clients with a near cache. See `core.storage.changes`.
 
 Changes are batched, so that one message covers many. Followers are served a few at a time with
-pauses in between. More followers mean longer batching, which bounds the share of time spent on
-invalidations. Without followers, no timer runs and no changes are recorded.
+pauses in between. With more followers, changes accumulate for longer, which bounds the share of
+time spent on invalidations. Without followers, no timer runs and no changes are recorded.
 
 A slow follower does not delay the others. Once its session's mailbox is full, it gets a final
 `OVER` message and is unsubscribed. Its state is dropped when its connection closes.
@@ -23,13 +23,13 @@ from cluster.services.replicator.internal_messages import FollowerGone, Invalida
 from cluster.services.timer import Timer
 
 FOLLOWERS_PER_SLICE: Final = 20
-"""Followers served per slice: about 3 ms of work under a heavy write load."""
+"""Followers served per slice. A slice takes about 3 ms under a heavy write load."""
 
 PAUSE_S: Final = 0.01
 """Minimum pause between slices."""
 PAUSE_PER_FOLLOWER_S: Final = 0.001
-"""Pause per invalidation sent. Sending one takes at most a seventh of this, even under heavy
-load."""
+"""Pause for each invalidation sent in a slice. Even under heavy load, the pause is at least seven
+times as long as the sending."""
 IDLE_PAUSE_S: Final = 0.05
 """Polling interval while there are no changes."""
 
@@ -87,13 +87,14 @@ class Followers:
             self._unsent = iter(())
             return
         turn = list(islice(self._unsent, FOLLOWERS_PER_SLICE))
-        if not turn:  # all were sent: continue with the changes collected since
+        if not turn:
+            # All collected invalidations have been sent, so collect the newer changes.
             self._unsent = changes.take()
             turn = list(islice(self._unsent, FOLLOWERS_PER_SLICE))
         for session, number, changed_keys in turn:
             if session.tell(SendInvalidations(Changed(number, changed_keys))):
                 self._sent.value += 1
-            else:  # its mailbox is full: the client is too slow
+            else:  # the session's mailbox is full because the client reads too slowly
                 changes.leave(session)
                 session.tell_control(OVER)
                 self._dropped.value += 1

@@ -1,15 +1,15 @@
 """Holds replies until the data that they expose is on disk.
 
-A reply may acknowledge a write or return a value. With `--fsync-interval 0`, it is sent only after
-everything that this node held when it was created has been saved. Even a crash of all nodes then
-loses nothing that a client has seen. Requests to other nodes do not wait, because those nodes save
-the records before acknowledging them.
+A reply may acknowledge a write or return a value. With `--fsync-interval 0`, each reply waits until
+all changes made before it have been saved. Even a crash of all nodes then loses nothing that a
+client has seen. Requests to other nodes do not wait, because those nodes save the records before
+acknowledging them.
 
 With any other interval, only replies about reserved keys (`core.reserved_keys`) are held, and they
-wait only for those keys.
+wait only until those keys are saved.
 
-While the disk is busy, replies from many batches wait for the same flush. If it hangs, they are
-dropped after `HELD_MAX_S`, by which time their requests have timed out.
+While the disk is busy, replies from many batches wait for the same flush. If the disk hangs,
+replies are dropped after `HELD_MAX_S`, by which time their requests have timed out.
 
 Flushes are numbered consecutively. *Answers* go to peers, and *replies* to clients.
 """
@@ -41,7 +41,7 @@ from cluster.services.replicator.destinations import AnswersByNode, RepliesBySes
 HELD_MAX_S: Final = 60.0
 """Age at which held replies may be dropped; equal to the longest request timeout."""
 TRACED_S: Final = 0.001
-"""Minimum duration for tracing the part of a wait that is not disk I/O."""
+"""The part of a wait that is not disk I/O is traced only if it lasts at least this long."""
 STUCK_S: Final = 1.0
 """The disk counts as stuck once a reply has waited this long."""
 
@@ -87,13 +87,14 @@ class ReplyBatch:
     def requests(self) -> Iterator[tuple[int, int]]:
         """Yield the `chain` and `cause` with which to trace each answered request.
 
-        For a client's request, both are its trace id. For a peer's, they are 0 and the round id.
+        For a client's request, both values are its trace id. For a peer's request, `chain` is 0 and
+        `cause` is the round id.
         """
         for answers in self.answers.values():
             yield from ((0, each.round_id) for each in answers if isinstance(each, NodeReply))
         for session_id, replies in self.replies.items():
             for each in replies:
-                # On the direct path, a client gets the same kind of reply as a coordinator.
+                # A client on the direct path receives a `NodeReply`, just as a coordinator would.
                 number = each.round_id if isinstance(each, NodeReply) else each.request_id
                 chain = chain_of(session_id, number)
                 yield chain, chain
@@ -118,7 +119,10 @@ class HeldReplies:
         )
 
     def hold_all(self, answers: AnswersByNode, replies: RepliesBySession, now: float) -> bool:
-        """Request a flush of all changes, and hold replies for it. Return whether any are held."""
+        """Request a flush of all changes, and hold the replies until that flush completes.
+
+        Return whether any replies or answers are held.
+        """
         flush = self._ledger.next_saved
         self._ledger.await_flush(flush)
         return bool(answers or replies) and self.hold(flush, answers, replies, now)
@@ -146,8 +150,9 @@ class HeldReplies:
 class ReservedReplies:
     """Holds the replies about reserved keys, on a node that sends other replies immediately.
 
-    A round's keys are either all reserved or all ordinary, so checking the first is enough. While
-    the disk is stuck, this node coordinates without its own replicas, so its replies need not wait.
+    A round's keys are either all reserved or all ordinary, so only the first key is checked. While
+    the disk is stuck, this node coordinates requests without counting its own replicas, so its
+    replies need not wait.
 
     Attributes:
         sessions: the session ids used by this node's `ordered` actor.
@@ -161,7 +166,8 @@ class ReservedReplies:
         self._time: Final = time
         self._replicas: Final = replicas
         self._abstained: Final[set[tuple[int, int]]] = set()
-        """The (session, request id) of open requests that have only run while the disk is stuck."""
+        """The session and request ids of open requests in which the local replicas have not voted,
+        because the disk has been stuck since they began."""
         self.sessions: Final[set[int]] = set()
         self._flush = 0
         """The flush that replies to `sessions` must wait for."""
@@ -199,7 +205,8 @@ class ReservedReplies:
     def _note_output(self, output: Effects) -> None:
         """Record which flush saves the reserved keys of finished requests.
 
-        Also request a flush for keys that are being sent to other owners, so all save in parallel.
+        Also request a flush for keys that are being sent to other owners, so that all owners save
+        them in parallel.
         """
         ledger = self._ledger
         for messages in output.sends.values():
@@ -234,8 +241,8 @@ class ReservedReplies:
 def _needs_disk(message: NodeRequest) -> bool:
     """Whether the answer to a message must wait for the disk.
 
-    That applies if it counts towards a quorum for reserved keys. The ack of a background write,
-    such as a hint or a repair, does not.
+    An answer must wait if it counts towards a quorum for reserved keys. The ack of a background
+    write, such as a hint or a repair, need not wait.
     """
     if not message.keys or reserved_prefix(message.keys[0]) != PREFIX:
         return False

@@ -1,7 +1,7 @@
 """The messages that the replicator sends itself. All but `FollowerGone` come from timers.
 
 Traces and timer keys identify a message by the `__name__` of its class. The names in traces are a
-released interface, so `_traced_as` sets each class's `__name__` to the one that traces use.
+released interface, so `_traced_as` sets each class's `__name__` to its released name.
 """
 
 from collections.abc import Callable

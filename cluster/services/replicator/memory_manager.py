@@ -94,7 +94,7 @@ class MemoryManager:
         self._decisions: Final = decisions
         self.refusals: Final = refusals
         self.refusals_recorded = self.refusals.value
-        """The value of `refusals` at the last `record_refusals`, which is due when they differ."""
+        """The value of `refusals` when `record_refusals` was last called."""
         self._register_metrics(node.registry, table)
         self._expired: Final = node.registry.counter(
             "hypercache_dist_expired_total", "Values removed after their time to live."
@@ -116,7 +116,7 @@ class MemoryManager:
         ).follow(lambda: 0 if memory_limit is None else memory_limit.bytes_max)
         registry.follow(self._coordinator, _DELAYED)
         if evictor is None:
-            registry.counters(_EVICTED)  # they stay at 0
+            registry.counters(_EVICTED)  # without an evictor, these counters stay at 0
         else:
             registry.follow(evictor, _EVICTED)
 
@@ -125,7 +125,7 @@ class MemoryManager:
         self._expired.value += count
 
     def record_refusals(self, ctx: Context[SumsDue]) -> None:
-        """Add the writes that were refused since the last call to the story."""
+        """Record in the story how many writes have been refused since the last call."""
         count = int(self.refusals.value - self.refusals_recorded)
         self.refusals_recorded = self.refusals.value
         self._decisions.add(ctx, "refuses writes, as its memory is full", NO_PEER, count)

@@ -1,7 +1,7 @@
 """Measures the process's memory, and adjusts the replicator's memory limit accordingly.
 
-No timer is needed: the table grows only while messages are handled, so the replicator checks
-whether a measurement is due before each batch of changes.
+No timer is needed, because the table grows only while messages are handled. Instead, the replicator
+checks whether a measurement is due before each batch of changes.
 
 With `--memory-max`, the limit is adjusted to the actual size of the process. Without it, the node
 gets a `ContainerLimit` once its container or machine runs low on memory. A simulated node has
@@ -27,12 +27,13 @@ NEAR_INTERVAL_S: Final = 0.02
 
 INTERVAL_MAX_S: Final = 1.0
 FILLING_BYTES_PER_S: Final = 2 << 30
-"""Measuring costs as much as several requests. The next measurement therefore waits as long as the
-spare memory would last at this rate, which no node reaches, but at most `INTERVAL_MAX_S`."""
+"""A faster rate of growth than any node reaches. A measurement costs as much as several requests,
+so the next one is delayed until the spare memory could have run out at this rate. The delay is
+limited to `INTERVAL_MAX_S`."""
 
 RECOVERED_FACTOR: Final = 2
-"""To prevent flapping, the low memory warning is rearmed only once it would not fire even if the
-records were this many times larger."""
+"""Prevents the low memory warning from flapping. The warning is rearmed only when records of this
+many times the current size would not trigger it."""
 
 BUGGIFIED_INTERVAL_S: Final = 0.5
 BUGGIFIED_RATE: Final = 0.15
@@ -65,9 +66,10 @@ class MemoryWatch:
         on_size: Callable[[int], None],
         refusals: Counter,
     ) -> None:
-        """Watch the process through `machine`. If that is None, only buggify imposes a limit.
+        """Measure the process with `machine`. If `machine` is None, only buggify imposes a limit.
 
-        After each measurement, `on_size` is called with the node's size (`owners.memory_sizes`).
+        After each measurement, `on_size` is called with the node's memory size, as defined in
+        `owners.memory_sizes`.
         """
         self._refusals: Final = refusals
         self._on_size: Final = on_size
@@ -107,7 +109,7 @@ class MemoryWatch:
         self.measure_at = self._time.now + pause_s(spare)
 
     def _adapt_memory_max(self, machine: MachineMemory, limit: MemoryLimit) -> None:
-        """With `--memory-max`, apply its current value and the actual size of the process."""
+        """Update the limit from the current `--memory-max` and the actual size of the process."""
         limit.resize(machine.memory_max())
         self._charge_overhead(limit, machine.resident_bytes())
         self.measure_at = self._time.now + INTERVAL_S
@@ -128,7 +130,7 @@ class MemoryWatch:
             self._warn(text, "finds its memory running out")
 
     def _charge_overhead(self, limit: MemoryLimit, resident_bytes: int) -> None:
-        """Charge memory beyond the process's planned size to the limit, and warn once."""
+        """Count memory that the process uses beyond its plan against the limit, and warn once."""
         limit.count_waste(resident_bytes)
         if limit.wasted and not self._has_warned:
             self._has_warned = True

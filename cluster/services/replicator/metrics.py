@@ -97,7 +97,7 @@ class ReplicatorMetrics:
         self._trace: Final = node.trace
         self._path: Final = f"/{node.node_id}/replicator"
         self._redis_sessions: Final = redis_sessions
-        """The sessions of the Redis port, which records its slow commands itself."""
+        """The sessions of the Redis port. That port records its own slow commands."""
         self._requests: Final = registry.counter(
             "hypercache_dist_operations_total",
             "Requests coordinated by this node, counting a batch as one. Excludes direct requests "
@@ -148,7 +148,8 @@ class ReplicatorMetrics:
         seconds.observe(done.took_s)
         if done.took_s > SLOW_S:
             self._note_size(done)
-        # `floor_s` is the threshold for the current minute's list; a new minute resets it.
+        # `floor_s` is the threshold for the current minute's slow list, and applies only until that
+        # minute ends.
         if done.took_s > self.slow.floor_s or wall_ms >= self.slow.until_ms:
             self._note_slow(done, outcome, wall_ms)
         if outcome != OK:
@@ -161,7 +162,7 @@ class ReplicatorMetrics:
             self._failures.labels(done.op, done.level_name).value += 1
 
     def _note_size(self, done: PendingRequest) -> None:
-        """Trace the size of a slow request if it is large, since that may explain the time."""
+        """Trace the size of a slow request if it is large enough to explain the delay."""
         record_bytes = sum(len(record) for record in done.records if record)
         size_bytes = max(done.size_bytes, record_bytes)
         if size_bytes >= LARGE_BYTES:

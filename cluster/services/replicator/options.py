@@ -31,8 +31,8 @@ class ReplicatorOptions:
         tombstone_ttl_ms: minimum age at which a tombstone may be purged.
         tombstone_max_bytes: marker memory that is exempt from the memory limit.
         on_serving: called once, when a quorum is reachable for every key.
-        on_fenced: called with the peer and the fence when a peer has fenced this boot. The node
-            must then restart with a later boot id.
+        on_fenced: called when a peer has fenced this boot, with that peer's id and the fence. The
+            node must then restart with a later boot id.
         journal: tracks what was loaded from disk and what must be saved; None without a disk.
         sync_interval_ms: the anti-entropy interval; 0 if this node starts no comparisons.
         machine: measures the process's memory; None if the node is simulated or shares a process.
@@ -73,6 +73,6 @@ def buggified(settings: Settings, environment: Environment) -> Settings:
 
 
 def _requests_max(usual: Settings, environment: Environment) -> int:
-    """Return the low request limit while its buggify site is active, and the usual one after."""
+    """Return the lowered request limit while buggify applies it, and otherwise the usual limit."""
     is_site_on = environment.buggify("replicator_takes_few_requests", 1.0)
     return BUGGIFIED_REQUESTS_MAX if is_site_on else usual.requests_max()

@@ -57,8 +57,8 @@ class Pushes:
         self._anti_entropy: Final = anti_entropy
         self._under_way: dict[int, Deliver] = {}
         self.unreported: dict[str, dict[NodeId, dict[int, None]]] = {}
-        """Partitions with missed writes that could not be reported because a mailbox was full, by
-        the receiving actor's path and then by the node that missed them."""
+        """Partitions with missed writes that could not be reported because a mailbox was full. They
+        are keyed by the receiving actor's path, and then by the node that missed the writes."""
 
     def deliver(self, ctx: Context[Never], delivery: Deliver) -> None:
         """Start sending the requested records to a peer."""

@@ -76,7 +76,7 @@ class RecordQueries:
         ctx.answer(message, CountedKeys(counts, *self._state_of_replicas()))
 
     def _state_of_replicas(self) -> tuple[int, bool, int]:
-        """Return the ring epoch, whether any replica is recovering, and a bitmap of voting ones."""
+        """Return the epoch, whether any replica is recovering, and a bitmap of voting replicas."""
         view = self._routes.view
         epoch = 0 if view is None else view.epoch
         recovering = self._voting.recovering_bits
@@ -97,7 +97,7 @@ class RecordQueries:
     def merge_records(self, ctx: Context[Never], message: MergeRecords) -> None:
         """Merge records that anti-entropy has fetched from another owner."""
         view = self._routes.view
-        # The message carries the ring digest of its comparison; None accepts any ring.
+        # `message.ring` is the digest of the ring that the comparison used, or None for any ring.
         if view is None or message.ring not in {None, view.digest}:
             ctx.fail(OtherRingError("the ring has changed, so the comparison must restart"))
             return

@@ -59,11 +59,11 @@ BUGGIFIED_LATE_S: Final = 0.3
 
 
 FREED_SLICE: Final = 500
-"""Records of dropped replicas that are freed per slice: less than 1 ms of work."""
+"""Records of dropped replicas that are freed per slice. A slice takes less than 1 ms."""
 
 FREE_PAUSE_IDLE_S: Final = 0.001
 FREE_PAUSE_BUSY_S: Final = 0.01
-"""Pause between those slices on an idle node, and on one that is serving clients."""
+"""Pause between slices of freeing records, on an idle node and on a busy node."""
 
 
 _COUNTERS: Final = {
@@ -237,9 +237,9 @@ class ReplicaRecovery:
             ctx: the replicator's context.
             view: the new ring.
             founding: each member's boot when the cluster was bootstrapped, where known. A node that
-                is still in that boot has no replicas to recover.
+                has not restarted since then has no replicas to recover.
             confirmed: whether it is certain that no earlier boot of this node used a later ring.
-                Until then, the node pulls nothing and its replicas do not vote.
+                Until that is certain, the node pulls nothing and its replicas do not vote.
         """
         dropped_before = self.recovery.counters.copies_dropped
         quarantined_before = len(self.recovery.stray_writes.aside)
@@ -284,7 +284,7 @@ class ReplicaRecovery:
             self._stray_timer.set_after(ctx, self.recovery.stray_writes.pause_s)
 
     def forward_stray_writes(self, ctx: Context[RecoveryTimer]) -> None:
-        """Forward the next batch of stray writes, and schedule the one after it."""
+        """Forward one batch of stray writes, and schedule the next batch."""
         self._stray_timer.fired()
         are_unproven = bool(self.recovery.stray_writes.aside)
         given_up = self.recovery.stray_writes.advance()
@@ -340,7 +340,7 @@ class ReplicaRecovery:
         if view is None or not view.is_changing or not self.voting.confirmed:
             return
         settings = self._coordinator.settings
-        # The announcer also counts replicas that are complete in memory, but not on the disk.
+        # The announcer's count includes replicas that have been pulled but are not yet on disk.
         unsynced = self.recovery.announcer.unsynced.bit_count()
         waits_for_disk = unsynced > 0 and not self.voting.unsynced
         self._forward_progress(
@@ -369,7 +369,7 @@ class ReplicaRecovery:
     # ------------------------------------------------------------------ pages and verdicts
 
     def merge_page(self, message: MergePage) -> None:
-        """Merge a page that the rebalancer has pulled, and tell it the outcome."""
+        """Merge a pulled page, and report the outcome to the rebalancer."""
         failure = self._dispatcher.merge_page(message.node_id, message.page, message.epoch)
         if (log := self._node.trace.keys) and not failure:
             page = message.page
@@ -413,7 +413,7 @@ class ReplicaRecovery:
         self._on_change()
 
     def _is_outdated(self, message: PartitionsPulled) -> bool:
-        """Whether the ring has changed, or replicas were discarded, since these were pulled."""
+        """Whether the ring has changed or replicas were discarded since the pull began."""
         if self._view is None:
             return True
         return message.epoch != self._view.epoch or message.attempt != self.recovery.attempt
@@ -432,8 +432,8 @@ class ReplicaRecovery:
     def check_void_members(self, ctx: Context[RecoveryTimer]) -> None:
         """Ask void members to return if this node is impaired or cannot reach another member.
 
-        While a member is void, quorums cannot tolerate another failure, and the void member cannot
-        detect either condition itself.
+        While a member is void (excluded after a long absence), quorums cannot tolerate another
+        failure. This node must ask, because the void member cannot detect either condition itself.
         """
         view, routes, time = self._view, self._coordinator.routes, self._coordinator.time
         assert view is not None, "a ring has set the timer"
@@ -517,7 +517,7 @@ class ReplicaRecovery:
         return answers
 
     def _tell_peer_has_ring(self, peer: str) -> None:
-        """Tell the ring keeper that a peer has the current ring, so it stops asking that peer."""
+        """Tell the ring keeper that a peer has the current ring and need not be asked again."""
         view = self._view
         if view is not None and view.founded:  # the bootstrap ring is not tracked
             self._keeper.tell(FrameObserved(peer, view.epoch, view.digest))

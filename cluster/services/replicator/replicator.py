@@ -93,7 +93,7 @@ from cluster.services.replicator.replica_recovery import ReplicaRecovery
 
 
 class _Phase(Enum):
-    """The state of the current batch of messages. It only advances, until `settled` resets it."""
+    """The phase of the current batch of messages. It only moves forward until `settled` runs."""
 
     IDLE = auto()
     """No message has been handled yet, so `BatchTime` still refers to the previous batch."""
@@ -141,10 +141,12 @@ class Replicator(Behaviour[ReplicatorMessage]):
     """The actor that owns the records and coordinates requests."""
 
     batch_s = FINISHING_S / IDLE_WAITS
-    """The ports start a new cycle of client work after at most `IDLE_WAITS` passes of the event
-    loop. With batches of this length, the replicator has by then either finished the previous
-    cycle, or taken so long that the next one shrinks. With shorter batches, a flood of client
-    requests would pile up in its mailbox, ahead of peer messages."""
+    """The time limit for one batch of messages.
+
+    The ports start a new cycle of client work after at most `IDLE_WAITS` passes of the event loop.
+    With this limit, the replicator has by then either finished the previous cycle, or taken so long
+    that the ports make the next cycle smaller. With shorter batches, a flood of client requests
+    would pile up in the replicator's mailbox, ahead of peer messages."""
 
     def __init__(self, node: NodeContext, coordinator: Coordinator, parts: ReplicatorParts) -> None:
         self._node: Final = node
@@ -179,7 +181,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
             now = ctx.now()
             self._time.now = now
             self._time.wall_ms = self._node.environment.wall_ms(now)
-        # A `ClientBatch` may hold only direct reads, so `serve` decides whether to call this.
+        # A `ClientBatch` may consist only of direct reads, which change nothing. `clients.serve`
+        # therefore calls `_before_change` itself when needed.
         if type(message) is not ClientBatch:
             self._before_change()
         parts = self._parts
@@ -325,8 +328,9 @@ class Replicator(Behaviour[ReplicatorMessage]):
             if self._parts.journal is not None:  # a read may wait for changes of an earlier batch
                 self._parts.journal.answer_question(ctx)
             return
-        while self._coordinator.flush():  # true while large writes remain to be applied here
-            self._parts.outbox.flush(ctx)  # so that the other owners apply them in parallel
+        while self._coordinator.flush():
+            # Send large writes before applying them here, so that all owners work in parallel.
+            self._parts.outbox.flush(ctx)
         if self._idle_waiters:
             self._coordinator.send_background_work()  # the node is shutting down
         self._parts.outbox.flush(ctx)
@@ -341,8 +345,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
     def _restore(self, ctx: _Context, journal: JournalExchange) -> None:
         """Restore the last saved ring, as if the ring keeper had sent it.
 
-        The node compares it with the next ring that it receives to determine which replicas on its
-        disk are still valid. The journal must not save anything before this.
+        Comparing the saved ring with the next ring shows which replicas on the disk are still
+        valid. The journal must not save anything until the ring has been restored.
         """
         last_ring = journal.last_ring()
         if last_ring is not None:
@@ -352,7 +356,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
         journal.allow_flushes()
 
     def _before_change(self) -> None:
-        """Enter the CHANGING phase, and first update the memory limit if that is due."""
+        """Enter the CHANGING phase, and run the memory checks that are due before any change."""
         if self._phase is _Phase.CHANGING:
             return
         self._phase = _Phase.CHANGING

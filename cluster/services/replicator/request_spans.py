@@ -46,7 +46,7 @@ from cluster.core.values import Level
 from cluster.services.spans import Spans
 
 OPEN_MAX: Final = 10_000
-"""Maximum number of open request spans. Further requests get none."""
+"""Maximum number of open request spans. Further requests get no span."""
 
 SYSTEM: Final = "hypercache"
 """The database system name that spans report to OpenTelemetry."""
@@ -105,7 +105,7 @@ class RequestSpans:
                     messages[at] = attrs.evolve(message, traces=traces)
 
     def _context_of_call(self, request: _OpenRequest | None, node: str, now: float) -> bytes:
-        """Return the context of a request's span for a node, starting it if needed.
+        """Return the context of the span for a request's call to `node`. Start the span if needed.
 
         The context is empty if the request is not traced.
         """

@@ -1,6 +1,7 @@
 """The coordinator's read path: queries enough owners, and compares their records.
 
-Invariant: at QUORUM or ALL, a read returns a record only once a quorum has it or a newer one.
+Invariant: at QUORUM or ALL, a read returns a record only once a quorum holds that record or a newer
+record of the same key.
 
 Example: at QUORUM with three owners, n1 reads its own replica and queries n2. If they agree, the
 read is complete. If n2 has a newer record, n1 writes it back to a quorum before answering.
@@ -12,7 +13,7 @@ read is complete. If n2 has a newer record, n1 writes it back to a quorum before
   answer is late, another owner is queried within a budget (`hedging`), so that a slow or hung
   replica does not stall the read.
 * A write that cannot guess its stamp also starts here (ASKING_FIRST, `stamps_only`). It reads the
-  owners' highest stamps, and continues as `WriteFinal` once the clock has observed them.
+  owners' highest stamps, and continues as `WriteFinal` once the clock has advanced past them.
 """
 
 from collections.abc import Mapping, Sequence
@@ -74,7 +75,8 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             groups: the indices of the keys to read, by partition group.
             may_mix: whether keys with different owners may share a round.
         """
-        if not request.records:  # otherwise keep the results of its earlier rounds
+        # A request that is submitted again keeps the results of its earlier rounds.
+        if not request.records:
             request.records = [None] * len(request.keys)
         routed = self._admitted(request, groups)
         bytes_max = self._settings.round_bytes_max
@@ -109,7 +111,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             if route.current_only is not None and request.level == Level.ONE:
                 # During a ring change, any one of the current owners satisfies ONE.
                 route = route.current_only
-            if self._replicas.is_disk_stuck:  # a stuck disk removes the local vote on reserved keys
+            if self._replicas.is_disk_stuck:  # the local replica must not vote on reserved keys
                 route = self._replicas.route_for(request.keys[0], route)
             if route.serves[request.level]:
                 found.append((route, indices))
@@ -158,7 +160,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             return
         self._ask_first_owners(round_)
         self._rounds.open(round_)
-        # The local replica may have lost its vote since `submit`.
+        # The local replica may have stopped voting since `submit` checked the route.
         if round_.refused or round_.joint:
             self._fail_if_quorum_impossible(round_)
 
@@ -166,8 +168,8 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         """Ask as many owners as the round still needs, and schedule a hedge if others remain."""
         now = self._time.now
         others = self._rounds.peer_latency.order(self._others(round_), self._turns.next(now))
-        # A reread first asks the owners that refused its write-back. Without their newer record, it
-        # could keep finding the same stale one.
+        # A reread first asks the owners that refused its write-back, because they have a newer
+        # record. Otherwise it could keep finding the same stale record.
         refusers = round_.parts[0].request.refusers
         if refusers:
             others = sorted(others, key=lambda node: node not in refusers)
@@ -175,7 +177,8 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         if round_.joint is None:
             first = others[: round_.need - len(round_.answers)]
         elif awaits_refuser:
-            first = others[:1]  # wait for it, or the others could form a quorum without it
+            # Ask only the owner that refused, so that the others cannot form a quorum without it.
+            first = others[:1]
         else:  # during a ring change, the read needs quorums of the current and target owners
             answered = self._settings.node_id if round_.answers else None
             recovering = self._routes.of_key(round_.keys[0]).recovering
@@ -237,7 +240,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         self._fail_if_quorum_impossible(round_)
 
     def on_answer(self, round_: ReadRound, sender: NodeId, reply: NodeReply) -> bool:
-        """Count an answer, and finish the round if it is complete. Return False if invalid."""
+        """Count an answer, and finish the round if complete. Return whether the answer is valid."""
         if not isinstance(reply, ReplicaReadReply) or sender not in round_.asked:
             return False
         if not round_.awaits(sender) or reply.after != round_.covered(sender):
@@ -258,7 +261,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             self._rounds.peer_latency.answered(sender, took_s)
             self._hedging.answered(took_s)
         if not round_.answer(sender, reply, self._time.wall_ms):
-            self._ask(round_, sender)  # for the keys that did not fit into its reply
+            self._ask(round_, sender)  # request the keys that did not fit into this reply
         elif round_.complete:
             self._rounds.close(round_)
             self._finish(round_)
@@ -287,7 +290,8 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         request = part.request
         # Only a fill has a `kind` here. It needs the eviction watermarks to choose its stamps.
         found = round_.found if request.kind is None else list(round_.with_watermarks)
-        if len(part.indices) == len(found) == len(request.keys):  # the request has the whole round
+        if len(part.indices) == len(found) == len(request.keys):
+            # The round contains exactly the keys of this request.
             request.records = found
         else:
             for position, index in enumerate(part.indices, part.start):
@@ -296,9 +300,9 @@ class ReadCoordinator(RequestHandler[ReadRound]):
     def _compare(self, round_: ReadRound) -> ReadOutcome:
         """Compare the answers, and queue follow-ups for keys whose replicas differ.
 
-        Except at ONE, a record that no quorum is known to hold is written back before the read is
-        answered, or resolved through Paxos if it is a register. If a quorum holds the record, stale
-        owners are repaired in the background.
+        If a quorum holds the newest record, stale owners are repaired in the background. Otherwise,
+        except at ONE, the record is written back before the read is answered. A register is
+        resolved through Paxos instead of being written back.
         """
         outcome = round_.resolve()
         self._report_stale(round_, outcome)
@@ -335,7 +339,10 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         ]
 
     def _note_unanswered(self, round_: ReadRound) -> None:
-        """Record the wait for owners that have not answered, and count a successful hedge."""
+        """Record the time spent waiting for owners that have not answered.
+
+        Also count the hedge as won if an owner that was asked as a hedge has answered.
+        """
         now = self._time.now
         for node, asked_at in round_.asked.items():
             if node not in round_.answers and node not in round_.begun:
@@ -349,7 +356,8 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         """Hedge the read by asking one more owner, if the budget allows."""
         next_at = self._hedging.due_at(self._time.now)
         if self._time.now > round_.early_at + self._hedging.delay_s:
-            round_.early_at = next_at  # this node was busy, so the answer may be in its mailbox
+            # Postpone the hedge. This node was busy, so the answer may already be in its mailbox.
+            round_.early_at = next_at
             return
         round_.early_at = inf
         self._note_missed(round_)

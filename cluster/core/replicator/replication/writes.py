@@ -3,17 +3,18 @@
 Invariant: a write is restamped only if no quorum read can return it under its old stamp.
 
 Example: n1 stamps a QUORUM write from its clock (a *guess*), stores it, and sends it to n2 and n3.
-The ack of n2 completes it, and the round stays open for n3 (`stragglers`). If both had refused it
-because of a newer record (`higher`), n1 would write it again under a *final* stamp, which never
-changes. `verdict` makes these decisions, and this module executes them.
+The ack from n2 completes the write, and the round stays open for n3 (`stragglers`). If both peers
+had refused the write because of a newer record (`higher`), n1 would repeat it under a *final*
+stamp, which never changes. `verdict` makes these decisions, and this module executes them.
 
 * Requests from one batch share a round if they need the same number of acks. The round is *mixed*
   if its keys have different owners (`shares`). Keys whose owners are changing or recovering get a
   separate round per set of owners.
 * If an owner holds a LINEARIZABLE record or a promise for a key, the key leaves its round and
   continues as a register. The local replica is checked before sending, except in large rounds.
-* A write of room keys (`reserved_keys`) fails if any owner is full, because that owner would
-  otherwise accept unlimited pages. So it waits for all reachable owners, until its first resend.
+* An ordered database writes *room keys* (`reserved_keys`) to check that the owners have memory
+  left. Such a write fails if any owner is full, because that owner would otherwise accept unlimited
+  pages. The write therefore waits for all reachable owners, until its first resend.
 * In a stream of small writes, only the `quickest` owners get each round immediately.
 * A *delivery* sends existing records to one peer in the background.
 """
@@ -118,7 +119,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     ) -> None:
         """Add a request's records to rounds, which start with the next `flush`.
 
-        Keys fail if too few of their owners are reachable or, for a set, have room.
+        Keys fail if too few of their owners are reachable. In a set, they also fail if too few
+        owners have room.
 
         Args:
             request: gets one part for each round that it joins.
@@ -177,7 +179,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     def admit_to_ask(
         self, request: PendingRequest, groups: Mapping[int, Sequence[int]]
     ) -> Mapping[int, Sequence[int]]:
-        """Return the keys that may go on to ask their owners for stamps, and fail the others.
+        """Return the keys whose owners may be asked for their stamps, and fail the other keys.
 
         Only an evicting node checks for room this early. If peer writes use up the room in the
         meantime, the write waits for eviction.
@@ -191,8 +193,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     def write_final(self, request: PendingRequest, indices: Sequence[int]) -> None:
         """Stamp and write keys after their owners have reported their highest stamps.
 
-        The clock has observed those answers, and observes the local replicas here. Its next stamp
-        is therefore above every completed write, and can be final.
+        The clock has already advanced past those stamps, and this method advances it past the local
+        records. The next stamp is therefore higher than that of any completed write, and can be
+        final.
         """
         replicas = self._replicas.table.peek_many([request.keys[at] for at in indices])
         held = list(filter(None, replicas))
@@ -218,7 +221,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         records: Mapping[int, bytes],
         pack: Callable[[int, BootId], Stamp],
     ) -> dict[int, bytes]:
-        """Return the records, by key index, with a new stamp above all that the clock has seen."""
+        """Return the records, by key index, with a new stamp higher than any observed so far."""
         new_stamp = pack(self._clock.tick(self._time.wall_ms), self._settings.boot)
         request.restamp(list(records), new_stamp)
         return {index: new_stamp + record[STAMP_BYTES:] for index, record in records.items()}
@@ -250,14 +253,15 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         found: list[tuple[Route, Sequence[int]]] = []
         for group, indices in groups.items():
             route = self._routes.route(group)
-            if self._replicas.is_disk_stuck:  # a stuck disk removes the local vote on reserved keys
+            if self._replicas.is_disk_stuck:  # the local replica must not vote on reserved keys
                 route = self._replicas.route_for(request.keys[0], route)
-            if is_admitted:  # it may have taken effect, so "nothing was done" would be wrong
+            if is_admitted:
+                # The write may already have taken effect, so it must not fail as if it had not.
                 found.append((route, indices))
             elif not route.serves[request.level]:
                 fail_as_unavailable(request, indices, route)
             elif self._replicas.memory_limit is None or not route.local or request.op != SET:
-                found.append((route, indices))  # it needs no room at this node
+                found.append((route, indices))  # no local memory check is needed
             elif fitting := self._find_room(request, route, indices, records):
                 found.append((route, fitting))
         return found
@@ -301,7 +305,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         if round_.is_mixed:  # `spread` sets `shares` if the keys do have different owners
             round_.spread(self._routes.owners_of(round_.keys))
         if round_.shares is not None:
-            # From then on, each request is answered without waiting for the others (`early`).
+            # After `early_at`, the requests in this round no longer wait for each other.
             round_.early_at = self._time.now + TOGETHER_S
         self._rounds.open(round_)
         if len(round_.keys) >= LARGE_KEYS:  # send first, so that all owners work in parallel
@@ -344,7 +348,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         return unapplied
 
     def offered_to_own_replica(self) -> Iterator[WriteRound]:
-        """Yield the open rounds already offered to the local replica, accepted or not."""
+        """Yield the open rounds that this node has already tried to apply to its own replica."""
         for round_ in self._rounds.of(WriteRound):
             if round_.round_id in self._rounds and round_ not in self.unapplied:
                 yield round_
@@ -359,14 +363,14 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         )
 
     def apply_own(self, round_: WriteRound) -> None:
-        """Apply a round to the local replica, unless it has answered, and count the result."""
+        """Apply a round locally and count the result, unless this node has already answered."""
         own = self._apply(round_)
         # A large round is applied after it starts, so it may have timed out by now.
         if own is not None and round_.round_id in self._rounds:
             self._count(round_, own)
 
     def _apply(self, round_: WriteRound) -> QuorumAnswer[Refusals] | None:
-        """Apply a round to the local replica. Return its answer, or None if it was not applied."""
+        """Apply a round locally. Return this node's answer, or None if nothing was applied."""
         own = self._settings.node_id
         if own not in round_.owners or (round_.answers and not round_.awaits(own)):
             return None
@@ -395,7 +399,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         """Move any registers in a client's round to Paxos, before anything is sent.
 
         Returns:
-            Whether there were any. If so, the round is closed and its other keys move to a new one.
+            Whether any were moved. If so, the round is closed and its other keys join new rounds.
         """
         registers = [position for position, held in own.content.higher.items() if is_ballot(held)]
         if not registers or round_.origin != Origin.CLIENT:
@@ -428,7 +432,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         return True
 
     def refused(self, round_: WriteRound) -> None:
-        """Handle a refusal: end the round if it cannot succeed, or else leave it to be resent."""
+        """Handle a refusal. The round ends if it cannot succeed, and is otherwise resent later."""
         self._output.send_held()  # the round may need the slower owners now
         is_delivery = _is_delivery(round_)
         if is_delivery and (code := round_.refused[round_.owners[0]]) in _PERMANENT_REFUSALS:
@@ -438,7 +442,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         elif _writes_room_keys(round_) and FailureCode.FULL in round_.refused.values():
             full = min(node for node, code in round_.refused.items() if code == FailureCode.FULL)
             self._fail(round_, FailureCode.FULL, f"{full} has reached its --memory-max")
-        elif round_.is_full and not self._replicas.evicts:  # owners that evict will make room
+        elif round_.is_full and not self._replicas.evicts:
+            # Without eviction, the full owners will not make room for a resend.
             self._settle(round_, self._time_out)
             self._end(round_)
         elif round_.is_late and not round_.done:  # the refusal must not delay other keys
@@ -463,7 +468,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._answer_complete(round_)  # undecided keys must not delay other requests
 
     def _check_stamps(self, round_: WriteRound, answer: QuorumAnswer[Refusals]) -> bool:
-        """Return whether an answer may count. A stamp too far ahead turns it into a refusal."""
+        """Return whether an answer may be counted.
+
+        An answer that reports a stamp too far ahead of the local clock is treated as a refusal.
+        """
         higher = answer.content.higher
         if higher and self._is_skewed(list(higher.values())):
             round_.refused[answer.node] = FailureCode.CLOCK_SKEW
@@ -474,7 +482,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     def _handle_irregular_answer(self, round_: WriteRound, answer: QuorumAnswer[Refusals]) -> None:
         """Handle an answer that comes from a non-voting replica or refuses records.
 
-        A write at ONE may already have been acknowledged when an owner reports a register.
+        An owner may report that a key is a register after a write to it at ONE has already been
+        acknowledged. Such a write is then proposed through Paxos.
         """
         if answer.non_voting:
             reach(Rare.ACK_WITHOUT_VOTE)
@@ -524,7 +533,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._finish(round_, was_done=False)
             return
         if _writes_room_keys(round_) and not round_.is_late:
-            return  # a full owner may still fail all its keys
+            return  # a refusal from a full owner could still fail the whole round
         parts = [part for part in round_.parts if waiting.isdisjoint(part.positions)]
         self._settle(round_, parts=parts)
         self._offer_early_replies(round_)
@@ -553,7 +562,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._output.answer(request.session_id, early)
 
     def _is_skewed(self, stamps: Sequence[bytes]) -> bool:
-        """Advance the clock past these stamps. Return True if one is too far ahead for that."""
+        """Advance the clock past these stamps. Return True if a stamp is too far ahead."""
         if self._clock.observe(highest_reading(stamps), self._time.wall_ms) is None:
             return False
         self._counters.stamps_skewed += 1
@@ -562,7 +571,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     # ------------------------------------------------------------------ keys that leave a round
 
     def _propose_late_writes(self, round_: WriteRound, higher: Mapping[int, Stamp]) -> None:
-        """Propose already acknowledged writes at ONE whose keys turn out to be registers."""
+        """Repeat acknowledged writes at ONE through Paxos if their keys prove to be registers."""
         for position, held in higher.items():
             if is_ballot(held) and round_.is_done_at(position):
                 reach(Rare.REGISTER_MET_LATE)
@@ -608,7 +617,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     def _move_to_new_rounds(
         self, round_: WriteRound, positions: Iterable[int], *, may_mix: bool = True
     ) -> None:
-        """Move keys to new rounds with the same stamps. Write-backs are reread instead."""
+        """Move keys to new rounds with the same stamps. Keys of write-backs are reread instead."""
         by_kind: dict[WriteKind, list[int]] = {}
         for position in positions:
             by_kind.setdefault(round_.kind_at(position), []).append(position)
@@ -622,8 +631,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     ) -> dict[PendingRequest, dict[int, bytes]]:
         """Record in each request that owners may have stored the records at these positions.
 
-        Return those records by request and key index. Keys whose request no longer waits are
-        reported as doubtful instead, so that anti-entropy compares their replicas soon.
+        Return those records by request and key index. If a request is no longer waiting, its keys
+        are reported to anti-entropy instead, so that their replicas are compared soon.
         """
         found: dict[PendingRequest, dict[int, bytes]] = {}
         for position in positions:
@@ -639,7 +648,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     # ------------------------------------------------------------------ timers and peers
 
     def _time_out(self, round_: WriteRound, part: RequestPart) -> None:
-        """Fail the keys of a part that are neither written nor continued elsewhere."""
+        """Fail a part's keys, except those that were written or have left this round."""
         request = part.request
         late = [at for at in part.positions if not (at in round_.moved or at in round_.completed)]
         if not late:
@@ -685,7 +694,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     def repeat(self, round_: WriteRound) -> None:
         """Resend a round, and retry the local replica if it has not accepted the records.
 
-        It may not have been accepting writes yet (see `Routes.closed`).
+        The local replica may not have been accepting writes yet (see `Routes.closed`).
         """
         if round_.done and _writes_room_keys(round_):
             self._finish(round_, was_done=True)  # stop waiting for the remaining owners
@@ -712,8 +721,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     def restart(self, round_: WriteRound) -> None:
         """Send unfinished writes to the owners in the new ring, with the same stamps.
 
-        A delivery fails instead, so that its requester can retry it. If no request is waiting for
-        the round, it ends and reports the owners that may have missed it.
+        A delivery fails instead, so that its requester can retry it. A round for which no request
+        is waiting ends, and the owners that may have missed the write are reported.
         """
         if _is_delivery(round_):
             text = "may no longer own it, as the ring has changed: deliver again"
@@ -731,7 +740,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         """Resend to a peer whose replicas may have recovered, because its ack may now count."""
         for round_ in self._rounds.of(WriteRound):
             if node in round_.answers and round_.awaits(node):
-                del round_.answers[node]  # avoids another resend before it answers
+                del round_.answers[node]  # prevents another resend before the peer answers
                 self._rounds.ask_again(round_, (node,))
 
 

@@ -24,9 +24,9 @@ Messages and replies accumulate in `output`, and `wake_at` is the time of the ne
 `quorum` for counting answers, `reply_cache` for client retries, and `admission` for refusals.
 
 A write usually *guesses* its stamp: it takes one from the local clock, and is restamped if a
-majority of the owners have newer records. Deciding that can require an answer from every owner. So
-if one might not answer, the write *asks first* for their highest stamps, and then takes a *final*
-stamp above those. A *register* is a key that was written at level LINEARIZABLE.
+majority of the owners have newer records. That decision can require an answer from every owner. If
+an owner might not answer, the write therefore *asks first* for the owners' highest stamps, and then
+takes a higher, *final* stamp. A *register* is a key that was written at level LINEARIZABLE.
 """
 
 import random
@@ -146,7 +146,10 @@ class Coordinator:
         known_boots: KnownBoots | None = None,
         on_fenced: Callable[[NodeId, BootId], None] = lambda *_: None,
     ) -> None:
-        """Start without a ring. See `Routes` for `known_boots`, `BootGossip` for `on_fenced`."""
+        """Start without a ring.
+
+        See `Routes` for `known_boots`, and `BootGossip` for `on_fenced`.
+        """
         parts = CoordinatorParts(settings, clock, table, new_id, memory_limit, known_boots)
         self.settings: Final = settings
         self.clock: Final = clock
@@ -168,7 +171,8 @@ class Coordinator:
         self._begun = 0
         """The number of client requests that have started and are not yet answered."""
         self._taken_over = 0
-        """The highest clock reading of any handed-over write. The local clock may be behind it."""
+        """The highest clock reading among the writes taken over from the direct path. It may be
+        ahead of the local clock."""
 
     # ------------------------------------------------------------------ 1. a request begins
 
@@ -182,8 +186,8 @@ class Coordinator:
     ) -> int:
         """Accept the requests of one client frame. Their rounds start with the next `flush`.
 
-        With `wants_early`, the session accepts `EarlyWriteReply`. With `is_ordered`, it may use
-        reserved keys.
+        With `wants_early`, the session accepts `EarlyWriteReply`. With `is_ordered`, the requests
+        come from an ordered database and may use reserved keys.
 
         Returns:
             The number of requests that get no reply of their own: retries of pending or settled
@@ -274,7 +278,11 @@ class Coordinator:
         self._parts.intake.submit(pending, groups, request)
 
     def _begin_fill(self, pending: PendingRequest, groups: Groups, request: Atomic) -> None:
-        """Start a fill with its read. A full node uses `add`, which can find room elsewhere."""
+        """Start a fill by reading its keys.
+
+        If this node has no room for the records, run a LINEARIZABLE `add` instead, because an `add`
+        can succeed on the other owners alone.
+        """
         records = _records_of(request, stamp(0, 0), self.time.wall_ms)
         limit = self.replicas.memory_limit
         if limit is None or limit.has_room_for(request.keys, records, Origin.CLIENT):
@@ -299,7 +307,12 @@ class Coordinator:
     def _begin_write(
         self, pending: PendingRequest, groups: Groups, request: Write | Delete
     ) -> None:
-        """Start a write. Keys with healthy owners get a guessed stamp; the others ask first."""
+        """Start a write.
+
+        Keys whose owners are all healthy get a guessed stamp. For the other keys, the owners are
+        first asked for their highest stamps. A write at ONE does neither if this node can choose a
+        final stamp on its own.
+        """
         parts = self._parts
         wall_ms = self.time.wall_ms
         reading = self.clock.tick(wall_ms)
@@ -328,8 +341,8 @@ class Coordinator:
     def _can_stamp_locally(self, reading: int, groups: Iterable[int]) -> bool:
         """Whether this node is a voting owner of all keys, and `reading` is high enough.
 
-        No owner may be recovering or changing. The reading must exceed the stamps of handed-over
-        writes, which may be ahead of the local clock.
+        No owner may be recovering or changing. The reading must exceed the stamps of all writes
+        taken over from the direct path, which may be ahead of the local clock.
         """
         routes = map(self.routes.route, groups)
         return reading > self._taken_over and all(each.local and each.is_stable for each in routes)
@@ -337,14 +350,15 @@ class Coordinator:
     def _must_ask(self, group: int, pending: PendingRequest) -> bool:
         """Whether a write must ask a group's owners for their stamps instead of guessing.
 
-        That applies if an owner is unreachable, recovering or being replaced, or has recently
-        refused a message.
+        The write must ask if an owner is unreachable, recovering or being replaced, or has
+        recently refused a message.
         """
         route = self.routes.route(group)
-        if self.replicas.is_disk_stuck:  # a stuck disk removes the local vote on reserved keys
+        if self.replicas.is_disk_stuck:  # the local replica must not vote on reserved keys
             route = self.replicas.route_for(pending.keys[0], route)
         if not route.is_stable or route.reachable < len(route.owners):
-            return route.serves[pending.level]  # with too few owners it fails without asking
+            # If too few owners are available, the write fails anyway and need not ask.
+            return route.serves[pending.level]
         if self._rounds.recent_refusals.are_healthy(route.owners, self.time.now):
             return False
         reach(Rare.ASKED_AFTER_REFUSAL)
@@ -366,7 +380,7 @@ class Coordinator:
         self._taken_over = max(self._taken_over, hlc_of(stamps[-1]))
         pending.stamp = stamps[-1]
         pending.earlier = {index: [*stamps] for index in indices}  # owners may hold any of these
-        # The time to live began at the client's stamp, unless that is implausibly far ahead.
+        # The TTL counts from the client's stamp, which is capped in case it is far in the future.
         latest_ms = self.time.wall_ms + 2 * self.clock.offset_max_ms
         written_ms = min(wall_ms_of(pending.stamp), latest_ms)
         records = _records_of(request, pending.stamp, written_ms)
@@ -377,7 +391,7 @@ class Coordinator:
         """Answer a retry with the outcome of the first attempt.
 
         Returns:
-            Whether that outcome is known. If not, the first attempt's reply will answer both.
+            Whether that outcome is known. If not, the first attempt's reply also answers the retry.
         """
         self._counters.requests_repeated += 1
         outcome = session.outcomes[request.request_id]
@@ -386,7 +400,7 @@ class Coordinator:
         return outcome is not None
 
     def _answer_inquiry(self, session: SessionReplies, inquiry: Inquiry) -> bool:
-        """Tell the client which requests are not in progress. Return whether it got a reply."""
+        """Tell the client which requests are not in progress. Return whether there are any."""
         asked = inquiry.asked[:INQUIRY_IDS_MAX]
         absent = [request_id for request_id in asked if not session.is_under_way(request_id)]
         if absent:
@@ -394,7 +408,7 @@ class Coordinator:
         return bool(absent)
 
     def _refuse_as_forgotten(self, session: SessionReplies, request: ClientRequest) -> None:
-        """Refuse a possible retry of a write whose outcome the full reply cache has dropped."""
+        """Refuse a write that may be a retry whose outcome was dropped from the reply cache."""
         self._counters.requests_repeated += 1
         text = (
             f"{self.settings.node_id} had no room to keep the outcome of this write; "
@@ -415,7 +429,7 @@ class Coordinator:
         self.output.answer(session.session_id, refused)
 
     def _refuse(self, session: SessionReplies, refused: Refused, *, is_read: bool = False) -> None:
-        """Answer a request with a refusal; for a write, keep it in the reply cache."""
+        """Answer a request with a refusal. The refusal of a write is kept in the reply cache."""
         self.output.answer(session.session_id, refused)
         if is_read:
             self._reply_cache.end_read(session.session_id, refused.request_id)
@@ -428,11 +442,12 @@ class Coordinator:
         """Start the backlogged writes that now fit in memory, and then all unsent rounds.
 
         Returns:
-            Whether large writes remain to be applied locally. The caller sends the output and calls
-                again, so that all owners apply them in parallel.
+            Whether large writes remain to be applied locally. If so, the caller must send the
+                output and call `flush` again, so that all owners apply the writes in parallel.
         """
         parts = self._parts
-        if self._agenda:  # left by `pusher` or the evictor, which start their own rounds
+        # `pusher` and the evictor start their own rounds, which may have left follow-ups.
+        if self._agenda:
             self._follow_agenda()
         overwritten = self.replicas.table.overwritten
         if overwritten.is_due(self.time.now):
@@ -462,7 +477,7 @@ class Coordinator:
         return bool(parts.writes.unapplied)
 
     def _apply_own(self, rounds: Iterable[WriteRound]) -> None:
-        """Apply already sent rounds to the local replicas."""
+        """Apply rounds to the local replicas after they have been sent to the other owners."""
         for round_ in rounds:
             self._parts.writes.apply_own(round_)
             self._follow_agenda()
@@ -470,7 +485,7 @@ class Coordinator:
     # ------------------------------------------------------------------ 3. answers and timeouts
 
     def on_reply(self, sender: NodeId, reply: NodeReply) -> None:
-        """Pass the answer of an owner to the handler of its round."""
+        """Pass an owner's answer to the handler of the round that it belongs to."""
         self.learn_boot(sender, reply.boot)
         if reply.boots and not self.boot_gossip.learn_from(sender, reply.boots):
             return  # a reply that names an implausible boot must not count
@@ -515,7 +530,7 @@ class Coordinator:
             handler.expire(round_)
             self._follow_agenda()
             if round_.round_id not in self._rounds:
-                return  # it contained no request with a later deadline
+                return  # the round has ended, because none of its requests had a later deadline
         if now >= round_.repeat_at:
             round_.attempt += 1
             handler.repeat(round_)
@@ -527,7 +542,7 @@ class Coordinator:
 
     @property
     def wake_at(self) -> float | None:
-        """When `tick` is needed next; None if nothing waits."""
+        """The time at which `tick` must next be called, or None if nothing is scheduled."""
         parts = self._parts
         times = (
             self._rounds.wake_at,
@@ -599,7 +614,7 @@ class Coordinator:
     # ------------------------------------------------------------------ 5. a stage ends
 
     def _close_part(self, request: PendingRequest) -> None:
-        """Close one part of a request, and end its stage if that was the last."""
+        """Close one part of a request, and end the request's stage if no parts remain open."""
         request.open_parts -= 1
         if request.open_parts == 0:
             self._end_stage(request)
@@ -647,7 +662,8 @@ class Coordinator:
         if request.failures:
             self._count_failure(request.outcome)
         is_get = request.op == GET
-        # A get checks expiry as of its start, since a TTL may have been extended after the read.
+        # A get checks expiry against its start time, because a TTL may have been extended since the
+        # records were read.
         wall_ms = self.time.wall_ms_at(request.started) if is_get else self.time.wall_ms
         reply = request.reply(wall_ms, self.settings.client_reply_bytes_max)
         self.output.answer(request.session_id, reply)
@@ -681,7 +697,8 @@ class Coordinator:
         if view.table_number != known.table_number:  # keys may have other owners now
             self.old_peers.note_change(self.clock.read(self.time.wall_ms))
         self.output.send_held()
-        self.output.effects.sends.clear()  # they would carry the new ring's header
+        # Drop the messages built for the old ring, which would be sent with the new ring's header.
+        self.output.effects.sends.clear()
         parts = self._parts
         for round_ in self._rounds.of(PaxosRound):
             parts.paxos_rounds.restart(round_)
@@ -692,7 +709,7 @@ class Coordinator:
         parts.repairs.ring_changed()
 
     def _restart_outdated(self) -> None:
-        """Restart one slice of the rounds from an earlier ring. `tick` continues with the next."""
+        """Restart one slice of the rounds from an earlier ring. Later ticks restart the rest."""
         for round_ in self._rounds.take_outdated():
             self._parts.handlers[type(round_)].restart(round_)
             self._follow_agenda()
@@ -722,7 +739,7 @@ class Coordinator:
         parts.repairs.forget(node)
 
     def ring_matches(self, node: NodeId) -> None:
-        """Resend to a node the messages that it refused while its ring was different."""
+        """Resend the messages that `node` refused while it had a different ring."""
         self._rounds.ring_matches(node)
 
     def learn_boot(self, node: NodeId, boot: BootId) -> None:
@@ -737,7 +754,8 @@ class Coordinator:
 
     def set_recovering(self, node: NodeId, bits: int) -> None:
         """Record the bitmap of partitions that this node or a peer is recovering."""
-        # No flush: after a ring change, rounds must not start before the local replicas are marked.
+        # Do not flush here. After a ring change, rounds must not start until the routes know which
+        # local replicas are recovering.
         self.routes.set_recovering(node, bits)
         if node != self.settings.node_id:
             self._parts.writes.recovered(node)
@@ -791,7 +809,7 @@ class Coordinator:
 
     @property
     def view(self) -> RingView | None:
-        """The current ring; None before there is one."""
+        """The current ring, or None if the node has no ring yet."""
         return self.routes.view
 
     @property

@@ -58,8 +58,8 @@ class ClientFrames:
     ) -> None:
         """Serve a frame's direct requests immediately, and then submit the others together.
 
-        A direct request involves only this node's replica: the client collects the quorum itself.
-        `before_change` is called before the first request that is not a direct read.
+        A direct request involves only this node's replica, because the client collects the quorum
+        itself. `before_change` is called before the first request that is not a direct read.
         """
         session_id = batch.session_id
         if not self._reply_routes.heard(session_id, batch.connection, batch.reply_to):
@@ -89,7 +89,7 @@ class ClientFrames:
         if to_coordinate:
             unanswered += self._submit(ctx, batch, to_coordinate)
         if unanswered:
-            batch.on_unanswered(unanswered)  # so that the session expects no replies to these
+            batch.on_unanswered(unanswered)  # tell the session how many replies will not come
 
     def _serve_direct(
         self,
@@ -127,7 +127,8 @@ class ClientFrames:
         ]
         ctx.notes("ClientRequest", chains, message_id=None, cause=ctx.message_id)
         if batch.is_ordered and self._reserved is not None:
-            self._reserved.asked(session_id, requests)  # its reserved keys wait for the disk
+            # Replies about reserved keys may have to wait for the disk.
+            self._reserved.asked(session_id, requests)
         return self._coordinator.submit(
             session_id, requests, wants_early=batch.wants_early, is_ordered=batch.is_ordered
         )

@@ -97,7 +97,7 @@ class JournalExchange:
         self._open_question = _OpenQuestion(question, ctx.message_id)
 
     def answer_question(self, ctx: Context[JournalAnswerDue]) -> None:
-        """Answer the pending request at the end of a batch, or set the timer if it is not due."""
+        """Answer the journal's pending request, or set the timer if the answer is not due yet."""
         asked = self._open_question
         if asked is None:
             return
@@ -138,5 +138,5 @@ class JournalExchange:
         self._ledger.note_cluster_ids(message.address, message.cluster_ids)
 
     def save_vote(self, vote: VoteCast) -> None:
-        """Save a vote on the next ring immediately, because the ring keeper is waiting for that."""
+        """Save a vote on the next ring immediately, because the ring keeper waits for the save."""
         self._ledger.note_vote(vote.row)

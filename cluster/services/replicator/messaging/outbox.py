@@ -57,8 +57,8 @@ class ReplicatorOutbox:
     ) -> None:
         """Send the output that accumulates in `output` and `links`.
 
-        A node with a disk passes `held`, where all replies wait. If `reserved` is also given, only
-        the replies that it selects wait.
+        On a node with a disk, replies wait in `held` until their changes are saved. If `reserved`
+        is also given, only replies about reserved keys wait.
         """
         assert reserved is None or held is not None, "replies wait only for a disk"
         self._node: Final = node
@@ -75,7 +75,7 @@ class ReplicatorOutbox:
 
     @property
     def waits_for_disk(self) -> bool:
-        """Whether any answer or reply is held until the journal has saved."""
+        """Whether any answer or reply is waiting for a journal flush."""
         return bool(self._held)
 
     def answer_peer(self, node: str, request: NodeRequest, answer: NodeReply) -> None:
@@ -130,8 +130,11 @@ class ReplicatorOutbox:
         answers: AnswersByNode,
         header: FrameHeader,
     ) -> None:
-        """Send each peer its requests together with its answers, removing those from `answers`."""
-        # First trace how long requests waited for others on the same register.
+        """Send each peer its requests and its queued answers in one frame.
+
+        The answers that are sent are removed from `answers`.
+        """
+        # Trace how long each request waited for other requests on the same register.
         for chain, took_s in output.contention.items():
             self._trace.add("wait", ctx.path, "contention", chain=chain, cause=chain, took=took_s)
         if self._spans is not None:

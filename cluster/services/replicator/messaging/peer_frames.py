@@ -82,7 +82,7 @@ class PeerFrames:
             observed = FrameObserved(sender, header.epoch, header.digest)
             self._node.refs.ring_keeper.tell(observed)
         if not does_count:
-            return  # the sender is fenced: the other owners have continued without its writes
+            return  # the sender is fenced, because the other owners continued without its writes
         for message in batch.messages:
             if isinstance(message, _REPLIES):
                 ctx.note(type(message).__name__, cause=message.round_id, outcome=sender)
@@ -151,7 +151,10 @@ class PeerFrames:
             self._node.refs.rebalancer.tell(TransferHeard(message.source, message.reply))
 
     def _relay(self, receiver: str, message: RelayedMessage) -> None:
-        """Forward a message if its receiver is up and supports it. Otherwise the puller retries."""
+        """Forward a message if its receiver is up and supports relayed pulls.
+
+        Otherwise the message is dropped, and the pulling node retries.
+        """
         peer = self._links.peers.up.get(receiver)
         if peer is not None and peer.knows_relayed_pulls:
             self._dispatcher.recovery.counters.transfer_relayed += 1

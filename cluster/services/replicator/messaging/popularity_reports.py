@@ -23,7 +23,7 @@ REPORT_S: Final = 0.25
 """Interval between reports while keys are in use."""
 
 KEYS_MAX: Final = 1_000
-"""Maximum number of keys per report, which a peer processes in about 1 ms."""
+"""Maximum number of keys per report. A peer processes a full report in about 1 ms."""
 
 
 class PopularityReports:
@@ -67,5 +67,6 @@ class PopularityReports:
         header = self._links.header()
         for node, report in reports_for(self._routes.view, risen).items():
             peer = self._links.peers.up.get(node)
-            if peer is not None and peer.tag_max >= POPULAR_KEYS_TAG:  # older releases lack it
+            # Peers on older releases do not understand `PopularKeys`.
+            if peer is not None and peer.tag_max >= POPULAR_KEYS_TAG:
                 self._links.peers.send(node, Outgoing(header, [report]))

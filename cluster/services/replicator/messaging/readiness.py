@@ -24,7 +24,7 @@ class Readiness:
             return
         view = self._coordinator.view
         if view is not None and self._coordinator.settings.node_id in view.void:
-            return  # excluded after a long absence, so its replicas do not count
+            return  # this node was excluded after a long absence, so its replicas do not count
         if self._coordinator.serving:
             self._has_reported = True
             self._on_serving()

@@ -1,4 +1,4 @@
-"""Receives rings from the ring keeper, and switches all components to each one in a single step."""
+"""Switches all components in a single step whenever the ring keeper sends a new ring."""
 
 from typing import Final
 

@@ -96,6 +96,7 @@ class ReplicatorTimers:
         wait_s = (due_ms - wall_ms) / MS_PER_S
         if self._node.environment.buggify("replicator_sweeps_at_once"):
             wait_s = BUGGIFIED_LATE_S
-        elif wait_s > 0.0:  # otherwise more values are due, and the next slice runs immediately
+        elif wait_s > 0.0:
+            # Clamp only a sweep that is not due yet. An overdue sweep continues immediately.
             wait_s = min(max(wait_s, EXPIRE_INTERVAL_S), EXPIRE_INTERVAL_MAX_S)
         self._sweep.set_after(ctx, wait_s)
