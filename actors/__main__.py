@@ -56,7 +56,7 @@ def _listed(calls: list[dict[str, Any]], args: argparse.Namespace) -> list[str]:
 def _of_failed_calls(
     source: Source, wanted: Filter, args: argparse.Namespace, warnings: list[str]
 ) -> list[str]:
-    """Return the lines for `--failed`. Add a warning for anything that they omit."""
+    """Return the lines for `--failed`. If failures may be missing, add to `warnings`."""
     calls = calls_view.listed_calls(source, args.failed + 1, failed=True, wanted=wanted)
     if len(calls) > args.failed:
         warnings.append("earlier failed calls are not shown: see --failed N")
@@ -154,7 +154,10 @@ def _print(lines: Iterator[str]) -> None:
 
 
 def _show(args: argparse.Namespace) -> int:
-    """Print the view and return the exit status. An id is tried as hexadecimal, then decimal."""
+    """Print the view and return the exit status.
+
+    The id of `--chain` is read as hexadecimal or, if that matches nothing, as decimal.
+    """
     warnings: list[str] = []
     for chain in args.chains or (None,):
         errors: list[str] = []
@@ -249,7 +252,6 @@ def _conclude(
 
 
 def _non_empty(streams: list[Iterator[Entry]]) -> list[Iterator[Entry]]:
-    """Return the streams that are not empty."""
     begun = ((next(stream, None), stream) for stream in streams)
     return [itertools.chain([first], stream) for first, stream in begun if first is not None]
 
@@ -320,8 +322,8 @@ def main(argv: list[str] | None = None) -> int:
     except KeyboardInterrupt:
         return EXIT_INTERRUPTED
     except BrokenPipeError:
-        # The reader of the output (head, less) has exited. Without this, Python reports it again at
-        # exit.
+        # The program that read the output (head, less) has exited. Redirect the output, or Python
+        # would report the broken pipe again at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return EXIT_PIPE
 

@@ -85,11 +85,11 @@ class NameTaken(ActorError):
 
 
 class StartFailed(ActorError):
-    """`started` raised an exception (the cause) or timed out."""
+    """An actor's `started` timed out, or raised the exception in `__cause__`."""
 
 
 class RestartLimit(ActorError):
-    """A group exceeded its restart limit. If a crash triggered this, it is the cause."""
+    """A group exceeded its restart limit. `__cause__` is the triggering crash, if any."""
 
 
 class InjectedCrash(ActorError):

@@ -41,7 +41,10 @@ _GOLDEN: Final = 0x9E3779B97F4A7C15  # Fibonacci hashing (Knuth, TAOCP 3, 6.4)
 
 
 def sampled(chain: int, share: float) -> bool:
-    """Whether a trace id is sampled (0 always is). Nodes with the same `share` agree."""
+    """Whether a trace id is in the sample. The id 0 always is.
+
+    All nodes with the same `share` sample the same ids.
+    """
     return not chain or ((chain * _GOLDEN) & _MASK) < share * (1 << 64)
 
 
@@ -60,7 +63,10 @@ def is_hold(record: Record) -> bool:
 
 
 def is_in_story(record: Record) -> bool:
-    """Whether a record belongs in the story. Those with a trace id are shown with their call."""
+    """Whether a record belongs in the story.
+
+    Records with a trace id do not, because they are shown with their call.
+    """
     if record[KIND] == "note":
         return record[TYPE] == "Stall" and record[TOOK] >= STORY_STALL_S and not record[CHAIN_ID]
     return record[KIND] in STORY_KINDS and not record[CHAIN_ID]

@@ -1,8 +1,8 @@
 """Writes hops: trace records that say which work a message between actors carries.
 
 One message may carry many requests, so its envelope cannot name them. A *subject* is the id of any
-piece of work, such as a request or a round. Hops go only to an unsampled sink. They are useless in
-a sample, and would displace other records from the ring buffer.
+piece of work, such as a request or a round. Hops go only to an unsampled sink, because they are
+useless in a sample and would displace other records from the ring buffer.
 """
 
 from collections.abc import Callable
@@ -38,7 +38,7 @@ class HopLog:
         ))  # fmt: skip
 
     def carry(self, subject: int, name: str, peer: str = "") -> None:
-        """Record that the next message carries a subject, and for which peer."""
+        """Record that the next message carries `subject`, optionally destined for `peer`."""
         self._sink((
             self._next_seq(), self.clock(), "carry", "", 0, 0, subject, 0,
             name, 0, 0.0, 0.0, peer, 0,
@@ -52,7 +52,10 @@ class HopLog:
         ))  # fmt: skip
 
     def lead(self, subject: int, to: int, name: str = "", peer: str = "") -> None:
-        """Record that `subject` causes the subject `to`. `--handlers` lists `to` if it is named."""
+        """Record that `subject` causes another subject, `to`.
+
+        If `name` is given, `--handlers` lists `to` as background work.
+        """
         self._sink((
             self._next_seq(), self.clock(), "lead", "", 0, to, subject, 0,
             name, 0, 0.0, 0.0, peer, 0,

@@ -1,6 +1,6 @@
 """Writes key records, which say what happened to which keys, for `python -m actors --key`.
 
-They go only to trace files, not to the ring buffer, so no route or log line can reveal them.
+The records go only to trace files, not to the ring buffer, so no route or log line can reveal them.
 
 A record of the kind `key` uses its fields as follows:
 
@@ -40,7 +40,7 @@ class KeyEffect(enum.IntEnum):
     EVICTED = 9
     FLUSHED = 10
     FLUSHED_PREFIX = 11
-    """The record names prefixes instead of keys. It is written regardless of sampling."""
+    """The record names prefixes instead of keys, and is written regardless of sampling."""
     UNCERTAIN = 12
     """A write failed, but may have taken effect."""
 
@@ -66,7 +66,7 @@ class KeyLog:
         self.clock = clock
         self._share: Final = share
         self._numbers: Final = itertools.count(1)
-        """Used instead of a trace id to sample events that have none."""
+        """A counter that stands in for the trace id when sampling events without one."""
 
     def skips(self, chain: int) -> bool:
         """Whether a trace id is outside the sample, so that its keys need not be collected."""
@@ -77,7 +77,7 @@ class KeyLog:
         chain: int = 0, by: str = "", outcome: str = "", version: bytes = b"", ago: float = 0.0,
         effect: KeyEffect = KeyEffect.NONE, ttl_ms: int = 0,
     ) -> None:  # fmt: skip
-        """Record an event that happened `ago` seconds before now. A version has 16 bytes."""
+        """Record an event that happened `ago` seconds ago. `version` is empty or 16 bytes long."""
         if self.skips(chain or next(self._numbers)) and effect is not KeyEffect.FLUSHED_PREFIX:
             return
         name = f"{event}{OUTCOME_SEPARATOR}{outcome}" if outcome else event

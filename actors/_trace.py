@@ -4,9 +4,9 @@ A record is a plain tuple; it becomes an object only when it is read. It holds t
 times, never payloads. Recording never waits and never raises. A file writer (`_trace_files`) is a
 sink that can be attached and detached while the system runs.
 
-The buffer is a flat, bounded deque of fields. If it stored tuples, each new one would free an old
-one once it is full. Allocations would then not trigger the garbage collector, and the next
-collection would have to visit the whole buffer.
+The buffer is a flat, bounded deque of fields. In a full deque of tuples, each new tuple would free
+an old one. Allocations would then not trigger the garbage collector, and the next collection would
+have to visit the whole buffer.
 
 Several systems in one process, as in a simulation, have one log each. Message ids carry the log's
 prefix in their upper bits, so that cause ids link the files of several nodes.
@@ -180,7 +180,10 @@ class TraceLog:
         """Records what happens to each key; None unless the sink wants keys."""
         self._ring: deque[Any] = deque(maxlen=capacity * WIDTH)
         self.append: Callable[[Record], None] = self._ring.extend
-        """Adds one record. Do not cache it across batches: `attach` and `detach` replace it."""
+        """Adds one record.
+
+        Do not cache this function across batches, because `attach` and `detach` replace it.
+        """
         self.next_seq: Callable[[], int] = itertools.count().__next__
         self.new_id: Callable[[], int] = itertools.count((prefix << ID_BITS) + 1).__next__
         """Returns the next message id, unique across logs with different prefixes."""
@@ -199,8 +202,8 @@ class TraceLog:
     ) -> None:
         """Also pass every record to `sink`, which must not block or raise.
 
-        Only sinks get the kinds `read`, `carry`, `work` and `lead` (with `hops`), and `key` (for
-        the fraction `keys` of trace ids).
+        Some kinds go only to the sink. `hops` enables `read`, `carry`, `work` and `lead` records.
+        `keys` is the fraction of trace ids that get `key` records.
         """
         self.hops = HopLog(sink, self.next_seq, self.clock) if hops else None
         self.keys = KeyLog(sink, self.next_seq, self.clock, keys) if keys else None

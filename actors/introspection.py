@@ -32,9 +32,9 @@ class ActorTree:
     oldest_s: float = 0.0
     """Age of the oldest queued or current message."""
     stalled_s: float | None = None
-    """How long a suspension or an `await` has delayed its messages.
+    """How long a suspension or an `await` has delayed the actor's messages.
 
-    None if idle, working, asking another actor, or only affected by `suspend_all`.
+    None if the actor is idle, working, asking another actor, or suspended only by `suspend_all`.
     """
     recent_delays: int = 0
     """Stalls of at least 0.25 s in the last 30 s. Slow handlers count if `on_slow` is set."""

@@ -7,7 +7,7 @@ from typing import Final
 from actors._calls.search import AROUND_S
 from actors._calls.structure import CallEvent
 
-MOST: Final = 0.5  # a condition explains a wait if it covers this fraction of it
+MOST: Final = 0.5  # the fraction of a wait that a condition must cover to count as its cause
 ALL: Final = 0.9  # counts as full coverage, allowing for clock skew
 DELAYS: Final = {
     "disk": "its disk took up to {}",
@@ -76,7 +76,10 @@ class PlaceConditions:
         return unseen_ms / 1000
 
     def stall_after(self, place: str, at_s: float, end_s: float) -> str:
-        """Describe a stall that ended with the wait, and may have begun before it was detected."""
+        """Describe a stall that ended at about `end_s`; empty if there was none.
+
+        A stall can begin before it is detected, so its record may start shortly after `at_s`.
+        """
         for each in self._during(place, "Stall", at_s, at_s + self.unseen_s(place, at_s, end_s)):
             if abs(end_s - each.end_s) < MOST * each.record.took:
                 return self.stalled(each)
@@ -92,9 +95,9 @@ class PlaceConditions:
         ) < MOST * (end_s - begin_s)
 
     def longest_delay(self, place: str, begin_s: float, end_s: float, *, of_requests: bool) -> str:
-        """Describe a delay of a node that is long enough to explain a wait; empty if it had none.
+        """Describe a node's delay that is long enough to explain a wait; empty if there is none.
 
-        With `of_requests`, slow requests that it coordinated also count.
+        With `of_requests`, slow requests that the node coordinated also count.
         """
         notes = self._during(place, "Watched", begin_s, end_s)
         outcomes = " ".join(each.record.outcome for each in notes)

@@ -25,11 +25,14 @@ from actors._calls.structure import (
 
 SAME_S: Final = 2e-6  # the precision of wall-clock times as floats
 PROMPT_S: Final = 0.001  # a step this soon after an answer is assumed to be caused by it
-NEXT_ROUND_S: Final = 0.02  # likewise for a new round, which no timer would start this soon
-QUICK_S: Final = 0.01  # shorter times get no "cause unknown", and are omitted next to an error
+# Replaces `PROMPT_S` if the step begins a new round. No timer would start a round this soon.
+NEXT_ROUND_S: Final = 0.02
+# Shorter times are not marked "cause unknown". If a call failed in less time, its explanation gives
+# the reason but no times.
+QUICK_S: Final = 0.01
 SHARE_MIN: Final = 0.1
 PARTS_MAX: Final = 3
-# Shorter round trips are not blamed on the network: a client's timers can miss a stall that short.
+# Shorter round trips are not blamed on the network, because clients can miss stalls that short.
 NETWORK_MIN_S: Final = 0.1
 UNKNOWN: Final = "(cause unknown)"
 INSIDE: Final = "inside that node"
@@ -205,7 +208,8 @@ def _legs(work: PlaceWork) -> Iterator[_Leg]:
         for event in work.events
         if event.is_end
     ]
-    has_end = bool(spans)  # otherwise a gap may just separate two runs of a retried request
+    # Without an end record, a gap between legs may just separate two runs of a retried request.
+    has_end = bool(spans)
     if trips and not has_end:
         spans = [(work.begin_s, max(each.end_s for each in trips + waits), False)]
     for begin_s, end_s, is_ok in spans:
@@ -267,7 +271,7 @@ def _leg_before(at_s: float, legs: list[_Leg], prompt_s: float) -> _Leg:
 
 
 class _CriticalPath:
-    """Finds what a call was waiting for at a given time. This changes only at `moments`."""
+    """Finds what a call was waiting for at a given time. The result changes only at `moments`."""
 
     def __init__(self, call: CallStructure) -> None:
         self._holds = call.holds
@@ -378,7 +382,10 @@ class _CriticalPath:
         return _Blame(peer, f"{ROUND_TRIP} {first.place}")
 
     def _holds_at(self, place: str, at_s: float, until_s: float = -math.inf) -> list[CallEvent]:
-        """Return the holds at `at_s`, except those too early to explain a wait until `until_s`."""
+        """Return a place's holds at `at_s`.
+
+        Holds that end too early to explain a wait until `until_s` are omitted.
+        """
         return [
             each
             for each in self._holds
@@ -407,7 +414,10 @@ class _CriticalPath:
         return reasons[0] if reasons else ""
 
     def _silent(self, exchange: PeerExchange, at_s: float, until_s: float) -> str:
-        """Describe a gap in the trace of a node. Its timers show only the last part of a stall."""
+        """Describe a gap in the peer's trace at `at_s`; empty if there is none.
+
+        A stall is sought at the end of the gap, because timers detect only the end of a stall.
+        """
         place, sender = exchange.peer, exchange.sends[0].place
         for hold in self._holds_at(place, at_s, until_s):
             if hold.record.type == "Silence":

@@ -79,7 +79,7 @@ class HandlerStep:
 
 @attrs.frozen
 class HandlerSteps:
-    """The steps in order of time, and a sentence for each reason why some may be missing."""
+    """A call's steps, oldest first. `gaps` lists the reasons why steps may be missing."""
 
     steps: list[HandlerStep]
     gaps: list[str]
@@ -106,8 +106,8 @@ def handlers_of(source: Source, chain: int) -> HandlerSteps:
 class _Subjects:
     """The ids of the requests and rounds that a call causes.
 
-    A round may also carry other requests' keys to other nodes. It is therefore matched only
-    together with a node to which it carried this request.
+    A round may also carry other requests' keys to other nodes. A round therefore matches only for
+    the nodes to which it carried this call's request.
     """
 
     def __init__(self, chain: int) -> None:
@@ -189,7 +189,7 @@ class _Search:
         self._in_hand: Final[dict[str, Entry]] = {}
         """The `deliver` entry of each actor's current message."""
         self._unclaimed: Final[dict[int, Entry]] = {}
-        """For each queued message, the `read` hop that produced it, if that hop has no subject."""
+        """The `read` hops that have no subject, by the id of the message that each produced."""
         self._reading: Entry | None = None
         """The `read` hop without a subject that precedes the next message."""
         self._hops: list[Entry] = []
@@ -236,7 +236,10 @@ class _Search:
             self._on_work(entry, self._in_hand[actor])
 
     def _on_work(self, entry: Entry, delivery: Entry) -> None:
-        """Add the handler that made a record, and its reader if that had no subject."""
+        """Add a step for the handler that wrote a record.
+
+        If the handler's message came from a `read` hop without a subject, add the reader too.
+        """
         _, node, record = entry
         if record[SEQ] < delivery[RECORD][SEQ]:
             return  # in a sampled file, a slow call's records are written late
@@ -269,7 +272,7 @@ class _Search:
         self._add(HandlerStep(end_s, place, actor, record[TYPE], about=about))
 
     def _on_message(self, entry: Entry) -> None:
-        """Track the message that each actor handles, and add or update its step if it matches."""
+        """Track each actor's current message. Add or update a step if the call is involved."""
         _, node, record = entry
         kind = record[KIND]
         if kind == "send" and self._reading:
@@ -281,7 +284,7 @@ class _Search:
             self._in_hand[record[ACTOR]] = entry
         elif kind in {"handle", "fail"}:
             self._in_hand.pop(record[ACTOR], None)
-        elif self._hops and record[OUTCOME] != "drop_old":  # `drop_old` is for an older message
+        elif self._hops and record[OUTCOME] != "drop_old":  # a `drop_old` is about an older message
             if texts := [_text_of(hop) for _, place, hop in self._hops if place == node]:
                 self._step_of(entry).about = list(dict.fromkeys(texts))
             self._hops = []
@@ -319,7 +322,10 @@ def _step_of_reader(entry: Entry) -> HandlerStep:
 
 
 def _step_of_fault(entry: Entry) -> HandlerStep:
-    """Return a fault's step at the node that recorded it or, in a simulation, at the sender."""
+    """Return the step for a fault.
+
+    The step is placed at the node that recorded the fault or, in a simulation, at the sender.
+    """
     _, node, record = entry
     ends = record[ACTOR].split(">")
     place = node if node in ends else ends[0]

@@ -58,7 +58,7 @@ class KeyHistoryRow:
 
     @property
     def is_write(self) -> bool:
-        """Whether it has changed the key, or may have."""
+        """Whether the event changed the key, or may have changed it."""
         return any(each.effect in _WRITES for each in self.answers)
 
     def conclude(self) -> None:
@@ -85,7 +85,7 @@ class KeyHistoryRow:
 
 
 def explain_misses(rows: Sequence[KeyHistoryRow], *, is_complete: bool) -> None:
-    """Refine the reason of each miss. The rows belong to one key, and are in order of time."""
+    """Refine the reason for each miss. `rows` must be one key's history, oldest first."""
     by_stamp = {row.stamp: row for row in rows if row.is_write and row.stamp}
     last_writes: list[KeyHistoryRow] = []  # any of these may have been the last to take effect
     for row in sorted(rows, key=lambda each: each.at_s if each.is_write else each.end_s):

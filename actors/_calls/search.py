@@ -1,7 +1,7 @@
 """Finds calls, and all trace records that belong to a call.
 
-A call links to the requests that carried it, and these to their rounds. A link may be recorded
-after the records that it leads to, so the source is read until a pass finds no new link.
+A call links to the requests that carried it, and each request links to its rounds. A link may be
+recorded after the records that it leads to, so the source is read until a pass finds no new link.
 
 A paused node cannot record its pause, so `with_silences` infers it from a gap in an unsampled
 trace. For example, between records at 1.0 s and 1.5 s it inserts a note at 1.5 s that took 0.5 s.
@@ -79,7 +79,10 @@ def with_silences(entries: Iterable[Entry]) -> Iterator[Entry]:
 def files_as_source(
     paths: Iterable[str | Path], errors: list[str], *, hops: bool = False, keys: bool = False
 ) -> Source:
-    """Return a source that reads each file up to any damage. Every pass adds to `errors`."""
+    """Return a source that reads each file until it ends or is damaged.
+
+    Each pass over the files appends its read errors to `errors`.
+    """
     names = list(paths)
 
     def read() -> Iterator[Entry]:
@@ -128,7 +131,8 @@ class CallRecords:
 def records_of(source: Source, chains: Iterable[int]) -> dict[int, CallRecords]:
     """Return the records of each of these calls.
 
-    Records name further requests of their call, so the source is read until a pass finds no more.
+    A record can link to another request of the same call, so the source is read repeatedly until no
+    new links appear.
     """
     found = {chain: CallRecords() for chain in chains}
     calls_by_id = {chain: {chain} for chain in found}
@@ -161,11 +165,13 @@ def _read(
     spans: dict[int, tuple[float, float]],
     found: dict[int, CallRecords],
 ) -> None:
-    """Add to `found` the entries of each call, and the delays that were recorded near its span."""
-    in_hand: dict[str, Entry] = {}  # each actor's current batch, to which its notes belong
+    """Add each call's entries to `found`, along with the holds near the call's time span."""
+    # Each actor's current batch. The actor's notes belong to that batch.
+    in_hand: dict[str, Entry] = {}
     for entry in entries:
         record = entry[RECORD]
-        if record[KIND] in {"deliver", "handle"}:  # `handle` ends the batch: its `waited` is 0
+        # A `handle` record ends the batch. It never becomes a hold, because its `waited` is 0.
+        if record[KIND] in {"deliver", "handle"}:
             in_hand[record[ACTOR]] = entry
         if not record[CHAIN_ID] and record[KIND] not in OF_CALLS:
             continue

@@ -1,7 +1,7 @@
 """Reconstructs a call as a tree of work at each place, linked by requests and their answers.
 
 Clock skew often exceeds a message's transit time. Each place's records are therefore shifted by the
-smallest offset that puts them between the requests to it and its answers.
+smallest offset that puts them after the requests were sent and before the answers arrived.
 """
 
 import math
@@ -24,7 +24,7 @@ REQUESTS: Final = frozenset({"ClientRequest", "DirectRead", "DirectWrite"})
 
 @attrs.define(eq=False)
 class CallEvent:
-    """A record with the node or client where it happened, and its times on the caller's clock."""
+    """A record, the node or client where the event happened, and times on the caller's clock."""
 
     record: TraceRecord
     place: str
@@ -35,7 +35,10 @@ class CallEvent:
 
     @classmethod
     def of(cls, entry: Entry) -> "CallEvent":
-        """Convert an entry. Its place may be a client or a fault's target, not the file's node."""
+        """Create an event from an entry.
+
+        The event's place is the node that wrote the entry, a client, or the target of a fault.
+        """
         _, node, fields = entry
         record = TraceRecord(*fields)
         if record.kind == "fault":
@@ -71,7 +74,7 @@ class PlaceWork:
 
     @property
     def begin_s(self) -> float:
-        """The time of its first record."""
+        """When the earliest event or send of this work began."""
         sends = [each.sends[0] for each in self.exchanges.values()]
         return min(each.begin_s for each in self.events + sends)
 
@@ -85,14 +88,14 @@ class CallStructure:
     """One call, reconstructed from its records.
 
     Attributes:
-        end: Its end at the caller, or else at the coordinator; None if neither is recorded.
+        end: The call's end at the caller, or else at the coordinator; None if neither is recorded.
         reason: Why it failed; empty if it succeeded, or if no record says why.
         is_call: False for a chain of plain messages between actors.
         roots: The work that contains `end`, then any work that no recorded exchange leads to.
         holds: The periods in which nodes may have been unable to work.
         size_bytes: The size of the values in its requests or answers; 0 unless they were large.
         exchanges: The exchanges of all places.
-        decisions: The decisions that nodes made about it. The call did not wait for them.
+        decisions: The decisions that nodes made about the call, which did not wait for them.
     """
 
     def __init__(self, chain: int, records: CallRecords) -> None:
@@ -141,7 +144,7 @@ class CallStructure:
         self._assign_halts()
 
     def _assign_halts(self) -> None:
-        """Attach to each exchange its peer's pauses, kills and stops before the first answer."""
+        """Set each exchange's `halts` to the peer's pauses, kills and stops before it answered."""
         halts = [hold for hold in self.holds if hold.record.outcome.startswith(HALTS)]
         for exchange in self.exchanges:
             sent_s = exchange.sends[0].end_s
@@ -157,7 +160,7 @@ class CallStructure:
 
     @property
     def key(self) -> str:
-        """Its first key; empty if the caller has not recorded it."""
+        """The call's first key; empty if the caller did not record it."""
         keys = (each.record for each in self.events if each.record.type == "Key")
         return next((each.outcome for each in keys if each.chain_id == self.chain), "")
 
@@ -250,7 +253,7 @@ class CallStructure:
         return min_s, max_s
 
     def _arrived_s(self, work: PlaceWork) -> float:
-        """Return when a request was put into the mailbox of a place, or else when it was read."""
+        """Return when a request entered a place's mailbox or, if unknown, when the work began."""
         begin_s = work.begin_s
         first_seq = min((each.record.seq for each in work.events), default=math.inf)
         # A backlog is delivered in quick succession, so only the order identifies the batch.
@@ -262,7 +265,10 @@ class CallStructure:
 
 
 def _reason_of(end: CallEvent | None, reasons: list[CallEvent]) -> str:
-    """Return the caller's reason for a failure. Clients up to 0.4.0 report none, but nodes may."""
+    """Return why a call failed, preferring the reason that the caller gave.
+
+    Clients up to 0.4.0 report no reason, so a node's reason is the fallback.
+    """
     if end is None or end.record.outcome == "ok" or not reasons:
         return ""
     caller = end.record.actor, end.record.chain_id

@@ -38,8 +38,9 @@ class Active:
     in_hand: Envelope | None = None
     """The message being handled."""
     cause: int = 0
-    """The cause id for messages sent now: the current message or, in `settled`, the batch's last
-    one. 0 if there is none.
+    """The cause id for messages sent now, or 0.
+
+    This is the current message's id. In `settled`, it is the id of the batch's last message.
     """
 
 

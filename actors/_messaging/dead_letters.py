@@ -25,7 +25,7 @@ class DeadReason(enum.Enum):
     QUEUED = "queued"
     """It was queued when its receiver terminated."""
     CRASHED = "crashed"
-    """Its handler raised. Redelivery could crash every incarnation."""
+    """Its handler raised. The message is not retried, as it could crash every incarnation."""
     CANCELLED = "cancelled"
     """Its handler was cancelled: the grace period expired, or a helper task crashed."""
 

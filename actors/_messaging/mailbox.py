@@ -44,7 +44,7 @@ class MailboxSpec:
     weigh: Callable[[Any], int] | None = None
     """Returns a message's weight, which is traced as `bytes`."""
     weight_max: int | None = attrs.field(default=None, validator=optional(ge(1)))
-    """Maximum total weight. An empty mailbox accepts any weight, so oversized messages can pass."""
+    """Maximum total weight. An empty mailbox accepts even a message that exceeds this limit."""
 
 
 class _Wake(enum.Enum):
@@ -82,8 +82,8 @@ class Mailbox:
             spec.capacity + 1
         )
         self._control: _ControlLane | None = None
-        """Created on first use, to save memory: every idle client connection has a mailbox."""
-        # Bound once: these two run for every message.
+        """Created on first use to save memory, because every idle connection has a mailbox."""
+        # Cache these bound methods, because they are called for every message.
         self._send: Callable[[Envelope], None] = self._user_in.send_nowait
         self._receive: Callable[[], Envelope | _Wake] = self._user_out.receive_nowait
         self._room = trio.lowlevel.ParkingLot()
@@ -175,7 +175,10 @@ class Mailbox:
         return envelope
 
     def oldest_sent_at(self) -> float:
-        """Return the oldest message's send time; infinity if empty or the owner is waking up."""
+        """Return when the oldest queued message was sent.
+
+        Return infinity if there is no message, or if the owner is still in `wait`.
+        """
         if self.waiting:
             return math.inf
         while self.length and self._held is None:  # channels cannot be peeked at
@@ -219,7 +222,7 @@ class Mailbox:
             self._offers -= 1
 
     def wake_next_sender(self) -> None:
-        """Wake the next waiting sender: removing one heavy message may make room for several."""
+        """Wake the next waiting sender, since taking a heavy message may make room for several."""
         if self._offers and self.length < self.capacity:
             self._room.unpark()
 

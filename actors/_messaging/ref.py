@@ -33,8 +33,8 @@ ASK_TIMEOUT_S: Final = 5.0
 class Ref(Generic[M_contra]):
     """An actor's unique reference, valid across restarts.
 
-    When sending, `chain` is the trace id. `cause` defaults to the id of the sender's current
-    message or, in `Behaviour.settled`, its last one.
+    In the sending methods, `chain` is the trace id. `cause` defaults to the id of the message that
+    the sender is handling or, in `Behaviour.settled`, handled last.
     """
 
     __slots__ = ("_recipient", "path")
@@ -141,8 +141,9 @@ class Recipient(Waiter):
 
     Attributes:
         incarnation: The number of the latest incarnation, starting at 1.
-        handle_now: Handles a message in the caller's task, tracing its arrival with the given kind.
-            None while that is impossible. The actor must be idle, so get it through `free`.
+        handle_now: A function that handles a message in the caller's task, and traces its arrival
+            with the given record kind. None while the actor cannot be called this way. Obtain the
+            function through `free`, which checks that the actor is idle.
         kept: The reply slots of deferred answers, by message id.
         watching: The actors that it watches. A dict, to keep the order deterministic.
         weigh: See `MailboxSpec.weigh`.
@@ -222,7 +223,7 @@ class Recipient(Waiter):
     def free(self) -> HandleNow | None:
         """Return `handle_now` if the actor is idle, else None.
 
-        A pending stop or suspension is queued on the control lane, so it counts as not idle.
+        A pending stop or suspension is queued on the control lane, so the actor is then not idle.
         """
         mailbox = self.mailbox
         if mailbox.waiting and not (mailbox.length or mailbox.control_length or mailbox.squeezed):
@@ -319,7 +320,7 @@ class Recipient(Waiter):
             target._watchers.append(watcher)  # noqa: SLF001  # same class
 
     def cancel_watches(self) -> None:
-        """Cancel all watches, when the incarnation that set them ends."""
+        """Cancel this actor's watches. Called when the incarnation that set them ends."""
         for target in self.watching:
             target._watchers = [each for each in target._watchers if each.by is not self]  # noqa: SLF001
         self.watching.clear()

@@ -42,7 +42,7 @@ class Reply(Generic[R]):
     Attributes:
         deadline: When the asker times out, on the trio clock.
         open: Whether the asker is still waiting.
-        answered: Whether it was answered, even too late.
+        answered: Whether an answer was given, even a late one.
     """
 
     __slots__ = (
@@ -59,7 +59,8 @@ class Reply(Generic[R]):
     ) -> None:
         """Create the slot.
 
-        `tell` gets the trace kind and outcome when the ask completes, and for each late answer.
+        `tell` is called with the slot, a record kind and an outcome when the ask completes, and
+        again for each late answer.
         """
         self._path = path
         self._event = trio.Event()

@@ -22,7 +22,7 @@ class RecordBlock:
         self._chains: Final = fields[CHAIN_ID::WIDTH]
         self._attempts: Final = self._of_kind("attempt")
         self._endings: Final = self._where(map(str.islower, fields[TYPE::WIDTH]))
-        """The rows that end a request or call, or answer an attempt. Their types are lowercase."""
+        """The rows that end a request or call, or answer an attempt. All have a lowercase type."""
         self._endings.difference_update(self._of_kind("wait"))
 
     def __getitem__(self, row: int) -> Record:

@@ -54,25 +54,34 @@ class FollowedRequests:
         self._count += 1
         if record[KIND] == "attempt":
             self._senders.setdefault(record[MESSAGE_ID], set()).add(record[CHAIN_ID])
-        elif record[KIND] == "call":  # its unanswered attempts will get no answer
+        elif record[KIND] == "call":
+            # The call has ended, so its open attempts will get no answer.
             for each in records:
                 if each[KIND] == "attempt" and not self._has_arrived(each[MESSAGE_ID]):
                     self._open.pop(each[MESSAGE_ID], None)
 
     def _has_arrived(self, request: int) -> bool:
-        """Whether this node coordinates a request."""
+        """Whether the request has arrived at this node, which is then its coordinator."""
         records = self._records.get(request, ())
         return any(each[KIND] == "note" and each[MESSAGE_ID] == request for each in records)
 
     def records_of(self, chains: Collection[int]) -> list[Record]:
-        """Return the records of these trace ids, the calls that sent them, and all linked work."""
+        """Return the records of these trace ids and of related work, oldest first.
+
+        Related work means the calls that sent these requests, and the requests and rounds that any
+        of the records link to.
+        """
         senders = [sender for each in chains for sender in self._senders.get(each, ())]
         found = sorted(itertools.chain(*self._reached([*chains, *senders]).values()))
-        del found[CALL_RECORDS_MAX // 2 : -CALL_RECORDS_MAX // 2]  # the middle, if too many
+        # If there are too many records, keep only the first and the last ones.
+        del found[CALL_RECORDS_MAX // 2 : -CALL_RECORDS_MAX // 2]
         return found
 
     def _reached(self, chains: Iterable[int]) -> dict[int, list[Record]]:
-        """Follow links from these trace ids, last first, up to about `FOLLOWED_MAX` records."""
+        """Return the records of these trace ids and of all ids that they link to, by id.
+
+        The search starts with the last trace id, and stops after about `FOLLOWED_MAX` records.
+        """
         reached: dict[int, list[Record]] = {}
         waiting = list(chains)
         count = 0
@@ -85,7 +94,10 @@ class FollowedRequests:
         return reached
 
     def sweep(self, wanted: set[int], now: float) -> None:
-        """Drop everything but open requests and `wanted`, after enough growth or `OPEN_S`."""
+        """Drop the records that belong neither to open requests nor to the trace ids in `wanted`.
+
+        A sweep runs only after enough growth, or `OPEN_S` after the previous sweep.
+        """
         if self._count + len(self._records) < self._sweep_at and now < self._swept_s + OPEN_S:
             return
         self._swept_s = now

@@ -2,8 +2,8 @@
 
 A client reports a slow call a second later, when a busy node's ring buffer has already overwritten
 its records. Each node therefore keeps whatever it saw as slow or failed: calls, requests, waits and
-holds (see `is_hold`). Its `Watched` notes give its longest delays in each interval, which bounds
-how slow an unrecorded request can have been. Fast calls never displace these records.
+holds (see `is_hold`). `Watched` notes list the node's longest delays in each interval, and so bound
+how slow an unrecorded request can have been. Fast calls never displace the kept records.
 """
 
 import itertools
@@ -44,15 +44,16 @@ PERIODS: Final = ((60.0, 11, 64 << 10), (3600.0, 24, 32 << 10))
 GROUPS: Final = ("call", "request", "wait", "hold")
 FAILED_BYTES: Final = 256 << 10
 LONG_STALL_S: Final = 0.1
-STALL_CONTEXT: Final = 4  # a long stall is kept with the calls of this many records on each side
+# The calls in this many records before and after a long stall are kept with the stall.
+STALL_CONTEXT: Final = 4
 
 
 class KeptCalls:
     """Holds one node's retained records.
 
     Attributes:
-        fresh: The flattened records that `sift` has not yet processed. Writers extend it, and call
-            `on_due` once it has `due_at` items.
+        fresh: The flattened records that `sift` has not yet processed. Writers extend this list,
+            and call `on_due` once it has `due_at` items.
         on_notable: Called with the records of each slow or failed operation. Records may repeat.
         story: The latest decisions, up to the last `sift`.
     """
@@ -193,7 +194,10 @@ class KeptCalls:
                 self._failed_bytes -= ENTRY_BYTES + len(self._failed.popleft())
 
     def records_for(self, chains: Iterable[int]) -> set[Record]:
-        """Return all holds and the retained records linked to these trace ids, possibly more."""
+        """Return all holds and the retained records linked to these trace ids.
+
+        The result may also contain unrelated records.
+        """
         self.sift()
         ids = list(chains)
         found = {*self._watched, *self._followed.records_of(ids)}
@@ -219,7 +223,10 @@ def _group_of(record: Record) -> str:
 
 
 def _delay_name(record: Record, group: str) -> str:
-    """Return a delay's name in `Watched` notes; empty for a call, which may be slow elsewhere."""
+    """Return the name under which a delay is listed in `Watched` notes.
+
+    A whole call gets an empty name, because its time may have been spent on another node.
+    """
     if group == "call":
         return ""
     if record[KIND] == "fault":

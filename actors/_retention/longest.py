@@ -1,4 +1,4 @@
-"""Keeps the longest events of each period, so that a bad minute does not displace all others."""
+"""Keeps the longest events per period, so that one bad minute cannot displace older events."""
 
 import heapq
 import math

@@ -1,7 +1,7 @@
 """Keeps the latest records of a node's story, so that it is available without trace files.
 
-Some decisions are recorded every second for hours, such as hints or evictions. Their records are
-merged into one, so that they do not displace the decisions that explain them.
+Some decisions are recorded every second for hours, such as hints or evictions. The repeats are
+merged into one record, so that they do not displace the earlier decisions that explain them.
 """
 
 from collections.abc import Iterator
@@ -25,7 +25,7 @@ class KeptStory:
     def __init__(self) -> None:
         self.dropped_until: float | None = None
         self._records: Final[dict[int, Record]] = {}
-        """Keyed by `_count` at their last update, in that order."""
+        """The records, least recently updated first. Each key is `_count` at the last update."""
         self._sums: Final[dict[_Subject, int]] = {}
         """For each decision that has an amount, the key of its latest record in `_records`."""
         self._count = 0

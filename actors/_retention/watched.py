@@ -1,8 +1,9 @@
 """Keeps `Watched` notes, which are needed to tell network delays from delays inside a node.
 
-Each covers `took` seconds. `outcome` lists the node's longest delays, and `bytes` is the longest
-stall, in milliseconds, that it could have missed. An active node writes one every few seconds,
-usually with some small delay. Older notes drop their small delays so that they can be merged.
+Each note covers `took` seconds. `outcome` lists the node's longest delays, and `bytes` is the
+longest stall, in milliseconds, that the node could have missed. An active node writes a note every
+few seconds, which usually lists some small delay. Small delays are removed from older notes so that
+the notes can be merged.
 """
 
 import itertools
@@ -21,7 +22,7 @@ GAP_S: Final = 0.001  # notes this close together count as contiguous
 
 
 class WatchedTimes:
-    """One node's `Watched` notes: the recent ones exactly, and older ones merged."""
+    """One node's `Watched` notes. Recent notes are kept in detail, and older ones are merged."""
 
     def __init__(self) -> None:
         self._exact: Final = deque[Record]()
@@ -31,7 +32,7 @@ class WatchedTimes:
         return itertools.chain(self._older, self._exact)
 
     def add(self, note: Record) -> None:
-        """Add a note, and coarsen the oldest exact one if there are too many."""
+        """Add a note. If `_exact` is then over its limit, move its oldest note to `_older`."""
         _append(self._exact, note, coarse_s=0.0)
         if len(self._exact) > EXACT_MAX:
             old = self._exact.popleft()

@@ -39,7 +39,7 @@ class RestartLimits:
 class Behaviour(Generic[M]):
     """An actor's code and state for one incarnation.
 
-    Methods run in the actor's task, except as `never_waits` allows.
+    Methods run in the actor's own task, unless `never_waits` is set.
     """
 
     child_limits: ClassVar[RestartLimits] = RestartLimits()
@@ -51,8 +51,8 @@ class Behaviour(Generic[M]):
     never_waits: ClassVar[bool] = False
     """Declares that `receive` returns None for timer and `Ref.hand_over` messages.
 
-    An idle actor then handles them in the timer's or sender's task. If `settled` returns a
-    coroutine, it is called again in the actor's own task.
+    An idle actor then handles these messages in the timer's or sender's task. If `settled` returns
+    a coroutine there, `settled` is called again in the actor's own task.
     """
 
     async def started(self, ctx: "Context[M]") -> None:
@@ -61,7 +61,7 @@ class Behaviour(Generic[M]):
     def receive(self, ctx: "Context[M]", message: M) -> Awaitable[None] | None:
         """Handle one message. An exception crashes the incarnation.
 
-        It may be `async def`, but plain `def` is faster. The next message waits until it returns.
+        This method may be `async def`, but plain `def` is faster. Messages are handled one by one.
         """
         raise NotImplementedError(f"{type(self).__name__} has no receive()")
 
@@ -74,7 +74,7 @@ class Behaviour(Generic[M]):
     async def stopping(self, ctx: "Context[M]") -> None:
         """Clean up during a graceful stop, within the grace period.
 
-        Children have stopped; helper tasks still run.
+        The actor's children have already stopped, but its helper tasks are still running.
         """
 
 

@@ -36,12 +36,12 @@ class Cell(Recipient):
 
     Attributes:
         current: The running incarnation.
-        gate: The event that resumes it; None unless it is suspended.
+        gate: The event that resumes the actor; None unless the actor is suspended.
         restart: Its restart type.
         slow_s: The duration in seconds beyond which a handler is reported as slow.
-        blocked_at: When its handler or `settled` began to wait; infinite if neither does.
-        frozen_at: When `ActorSystem.suspend` suspended it; infinite otherwise.
-        delays_at: When its recent stalls of at least `DELAY_S` ended.
+        blocked_at: When the handler or `settled` began to wait; infinite if neither is waiting.
+        frozen_at: When `ActorSystem.suspend` suspended the actor; infinite otherwise.
+        delays_at: The end times of recent stalls that lasted at least `DELAY_S`.
     """
 
     __slots__ = (
@@ -98,7 +98,7 @@ class Cell(Recipient):
         """Apply a lifecycle event."""
         self.state = advance(self.state, step)
 
-    def request_stop(self, *, final: bool) -> None:  # noqa: ARG002  # only groups use it
+    def request_stop(self, *, final: bool) -> None:  # noqa: ARG002  # only groups use `final`
         """Begin a graceful stop of the running or just launched incarnation."""
         self.resume()
         if self.current is None:

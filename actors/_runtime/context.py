@@ -81,7 +81,10 @@ class Context(Generic[M_contra]):
     async def ask(
         self, ref: Ref[T], request: Askable[T, R], *, timeout_s: float = ASK_TIMEOUT_S
     ) -> R:
-        """Like `Ref.ask`, with the current trace id and within the current ask's deadline."""
+        """Like `Ref.ask`, but with the current trace id.
+
+        If the current message is itself an ask, its deadline also applies.
+        """
         envelope = ACTIVE.get().in_hand
         if envelope is None:
             return await ref.ask(request, timeout_s=timeout_s)
@@ -134,8 +137,8 @@ class Context(Generic[M_contra]):
     def set_timer(self, key: Hashable, delay_s: float, message: M_contra) -> None:
         """Send this actor a message after a delay, on the control lane.
 
-        Reusing a key replaces its timer, even if its message is queued. Timers end with the
-        incarnation.
+        Reusing a key replaces the earlier timer, even if that timer's message is already queued.
+        Timers end with the incarnation.
         """
         payload = message, ACTIVE.get().cause
         self._cell.system.timers.set(self._cell, key, self.now() + max(0.0, delay_s), payload)
@@ -168,7 +171,7 @@ class Context(Generic[M_contra]):
     def start_child(self, spec: "ChildSpec") -> Ref[Any]:
         """Start a child, supervised one-for-one within `Behaviour.child_limits`.
 
-        It stops before this actor stops or restarts. Raises `NameTaken` if the name is in use.
+        The child stops before this actor stops or restarts. Raises `NameTaken` for a name in use.
         """
         return self._incarnation.start_child(spec)
 

@@ -81,7 +81,7 @@ class Incarnation:
             with self._scope:
                 await self._live_with_helpers(on_ready)
         except Exception as error:  # noqa: BLE001  # stored for the supervisor
-            # The inner handler misses exception groups that also contain a cancellation.
+            # `_live_with_helpers` does not catch exception groups that also contain a cancellation.
             self.crash(error)
         self._end()
 
@@ -288,7 +288,6 @@ class Incarnation:
         self._count(took, type_name)
 
     def _count(self, took_s: float, type_name: str, waited_s: float = 0.0) -> None:
-        """Add a handled message to the statistics of the actor."""
         cell = self._cell
         cell.handled += 1
         cell.took_total_s += took_s
@@ -313,7 +312,7 @@ class Incarnation:
         return None  # a directive only wakes the loop, which then checks the flags
 
     def _expired(self, envelope: Envelope, reply: Reply[Any], now: float) -> bool:
-        """Whether the asker has given up or its deadline has passed; if so, trace the drop."""
+        """Return whether the asker has given up or timed out. If so, trace the dropped message."""
         if reply.open and reply.deadline > now:
             return False
         self._cell.record("drop", envelope, outcome="expired", waited=now - envelope[4])

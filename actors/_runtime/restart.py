@@ -48,8 +48,8 @@ class Strategy(enum.Enum):
 class Backoff:
     """Restart delays, which grow from `first_s` by `factor` up to `max_s`.
 
-    Each is randomly shortened by up to the fraction `jitter`, to spread simultaneous restarts. They
-    reset after `reset_s` without a restart.
+    Each delay is randomly shortened by up to the fraction `jitter`, to spread out simultaneous
+    restarts. After `reset_s` without a restart, the delay returns to `first_s`.
     """
 
     first_s: float = attrs.field(default=0.05, validator=ge(0.0))
@@ -117,7 +117,7 @@ class RestartPolicy:
         Args:
             index: The position of the child in `children`.
             children: Name and restart type of all children, in start order.
-            failed: Whether it crashed rather than stopped itself.
+            failed: Whether the child crashed, as opposed to stopping itself.
             now: Seconds on the caller's clock.
         """
         name, restart = children[index]

@@ -20,7 +20,8 @@ from actors._messaging.current_actor import ACTIVE, NOBODY
 from actors._runtime.restart import GiveUp, Restart, RestartChildren, RestartPolicy
 from actors.introspection import GroupTree, Tree
 
-_NO_RUN: Final = -1  # matches no `Slot.run`, so an exit with it only wakes the loop
+# A run number that no slot has. An exit report with this number only wakes the loop.
+_NO_RUN: Final = -1
 
 
 class Child(Protocol):
@@ -58,15 +59,15 @@ class Slot:
     running: bool = False
     ready: bool = False
     leaving: bool = False
-    """Whether `remove_child` is stopping it permanently."""
+    """Whether `remove_child` is stopping the child permanently."""
     due: float = math.inf
-    """When its next incarnation starts."""
+    """When the child's next incarnation starts."""
     failure: Exception | None = None
     begun: trio.Event = attrs.field(factory=trio.Event)
-    """Set when it is ready, or exits before becoming ready."""
+    """Set when the child is ready, or exits before becoming ready."""
     over: trio.Event = attrs.field(factory=trio.Event)
     gone: trio.Event = attrs.field(factory=trio.Event)
-    """Set when it has terminated permanently."""
+    """Set when the child has terminated permanently."""
 
 
 class Supervisor:
@@ -91,7 +92,7 @@ class Supervisor:
         self._over = trio.Event()
 
     def add(self, child: Child) -> None:
-        """Add a child of the static tree: it starts with the group."""
+        """Add a child of the static tree, which starts together with the group."""
         self._slots[Slot(child)] = None
 
     def add_now(self, child: Child) -> None:
@@ -171,7 +172,7 @@ class Supervisor:
     async def _next_exit(self) -> tuple[Slot, int] | None:
         """Return the next exit, or None once a restart is due.
 
-        Exits come first: they may change which restarts are due.
+        Exits take priority, because they may change which restarts are due.
         """
         with contextlib.suppress(trio.WouldBlock):
             return self._exits_out.receive_nowait()
@@ -261,7 +262,7 @@ class Supervisor:
         self.request_stop(final=True)
         await self._over.wait()
 
-    def restarting(self, delay_s: float) -> None:  # noqa: ARG002  # only cells use it
+    def restarting(self, delay_s: float) -> None:  # noqa: ARG002  # only cells use `delay_s`
         """Count a restart of the whole group."""
         self.restarts += 1
 

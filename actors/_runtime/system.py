@@ -1,8 +1,8 @@
 """The actor system: one supervision tree with its path registry, trace log and dead letters.
 
 All cells of the static tree exist as soon as the system is created, so that factories can be given
-references to any of them. `run` then starts them in order. When it ends, for any reason, all have
-been stopped in reverse order.
+references to any of them. `run` then starts them in order. Before `run` ends, for any reason, it
+stops them in reverse order.
 """
 
 import hashlib
@@ -158,7 +158,7 @@ class ActorSystem:
         Actors start in order and stop in reverse, each with a grace period. A system runs once.
 
         Raises:
-            StartFailed: If an actor could not start. Earlier ones are stopped.
+            StartFailed: If an actor could not start. The actors already started are stopped.
             RestartLimit: If the root group exceeded its limit.
         """
         assert not self._has_run, "an actor system can run only once, and this one has stopped"

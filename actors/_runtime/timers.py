@@ -38,7 +38,7 @@ class _Timer:
     due: float
     payload: Payload
     queued_at: float = math.nan
-    """The time of its one valid heap entry; NaN once it has fired or was dropped."""
+    """The time in the timer's valid heap entry; NaN once the timer has fired or was dropped."""
 
 
 @attrs.frozen
@@ -61,7 +61,7 @@ class TimerTable:
         self._queued = 0  # valid heap entries
 
     def set(self, owner: Recipient, key: Hashable, due: float, payload: Payload) -> None:
-        """Set or move the timer of a key; `due` in seconds on the caller's clock."""
+        """Set or move the timer for a key. `due` is in seconds on the caller's clock."""
         self._generation += 1
         timers = self._timers.setdefault(owner, {})
         timer = timers.get(key)
@@ -69,7 +69,7 @@ class TimerTable:
             timer = timers[key] = _Timer(owner, key, self._generation, due, payload)
         else:
             timer.generation, timer.due, timer.payload = self._generation, due, payload
-        if not timer.queued_at <= due:  # also true for NaN: there is no entry
+        if not timer.queued_at <= due:  # also true for NaN, which means no heap entry
             self._push(timer)
 
     def cancel(self, owner: Recipient, key: Hashable) -> bool:
@@ -123,7 +123,8 @@ class TimerTable:
         if math.isnan(timer.queued_at):
             self._queued += 1
         timer.queued_at = timer.due
-        self._generation += 1  # also the tie-breaker: equal times fire in the order they were set
+        # The counter also breaks ties, so timers with equal times fire in insertion order.
+        self._generation += 1
         heapq.heappush(self._heap, (timer.due, self._generation, timer))
         if len(self._heap) > COMPACT_FROM and len(self._heap) > 2 * self._queued:
             self._heap = [entry for entry in self._heap if not self._stale(entry)]
@@ -145,7 +146,7 @@ class Timers(TimerTable):
     def __init__(self, report_lag: Callable[[float], None]) -> None:
         """Create the timers.
 
-        `report_lag` is called at each wake-up with the delay past its due time, in seconds.
+        `report_lag` is called at each wake-up with the number of seconds past the due time.
         """
         super().__init__()
         self._report_lag = report_lag
@@ -179,7 +180,10 @@ class Timers(TimerTable):
                 was_handled_here = self._fire(due)
 
     def _fire(self, due: Due) -> bool:
-        """Deliver a tick: inline to an idle `never_waits` actor (returning True), else by queue."""
+        """Deliver a tick, and return whether its owner was an idle `never_waits` actor.
+
+        Such an actor handles the tick in this task. Other actors get it on their control lane.
+        """
         owner, (message, cause), trace = due.owner, due.payload, due.owner.trace
         envelope = (message, trace.new_id(), cause, 0, trace.clock(), None, 0)
         handle_now = owner.free()
@@ -187,6 +191,6 @@ class Timers(TimerTable):
             handle_now(envelope, "timer")
             return True
         owner.record("timer", envelope)
-        if handle_now is None and not owner.mailbox.closed:  # it may have ended a moment ago
+        if handle_now is None and not owner.mailbox.closed:  # the owner may have just ended
             owner.mailbox.put_control(Tick(due.key, due.generation, envelope))
         return handle_now is not None

@@ -11,7 +11,10 @@ from actors._trace_files.reader import TraceReader
 
 @attrs.define
 class TracedBoot:
-    """The wall-clock times of a boot's first and last records. Simulated clients have the id 0."""
+    """The wall-clock times of a boot's first and last records.
+
+    `boot_id` is 0 for a simulated client.
+    """
 
     node: str
     boot_id: int

@@ -54,7 +54,7 @@ class Content:
     """Reads an open file, decompressing it if necessary. The caller closes the file.
 
     Raises:
-        TraceFormatError: If this Python cannot decompress it.
+        TraceFormatError: If this Python installation cannot decompress the file.
     """
 
     def __init__(self, name: str, file: BufferedReader) -> None:

@@ -84,7 +84,8 @@ def with_carriers(records: Iterable[Record], chain: int) -> Iterator[Record]:
     A request inside a batch has only notes, but the batch's queueing and handling times affect it
     too. Each note belongs to the message that its actor dequeued last.
     """
-    in_hand: dict[str, Record] = {}  # each actor's current message, unless it has this trace id
+    # Each actor's current message, unless that message itself has the trace id `chain`.
+    in_hand: dict[str, Record] = {}
     shown: dict[str, int] = {}  # the ids of the current messages that were yielded
     for record in records:
         kind = record[KIND]
@@ -106,7 +107,7 @@ def with_carriers(records: Iterable[Record], chain: int) -> Iterator[Record]:
 
 
 def entries_of(reader: TraceReader, wanted: Filter, errors: list[str]) -> Iterator[Entry]:
-    """Yield one file's matching entries up to any damage, which is added to `errors`."""
+    """Yield one file's matching entries. At a damaged part, stop and add to `errors`."""
     anchor_s = reader.header.anchor_s
     node = reader.header.node
     try:

@@ -20,5 +20,5 @@ def ids_of(text: str) -> tuple[int, ...]:
 
 
 def client_name(chain: int) -> str:
-    """Return the name of a Python client, which is the upper half of all its trace ids."""
+    """Return the name of the Python client that created a trace id, from the id's upper half."""
     return f"client-{chain >> 32:x}"

@@ -21,7 +21,8 @@ from actors._trace_files.writer import FORMAT, VERSION
 READ_BYTES: Final = 64 << 10
 RECORD_BYTES_MAX: Final = 64 << 10  # size limit for one msgpack object
 ITEMS_MAX: Final = 64  # item limit for one array or map
-TIME_MAX_S: Final = 1e11  # limit for times, durations and anchors, so that sums are valid dates
+# The limit for times, durations and anchors, which keeps their sums within the range of dates.
+TIME_MAX_S: Final = 1e11
 
 # `at`, `waited` and `took` may be int or float. Types must match exactly, so bool is rejected.
 _NUMBER: Final = (int, float)
@@ -44,7 +45,7 @@ class TraceHeader:
     is_sampled: bool = False
     """Whether some trace ids were omitted."""
     has_keys: bool = True
-    """False if its release wrote no `key` records."""
+    """False if the file is from a release that wrote no `key` records."""
 
 
 class Decoder:

@@ -55,7 +55,7 @@ class TraceSample:
         return True
 
     def takes_late(self, record: Record) -> bool:
-        """Whether a record of a slow or failed call has yet to be written."""
+        """Whether to write a record of a slow or failed call. False if it was already taken."""
         is_written = record[CHAIN_ID] and sampled(record[CHAIN_ID], self._share)
         return not is_written and self._takes_once(record)
 

@@ -33,7 +33,8 @@ VERSION: Final = 1
 BUFFER_MAX: Final = 50_000  # records waiting to be written
 SLICE: Final = 500  # records serialized at a time, about 0.3 ms
 GATHER_S: Final = 0.05  # records are collected this long and written together
-CHECK_S: Final = 1.0  # interval for noticing a rotated file when a sample has nothing to write
+# How often to check for a rotated file while sampling leaves nothing to write.
+CHECK_S: Final = 1.0
 FILE_BYTES_MAX: Final = 4 << 30
 FILE_MODE: Final = 0o600  # traced keys may be secrets, such as session ids
 FLUSH_TIMEOUT_S: Final = 2.0  # limits the final flush, since a pipe's reader may be stuck
@@ -99,8 +100,10 @@ class TraceWriter:
         self._threads = threads
         self._wake = trio.Event()
         self._is_woken = False
-        self._packed = b""  # the pending slice, kept in case cancellation precedes its write
-        self._writing = threading.Lock()  # the final flush waits for an abandoned write
+        # The next slice to write. If the task is cancelled first, the final flush writes it.
+        self._packed = b""
+        # Makes the final flush wait for a thread that is still writing after cancellation.
+        self._writing = threading.Lock()
         self._packer = msgpack.Packer()
 
     def sink(self, record: Record) -> None:
@@ -109,7 +112,8 @@ class TraceWriter:
             self._buffer.append(record)  # fast path: avoids the call to `_add`
         elif self._sample is None or self._sample.takes(record):
             self._add(record)
-        if not self._is_woken:  # even for an unsampled record, which may end a slow call
+        # Wake the task even for a record outside the sample, because it may end a slow call.
+        if not self._is_woken:
             self._is_woken = True
             self._wake.set()
 
@@ -211,10 +215,11 @@ class TraceWriter:
                 if self.dropped > self._dropped_noted:
                     self._write(self._file, self._packer.pack(self._note_of_dropped()))
             finally:
-                self._file.close()  # under the lock: an abandoned thread may still be writing
+                # Close under the lock, because an abandoned thread may still be writing.
+                self._file.close()
 
     def _pack_slice(self) -> bytes:
-        """Take up to `SLICE` records and pack them; drop them if the file is at its limit."""
+        """Take up to `SLICE` records and pack them. Drop them if the file has no room left."""
         count = min(SLICE, len(self._buffer))
         records = itertools.islice(iter(self._buffer.popleft, None), count)
         packed = b"".join(map(self._packer.pack, records))
@@ -238,7 +243,7 @@ class TraceWriter:
             self._append(packed)
 
     def _append(self, packed: bytes) -> None:
-        """Write records, to a new file if this one was moved away or has to be rotated."""
+        """Write records. Start a new file first if the current one was moved or must be rotated."""
         found = os.fstat(self._file.fileno())
         if not stat.S_ISREG(found.st_mode):
             self._write(self._file, packed)
@@ -328,12 +333,12 @@ def _is_trace_or_free(path: Path) -> bool:
 def _open(path: Path) -> io.FileIO:
     """Create or empty the file, unbuffered, so that closing it has nothing left to write.
 
-    A pipe without a reader is refused, since opening it would wait. A file that another process
-    writes is refused, too: two traces in one file would be unreadable.
+    A pipe without a reader is refused, since opening it would block. So is a file that another
+    process is writing, because two traces in one file would be unreadable.
     """
     if not hasattr(os, "O_NONBLOCK"):
         raise OSError(errno.ENOSYS, "a TraceWriter needs Linux or macOS: use write_ring")
-    # No O_TRUNC: the file is truncated only after it has been locked.
+    # Omit O_TRUNC, because the file must not be truncated until it has been locked.
     flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NONBLOCK
     file = io.FileIO(os.open(path, flags, FILE_MODE), "wb")
     try:

@@ -1,4 +1,4 @@
-"""Shows calls: one as a tree or a diagram, and the slowest or failed ones as a table."""
+"""Shows a single call as a tree or diagram, and lists the slowest or failed calls in a table."""
 
 import heapq
 import json
@@ -48,7 +48,7 @@ def _in_order(groups: list[list[_ShownStep]]) -> list[_ShownStep]:
 
 
 def _of_work(work: PlaceWork, asker: str, depth: int, seen: set[PlaceWork]) -> list[_ShownStep]:
-    """Return the steps of one place, with those of the peers that it asks one level deeper."""
+    """Return the steps of one place, with the steps of the peers that it asks nested below."""
     if work in seen:
         return []
     seen.add(work)
@@ -143,7 +143,10 @@ def tree(call: CallStructure) -> Iterator[str]:
 
 
 def tree_as_json(call: CallStructure) -> Iterator[str]:
-    """Yield the steps as JSON, with the fields of a message tree. The call's end adds `why`."""
+    """Yield the steps as JSON objects, each with the fields of a message tree and `text`.
+
+    The step that ends the call also has the explanation, in `why`.
+    """
     for depth, at_s, event, text, _ in _steps(call):
         record = event.record
         yield json.dumps({
@@ -207,7 +210,7 @@ def failed_messages(entries: Iterable[Entry], count: int) -> list[Entry]:
 
 
 def missing_failures(source: Source) -> Iterator[str]:
-    """Yield a warning for each limit that kept failed calls out of the traces."""
+    """Yield warnings if failed calls were only counted, or if records were dropped."""
     calls = 0
     records = 0
     for _, _, record in source():

@@ -1,9 +1,9 @@
 """Follows several growing trace files, like `tail -f`.
 
-Files are polled in rounds. The new entries of a round, from all files, are shown in order of time.
-A node writes its records within 100 ms, so the order between rounds may be off by as much. A file
-may not exist yet. A node that restarts, or whose file is full, begins a new one, which is then
-read from its start.
+Files are polled in rounds. Each round shows the new entries of all files, sorted by time. A node
+takes up to 100 ms to write a record, so entries of different rounds may be out of order by that
+much. A file need not exist yet. When a node restarts or its file is full, it begins a new file,
+which is then read from the start.
 """
 
 import os
@@ -89,7 +89,7 @@ class FollowedFile:
             with Path(self.name).open("rb") as now:
                 return not now.read(HEAD_BYTES).startswith(self._head)
         except FileNotFoundError:
-            return False  # removed: the open file may still grow
+            return False  # the path is gone, but the open file may still grow
 
     def _is_renamed(self) -> bool:
         """Whether the open file was renamed, not overwritten, and can still be read to its end."""

@@ -55,10 +55,11 @@ def key_history(
     source: Source, nodes: set[str], keys: Sequence[bytes], since_s: float, until_s: float,
     warnings: list[str],
 ) -> list[KeyHistoryRow]:  # fmt: skip
-    """Return the latest events of these keys in order of time.
+    """Return the latest events of these keys, oldest first.
 
-    The source has the files of `nodes`, and must include hops. `warnings` lists the known gaps, and
-    further ones are added. Events before `since_s` are read too, because they explain misses.
+    `source` reads the files of `nodes`, and must include hops. `warnings` must list the gaps known
+    so far, and is extended with any others. Events before `since_s` are read too, because they
+    explain misses.
     """
     naming = _naming(source(), nodes, keys, warnings)
     named = heapq.nlargest(RECORDS_MAX + 1, (x for x in naming if span_of(x[0])[0] <= until_s))
@@ -83,7 +84,10 @@ def key_history(
 def _naming(
     entries: Iterable[Entry], loaded: set[str], keys: Sequence[bytes], warnings: list[str]
 ) -> Iterator[tuple[Entry, bytes]]:
-    """Yield a pair for each record and key that it names, skipping possibly truncated notes."""
+    """Yield (entry, key) for each of `keys` that an entry names, and add any gaps to `warnings`.
+
+    `Key` notes that may have been truncated are skipped.
+    """
     texts = {key: key_text(key) for key in keys}
     noted = {x.decode(errors="backslashreplace"): x for x in keys if len(x) < NOTED_KEY_BYTES}
     incomplete = set()
@@ -111,7 +115,7 @@ def _naming(
 
 
 def _merged(entries: Iterable[Entry]) -> list[KeyHistoryRow]:
-    """Return one event for all records with the same trace id and name."""
+    """Merge the records that share a trace id and event name into one row each."""
     events: dict[object, KeyHistoryRow] = {}
     for entry in entries:
         _, node, record = entry
@@ -134,7 +138,7 @@ def _merged(entries: Iterable[Entry]) -> list[KeyHistoryRow]:
 
 
 class _LinkedCalls:
-    """The calls that have one of the given trace ids, or that sent a request with one."""
+    """The calls that have one of the given trace ids, or that sent a request with such an id."""
 
     def __init__(self, entries: Iterable[Entry], chains: set[int]) -> None:
         self._ends: dict[int, Entry] = {}
@@ -157,7 +161,7 @@ class _LinkedCalls:
                     self._clears.setdefault(record[ACTOR], []).append(entry)
 
     def join(self, events: Sequence[KeyHistoryRow], chains: set[int]) -> list[KeyHistoryRow]:
-        """Add call details to a key's events. Return new rows for its calls that have no event."""
+        """Add call details to a key's events, and return new rows for calls without an event."""
         # A port sends requests under its node's name, so only call records identify the client.
         clients: dict[int, set[str]] = {}
         for event in events:
@@ -181,7 +185,11 @@ class _LinkedCalls:
         ]
 
     def _kind_of_delete(self, event: KeyHistoryRow) -> str:
-        """Distinguish `clear` from `delete`. Long calls report only first and last requests."""
+        """Return the result text for a deletion, distinguishing `clear` from `delete`.
+
+        A long call reports only its first and last requests. The other requests of a `clear` can
+        therefore be matched only by time.
+        """
         clears = self._clears.get(event.caller, ())
         if any(event.chain in self._requests.get(end[RECORD][CHAIN_ID], ()) for end in clears):
             return "cleared"

@@ -48,7 +48,7 @@ def ids_text(message_id: int, cause_id: int, chain_id: int) -> str:
 
 
 def printable(line: str) -> str:
-    """Escape control characters: the text stays one line and cannot control a terminal."""
+    """Escape control characters, so that the text stays on one line and is safe for a terminal."""
     return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in line)
 
 
@@ -78,7 +78,7 @@ def as_json(entry: Entry) -> str:
 def fields_json(entry: Entry) -> str:
     """Return an entry as members of a JSON object, to which a view can add its own.
 
-    Built by hand: `json.dumps` of a dict takes three times as long.
+    The text is built by hand, because `json.dumps` of a dict takes three times as long.
     """
     wall_s, node, record = entry
     (
@@ -101,7 +101,7 @@ def word(value: str) -> str:
 
 
 def aligned(rows: Sequence[Sequence[str]], left: frozenset[int]) -> Iterator[str]:
-    """Yield the rows as aligned columns. Those in `left` are left-aligned, the rest right."""
+    """Yield the rows as a table. Columns whose index is in `left` align left, the others right."""
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for row in rows:
         cells = [

@@ -59,7 +59,7 @@ def _check_view(parser: argparse.ArgumentParser, args: argparse.Namespace) -> No
 
 
 def _name_as_called() -> str:
-    """Return the program name for help texts. A wrapping command sets its own in `sys.argv`."""
+    """Return the program name for help texts. A wrapper puts its own name in `sys.argv[0]`."""
     return _PROGRAM if sys.argv[0].endswith((".py", ".pyc")) else sys.argv[0]
 
 

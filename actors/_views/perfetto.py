@@ -53,7 +53,7 @@ class Slice:
     args: str
     end_ns: int | None = None
     floor_ns: int = 0
-    """The time of its latest flow endpoint. The slice must end after that."""
+    """The time of the latest flow endpoint in this slice. The slice must end after that time."""
 
     def inside(self, at_ns: int) -> int:
         """Return `at_ns`, or the nearest time inside the slice if that is outside of it."""
@@ -69,12 +69,12 @@ class Track:
     """One actor, shown as a thread in its node's process."""
 
     place: str
-    """Its pid and tid as members of a JSON object."""
+    """The track's pid and tid, as members of a JSON object."""
     counter: str
     """The name and pid of its counter, as members of a JSON object."""
     depth: int = 0
     end_ns: int = 0
-    """Where its last slice ended."""
+    """When the track's last slice ended."""
     in_hand: Slice | None = None
     message_id: int = 0
     """The message being handled."""
@@ -202,7 +202,7 @@ class Converter:
                 self._slices = {}
 
     def _flow(self, cause_id: int, sent_ns: int, end: Slice, at_ns: int) -> None:
-        """Emit the flow from the slice of a cause to that of its effect, unless it is the same."""
+        """Emit a flow from the slice that handled `cause_id` to `end`, if they are different."""
         begin = self._slices.get(cause_id) or self._older.get(cause_id)
         if begin is None or begin is end:
             return

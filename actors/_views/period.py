@@ -20,7 +20,10 @@ class TimeOfDay(NamedTuple):
     unit_s: float
 
     def within(self, first_s: float, last_s: float) -> float:
-        """Return its latest occurrence in a period, or else the one nearest to that period."""
+        """Return the latest occurrence of this time of day between `first_s` and `last_s`.
+
+        If there is none, return the occurrence nearest to that period.
+        """
         before_s = (last_s + ROUNDING_S - self.seconds) // DAY_S * DAY_S + self.seconds
         after_s = before_s + DAY_S
         return before_s if first_s - before_s <= after_s - last_s else after_s
@@ -44,10 +47,13 @@ def parse_time(text: str) -> float | TimeOfDay:
 def resolve_period(
     since: float | TimeOfDay, until: float | TimeOfDay, files: list[str]
 ) -> tuple[float, float]:
-    """Return both ends as wall-clock times, widened to include rows that display these times."""
+    """Return `since` and `until` as wall-clock times.
+
+    The period is widened slightly, so that it includes rows whose printed time equals either end.
+    """
     first_s = last_s = math.nan
     if isinstance(since, TimeOfDay) or isinstance(until, TimeOfDay):
-        boots = boots_in(files, errors=[])  # the view reads them again, and reports errors
+        boots = boots_in(files, errors=[])  # the view rereads the files and reports errors
         last_s = boots[-1].last_s if boots else time.time()  # noqa: TID251 - only in the command
         first_s = min((boot.first_s for boot in boots), default=last_s)
     if isinstance(since, TimeOfDay):

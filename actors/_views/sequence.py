@@ -38,7 +38,8 @@ def diagram(entries: Iterable[Entry], chain: int, nodes: set[str]) -> Iterator[s
     Args:
         entries: Its entries, and those of the batches that carried it.
         chain: The trace id.
-        nodes: Nodes with complete records. A message that they did not record is drawn as lost.
+        nodes: The nodes whose records are complete. A message to one of these nodes is drawn as
+            lost if that node has no record of it.
     """
     stream = iter(entries)
     kept = list(itertools.islice(stream, RECORDS_MAX))
@@ -53,7 +54,7 @@ def diagram(entries: Iterable[Entry], chain: int, nodes: set[str]) -> Iterator[s
 
 
 def _causes_first(entries: list[Entry]) -> list[Entry]:
-    """Sort entries by time, after moving all entries of nodes whose clock is behind."""
+    """Sort entries by time, correcting for nodes whose clock is behind."""
     late_s = _clocks_behind(entries)
     keyed = [(wall_s + late_s[node], number) for number, (wall_s, node, _) in enumerate(entries)]
     return [entries[number] for _, number in sorted(keyed)]
@@ -173,7 +174,7 @@ class _Drawing:
             self.places.setdefault(message_id, place)
 
     def _noted_here(self, place: Place, text: str, record: Record) -> None:
-        """Draw a note, or a lost message if the peer that it names has no record of it."""
+        """Draw a note. If it describes a send that the peer never recorded, draw a lost message."""
         node, actor = place
         message_id = record[MESSAGE_ID]
         peer = record[OUTCOME]

@@ -43,7 +43,7 @@ class Episode:
 
     @property
     def verdicts(self) -> list[tuple[str, str, str]]:
-        """Actor, node and peer of each verdict in it. A verdict is a decision without an amount."""
+        """The (actor, node, peer) of each verdict, which is a decision without an amount."""
         if self.amount:
             return []
         return [(self.actor, node, peer) for node in self.nodes for peer in self.peers or [""]]
@@ -59,7 +59,7 @@ class Episode:
 
 @attrs.frozen
 class Story:
-    """The last lines in order of time, and whether there were earlier ones."""
+    """The last lines of a story, oldest first. `is_cut` says whether earlier lines were omitted."""
 
     episodes: list[Episode]
     is_cut: bool
@@ -81,7 +81,7 @@ class _Lines:
         self._by_key: Final[dict[Hashable, int]] = {}
         """The number of the latest line with each key, counting dropped lines too."""
         self._by_verdict: Final[dict[tuple[str, str, str], int]] = {}
-        """The number of the line with the latest verdict of each actor and node on each peer."""
+        """For each (actor, node, peer), the number of the line that has its latest verdict."""
 
     def add(self, episode: Episode) -> None:
         """Add an episode to the latest line with its key, or as a new line."""
@@ -113,10 +113,11 @@ class _Lines:
 def gather(
     entries: Iterable[Entry], count: int, since_s: float = -math.inf, until_s: float = math.inf
 ) -> Story:
-    """Return the last `count` lines between two times; the entries come in order of time.
+    """Return the last `count` lines between two times. `entries` must be sorted by time.
 
-    Episodes are merged across nodes first, and then across peers only if the same nodes began at
-    about the same time. A line is therefore true for every pair of its nodes and peers.
+    Episodes are first merged across nodes. They are then merged across peers, but only if they have
+    the same nodes and began at about the same time. A line is therefore true for every pair of its
+    nodes and peers.
     """
     by_peers = _Lines(_key_of_peers, lambda line: line.until_s)
     for episode in filter(None, map(_episode_of, entries)):
@@ -151,7 +152,7 @@ def kept_records(trace: TraceLog) -> list[TraceRecord]:
 
 
 def gather_kept(entries: Iterable[Entry], count: int) -> Story:
-    """Return the last `count` lines from the `kept_records` of several nodes, in any order."""
+    """Return the last `count` lines from several nodes' `kept_records`, which may be unsorted."""
 
     def begin_of(entry: Entry) -> tuple[float, str, int]:
         wall_s, node, raw = entry
@@ -215,7 +216,7 @@ def table(story: Story) -> Iterator[str]:
 
 
 def episode_lines(episodes: Sequence[Episode]) -> Iterator[str]:
-    """Yield episodes as a table, each day below its date."""
+    """Yield episodes as a table, with a date line before each day's rows."""
     heading, *lines = aligned([HEADINGS, *map(_row, episodes)], frozenset({0, 2, 3, 4}))
     yield heading
     last_day = ""

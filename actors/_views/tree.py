@@ -33,7 +33,7 @@ class Message:
     ends: list[str] = attrs.field(factory=list)
 
     def add(self, entry: Entry) -> None:
-        """Add a record; records come in order of time."""
+        """Add a record. Records must be added oldest first."""
         wall_s, node, record = entry
         _, _, kind, actor, _, _, cause_id, _, type_name, _, waited, took, outcome, size = record
         if not self.node:
@@ -77,7 +77,7 @@ class ChainTree:
         message.add(entry)
 
     def walk(self) -> Iterator[tuple[int, Message]]:
-        """Yield depth and message, causes before effects, in order of time."""
+        """Yield (depth, message) pairs, with causes before effects and older siblings first."""
         below: dict[int, list[int]] = {}
         roots: list[int] = []
         for key, message in self.messages.items():

@@ -69,7 +69,7 @@ class FakeReply(Reply[Any]):
 class FakeRef(Ref[Any]):
     """A `Ref` that records the messages sent to it.
 
-    `tell` and `hand_over` reject them if `accepts` is False. `ask` uses `Harness.on_ask`, and
+    `tell` and `hand_over` reject messages if `accepts` is False. `ask` uses `Harness.on_ask`, and
     `offer` raises `HarnessError`.
     """
 
@@ -119,7 +119,7 @@ class FakeRef(Ref[Any]):
         cause: int = 0,  # noqa: ARG002
         chain: int = 0,  # noqa: ARG002
     ) -> None:
-        """Raise, as a real system does inside a handler."""
+        """Raise `HarnessError`, because a handler must not call `offer`."""
         raise HarnessError("a handler must not offer; use tell")
 
 
@@ -190,7 +190,7 @@ class FakeContext(Context[M]):
 
     @property
     def system(self) -> ActorSystem:
-        """Raise: there is no system."""
+        """Raise `HarnessError`, because a harness has no actor system."""
         raise HarnessError("there is no system in a harness")
 
     @property
@@ -205,7 +205,7 @@ class FakeContext(Context[M]):
         return slot
 
     def set_timer(self, key: Hashable, delay_s: float, message: M) -> None:
-        """Set or replace a timer. Timers with equal due times fire in the order last set."""
+        """Set or replace a timer. Of two timers due together, the one set earlier fires first."""
         self._world.timers.pop(key, None)
         self._world.timers[key] = (self._world.now + max(0.0, delay_s), message)
 

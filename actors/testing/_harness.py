@@ -109,7 +109,7 @@ class Harness(Generic[M]):
 
     @property
     def told(self) -> Sequence[Told]:
-        """Messages sent since `take_told`."""
+        """The messages sent since the last `take_told`."""
         return self.world.told
 
     @property
@@ -132,7 +132,7 @@ class Harness(Generic[M]):
         return self.world.ref(path)
 
     def on_ask(self, path: str, answer: Callable[[Any], Any]) -> None:
-        """Answer asks to `path` with `answer(request)`. Return an exception to fail the ask."""
+        """Answer asks to `path` with `answer(request)`. A returned exception fails the ask."""
         self.world.answers[self.world.absolute(path)] = answer
 
     # Internals.

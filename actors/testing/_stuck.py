@@ -13,7 +13,7 @@ TASKS_SHOWN: Final = 200
 class StuckDetector(trio.abc.Instrument):
     """Cancels `scope` when all tasks wait without a deadline.
 
-    For tests on `MockClock` or the real clock without real I/O. Unlike polling
+    Use it in tests without real I/O that run on `MockClock` or the real clock. Unlike polling
     `wait_all_tasks_blocked`, it lets `MockClock` jump. `VirtualClock` detects deadlocks itself.
     """
 

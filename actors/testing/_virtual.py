@@ -42,7 +42,7 @@ class Machine(Protocol):
 
     @property
     def busy_until(self) -> float:
-        """The virtual time at which its work so far ends. It never decreases."""
+        """The virtual time at which the machine finishes its current work. Never decreases."""
 
 
 _MACHINE: Final[ContextVar[Machine | None]] = ContextVar("machine", default=None)
@@ -52,10 +52,11 @@ class InterruptWatch(trio.abc.Instrument):
     """Reports Ctrl-C during the run, unless the program handles it itself.
 
     Ctrl-C may arrive while trio starts a task. That task then never runs, and the resulting error
-    would hide the reason.
+    would hide the fact that the run was interrupted.
 
     Args:
-        told: Called from the signal handler, before trio's own, so it can interrupt any code.
+        told: Called on Ctrl-C, before trio's handler. It runs in a signal handler, and may
+            therefore interrupt any code.
     """
 
     def __init__(self, told: Callable[[], None]) -> None:
@@ -70,7 +71,8 @@ class InterruptWatch(trio.abc.Instrument):
     def before_run(self) -> None:
         """Wrap trio's SIGINT handler, which is installed by now."""
         if self._is_for_trio:
-            self._handler = signal.getsignal(signal.SIGINT)  # save it first: `_note` calls it
+            # Save the handler before installing `_note`, which calls it.
+            self._handler = signal.getsignal(signal.SIGINT)
             signal.signal(signal.SIGINT, self._note)
 
     def after_run(self) -> None:
@@ -169,7 +171,10 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
         """Do nothing; trio requires this method."""
 
     def current_time(self) -> float:
-        """Return the virtual time or, on a busy simulated machine, when its work ends."""
+        """Return the virtual time.
+
+        A task on a busy simulated machine gets the time at which the machine's work ends instead.
+        """
         machine = _MACHINE.get()
         if machine is None or machine.busy_until <= self._now:
             return self._now
@@ -207,9 +212,9 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
     # Called by the simulated world.
 
     def call_at(self, when: float, fn: Callable[[], None]) -> TimerHandle:
-        """Call `fn` at a virtual time. Ties run in call order.
+        """Call `fn` at a virtual time. Calls due at the same time run in the order scheduled.
 
-        It runs outside any task and must not block. An exception ends the run.
+        `fn` runs outside any task and must not block. If it raises, the run ends.
         """
         handle = TimerHandle(when, fn)
         self._count += 1
@@ -224,7 +229,7 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
         """Make the calling task and its descendants use a machine's time.
 
         Virtual time does not advance while a task runs. A machine therefore does its work
-        instantly, and its tasks' time is ahead of the others until that work would have ended.
+        instantly, and its tasks see a later time than other tasks until that work would have ended.
         """
         _MACHINE.set(machine)
 
