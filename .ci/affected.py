@@ -1,6 +1,6 @@
 """Check a change: lint, format, import contracts, types, and the tests that it can affect.
 
-A test file is affected if it imports a changed module, even indirectly. Other arguments go to
+A test file is affected if it imports a changed module, even indirectly. Unknown arguments go to
 pytest: `-m slow` selects the slow tests, and `-n 0` uses a single process.
 """
 
@@ -43,7 +43,7 @@ def changed_files(since: str) -> set[Path]:
 
 
 def import_graph() -> dict[Path, set[Path]]:
-    """Map each module to those that it imports or names in a string, as for `python -m`."""
+    """Map each module to the modules that it imports or names in a string, such as for `-m`."""
     options = "--quiet", "--detect-string-imports", "--min-dots=1"
     graph = json.loads(output_of(TOOLS / "ruff", "analyze", "graph", *options))
     return {Path(module): set(map(Path, imported)) for module, imported in graph.items()}

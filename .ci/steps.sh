@@ -10,7 +10,7 @@ exec </dev/null # no step needs input, and reading a terminal would suspend a ba
 
 export PIP_DISABLE_PIP_VERSION_CHECK=1
 export PIP_TIMEOUT=60 PIP_RETRIES=10 # a slow or briefly unavailable registry must not fail the run
-export PIP_COMPILE=0 # compile on first import, since most modules are never imported
+export PIP_COMPILE=0 # skip precompiling, since most installed modules are never imported
 # The caller's environment must not change which tests run.
 unset PYTEST_ADDOPTS PYTHONPATH
 # Without cached bytecode, every node that a test starts would recompile all its modules.

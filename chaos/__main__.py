@@ -94,6 +94,7 @@ if __name__ == "__main__":
         # Fix the hash seed, so that application code that iterates over a set is reproducible.
         os.environ["PYTHONHASHSEED"] = "0"
         _restart()
-    if isinstance(sys.stdout, io.TextIOWrapper):  # on Windows, a pipe cannot encode every key
+    # On Windows, the encoding of a pipe may lack characters that appear in keys.
+    if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")
     sys.exit(main())

@@ -1,6 +1,6 @@
-"""Settings for all tests: the same commit gives the same result, on any machine and in any order.
+"""Settings that make a commit's test results the same on any machine and in any test order.
 
-All randomness has a fixed seed, and Hypothesis has no deadlines. To let it look for new cases,
+All randomness has a fixed seed, and Hypothesis has no deadlines. To search for new cases,
 run `pytest --hypothesis-profile=default -n auto tests/core`.
 """
 
@@ -56,7 +56,7 @@ def pytest_addoption(parser):
 
 
 def pytest_generate_tests(metafunc):
-    """Run a test that takes `any_seed` once per seed. It must pass with every seed."""
+    """Run each test that takes `any_seed` once per seed. Such a test must pass with any seed."""
     if "any_seed" in metafunc.fixturenames:
         first, count = metafunc.config.option.first_seed, metafunc.config.option.seeds
         metafunc.parametrize("any_seed", range(first, first + count))
@@ -87,14 +87,17 @@ def pytest_ignore_collect(collection_path, config):
 
 
 def pytest_configure():
-    """Collect garbage less often: it takes a third of import time, and a fifth in model checks."""
+    """Collect garbage less often.
+
+    By default, collection takes a third of the import time and a fifth of the time of model checks.
+    """
     gc.set_threshold(50_000)
 
 
 def pytest_collection_finish():
     """Exclude existing objects from garbage collection, since they live until the end."""
-    # Make Hypothesis create its random source before the freeze. On first use it asks the collector
-    # for the source's referrers and warns if it finds none, and frozen objects are not listed.
+    # Make Hypothesis create its random source before the freeze. On first use, Hypothesis warns if
+    # the collector finds no referrers of that source, and the collector ignores frozen objects.
     hypothesis.find(hypothesis.strategies.none(), lambda _: True)
     gc.collect()
     gc.freeze()

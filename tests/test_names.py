@@ -13,7 +13,7 @@ import pytest
 ROOT = Path(__file__).parents[1]
 
 ALIKE = {
-    "Cache",  # each client and framework backend calls its class this
+    "Cache",  # the name of the class in each client and framework backend
     "World",  # the surroundings of a tested actor, an explorer schedule or a scenario
 }
 

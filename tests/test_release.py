@@ -50,7 +50,7 @@ def test_a_tag_that_does_not_fit_is_refused(repository, tags, arguments, message
 
 
 def test_unreleased_changes_do_not_have_the_version_of_a_release():
-    """Otherwise pip would not upgrade from the release to a later commit."""
+    """If a later commit had the version of a release, pip would not upgrade to it."""
     root = SCRIPT.parents[1]
     version = tomllib.loads((root / "pyproject.toml").read_text())["project"]["version"]
     sections = [

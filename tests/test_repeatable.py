@@ -1,4 +1,4 @@
-"""Tests get the same inputs in every process, and after any other tests."""
+"""Tests get the same inputs in every process, whichever tests ran before them."""
 
 import importlib.util
 import sys

@@ -2,5 +2,5 @@
 
 A `world` has nodes and clients without actors, codec or real clocks, and runs the steps of a
 `schedule`. `history` and `invariants` check the result. In the `search`, an `adversary` picks
-random `moves`, continuing from rare `situations`.
+random `moves`. Schedules that reach rare `situations` are used as new starting points.
 """

@@ -1,4 +1,4 @@
-"""Shared by the commands that run scenarios: argument checks, Ctrl-C handling and output."""
+"""Argument checks, Ctrl-C handling and output for the commands that run scenarios."""
 
 import argparse
 import os
@@ -41,7 +41,10 @@ EXIT_CODES: Final = (
 
 
 def bad_paths(arguments: argparse.Namespace) -> str:
-    """Return why an output path is not writable, or "", so that a long run can fail early."""
+    """Return why an output path is not writable, or "" if all of them are.
+
+    Checking before the run avoids losing the results of a long run.
+    """
     if arguments.trace is not None and (why := why_no_folder(arguments.trace)):
         return f"--trace: {why}"
     if arguments.report is not None and (why := why_no_file(arguments.report)):
@@ -50,7 +53,7 @@ def bad_paths(arguments: argparse.Namespace) -> str:
 
 
 def rejected_if_untested(run: Run) -> Run:
-    """Turn a run without any client operation into a usage error: it has tested nothing."""
+    """Turn a passing run without client operations into a usage error, since it tested nothing."""
     if run.verdict is not Verdict.HELD or run.outcomes or run.calls:
         return run
     error = (
@@ -64,8 +67,8 @@ def rejected_if_untested(run: Run) -> Run:
 def ending_at_once() -> Iterator[None]:
     """Make SIGINT exit the process immediately during the block.
 
-    A simulation has no child processes, so there is nothing to clean up. A KeyboardInterrupt could
-    be raised in any task, including an actor, whose supervisor would treat it as a crash.
+    Otherwise KeyboardInterrupt could be raised inside an actor, whose supervisor would treat it as
+    a crash. Exiting is safe because a simulation has no child processes to clean up.
     """
     if signal.getsignal(signal.SIGINT) is not signal.default_int_handler:
         yield  # SIGINT is ignored, or the caller has installed a handler

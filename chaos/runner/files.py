@@ -78,7 +78,7 @@ def keep_lives(folder: Path, lives: Iterable[Life], log: Sequence[str], end_s: f
 
 
 def _trace_of(life: Life, end_s: float) -> TraceLog:
-    """Return the trace of one boot: the records kept by the cluster, or else its ring buffer."""
+    """Return the trace of one boot, from its kept records or else from the node's ring buffer."""
     trace = life.node.system.trace
     log = TraceLog(
         trace.node,
@@ -90,7 +90,7 @@ def _trace_of(life: Life, end_s: float) -> TraceLog:
     )
     for record in life.ring if life.records is None else life.records:
         _, at_s, kind, actor, *_ = record
-        # Ending the run closes all links. Keep these events out of the `story` timeline.
+        # Ending the run closes all links. Keep those disconnects out of the `story` timeline.
         if not (at_s >= end_s and kind == Kind.DECISION and actor.endswith("/peers")):
             log.append(record)
     return log

@@ -37,7 +37,7 @@ def flows_of(
     history: History,
     sessions: Mapping[str, int],
 ) -> tuple[Flow, ...]:
-    """Decode the frames around the violations, and the last ones; at most `FLOWS_MAX`.
+    """Decode up to `FLOWS_MAX` frames from around the violations and the end of the run.
 
     Args:
         frames: all frames, in chronological order.
@@ -70,7 +70,7 @@ def _window(violation: Violation, history: History) -> tuple[float, float]:
 
 
 class _Reader:
-    """Decodes frames, and tracks which client requests each round serves, to attribute replies."""
+    """Decodes frames, and links each message to the client requests that it serves."""
 
     def __init__(self, sessions: Mapping[str, int]) -> None:
         self._sessions = sessions

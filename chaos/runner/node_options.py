@@ -8,9 +8,10 @@ from cluster.parsing.option_table import Option, options_of
 
 
 def by_field(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the options keyed by field name. If two names mean the same field, the later wins.
+    """Return the options keyed by field name.
 
-    Field names and unknown names are passed through unchanged.
+    Field names and unknown names are passed through unchanged. If two names refer to the same
+    field, the later value wins.
 
     Raises:
         ConfigError: a node would refuse a value.

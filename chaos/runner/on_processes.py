@@ -37,7 +37,7 @@ VIRTUAL_NODES_DEFAULT: Final = 256
 OURS: Final = frozenset(
     ("node_id", "bind", "advertise", "seeds", "bootstrap_expect", "http", "trace", "chaos")
 )
-"""Options that the runner sets, and a scenario may not."""
+"""Options that the runner sets itself. A scenario may not set them."""
 
 
 def run_processes(
@@ -58,7 +58,7 @@ def run_processes(
         nodes: the number of nodes; None uses the scenario's.
         options: node options that override the scenario's.
         trace_dir: where to keep the traces, logs and history of a failed run; None discards them.
-        trace: keep these files even if the run passed.
+        trace: keep the files in `trace_dir` even if the run passed.
         horizon_s: the time limit of the run, in seconds.
 
     Raises:

@@ -1,8 +1,8 @@
 """Loads a scenario and runs it once in the simulation, from a seed.
 
 A scenario is a Python file with `async def scenario(world)`, or any other callable that takes a
-world. `run_simulated` returns a `Run` however the scenario ends. Its verdict distinguishes mistakes
-in the scenario, product failures, and runs that did not finish.
+world. `run_simulated` returns a `Run` even if the scenario fails. The verdict distinguishes
+mistakes in the scenario, product failures, and runs that did not finish.
 """
 
 import difflib
@@ -69,7 +69,7 @@ class Scenario:
     Attributes:
         name: the name shown in output.
         play: called with the world.
-        path: its file; empty if it has none.
+        path: the scenario's file, or "" if it has none.
         nodes: the number of nodes, unless the command line overrides it.
         options: the options of all nodes.
     """
@@ -182,8 +182,8 @@ def awaited(path: str) -> Iterator[None]:
     """Raise if a scenario forgets an `await` within the block.
 
     Raises:
-        NeverAwaited: an `await` is missing. This replaces any other error, which it probably
-            caused.
+        NeverAwaited: an `await` is missing. This takes precedence over any other error, since the
+            missing `await` probably caused that error.
     """
     file = Path(path).resolve() if path else None
     depth = sys.get_coroutine_origin_tracking_depth()
@@ -236,7 +236,10 @@ class ScenarioStage:
         self._error = error
 
     def is_worth_keeping(self, run: Run) -> bool:
-        """Whether to keep the files: the run failed and, for a usage error, had started nodes."""
+        """Whether the run failed in a way that makes its files useful.
+
+        After a usage error, the files are useful only if the nodes had started.
+        """
         begun = self.world is not None
         return begun if run.verdict is Verdict.USAGE else run.verdict is not Verdict.HELD
 
@@ -314,7 +317,7 @@ class _SimulatedStage(ScenarioStage):
             self.lines.append(f"{at_s:.6f} {node} {level} {record['message']}")
 
     def play(self, horizon_s: float) -> BaseException | None:
-        """Run the scenario. Record an exception as its verdict, and return that exception."""
+        """Run the scenario. If it raises, record the verdict and return the exception."""
         handler = logger.add(self.log, format="{message}", level="DEBUG")
         try:
             with awaited(self._scenario.path):
@@ -468,7 +471,10 @@ def judged(error: BaseException, path: str) -> tuple[Verdict, str]:
 
 
 def _traceback_of(error: BaseException) -> str:
-    """Return a newline and the traceback from the first frame of user code, if there is one."""
+    """Return the traceback from the first frame of user code, with a leading newline.
+
+    Return "" if the traceback contains no user code.
+    """
     if isinstance(error, BaseExceptionGroup):
         return "".join(dict.fromkeys(map(_traceback_of, error.exceptions[:TRACEBACKS_MAX])))
     step = error.__traceback__

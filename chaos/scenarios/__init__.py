@@ -1,5 +1,5 @@
-"""Built-in scenarios: each injects one kind of failure and checks the guarantees.
+"""Built-in scenarios, which check the guarantees under faults, overload and ring changes.
 
-`python -m chaos run NAME` runs one in the simulation, or on real nodes with `--processes`. It also
-accepts the path of your own file; see docs/chaos/scenarios.md.
+`python -m chaos run NAME` runs one in the simulation, or on real nodes with `--processes`. The
+command also accepts the path of your own file; see docs/chaos/scenarios.md.
 """

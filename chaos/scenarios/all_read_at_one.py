@@ -1,7 +1,7 @@
 """Clients write at ALL and read from any replica at ONE.
 
-A write at ALL is complete when every replica has it. So any replica can answer a read, even in a
-session that has not seen the write. Frames are lost, delayed and duplicated meanwhile.
+A write at ALL completes only when every replica has it, so any replica can answer a read, even in a
+session that has not seen the write. Meanwhile, frames are lost, delayed and duplicated.
 """
 
 from chaos.world import World

@@ -8,7 +8,7 @@ from chaos.world import World
 
 
 async def scenario(world: World) -> None:
-    """Damage one frame in fifty between nodes for 12 s, then also those of clients."""
+    """Damage 2 % of the frames between nodes for 12 s, then also 2 % of those from clients."""
     async with world.workload(clients=5, keys=20, rate=100):
         world.corrupt("n*", "n*", rate=0.02)
         await world.sleep(12)

@@ -1,8 +1,8 @@
 """A node is killed, and comes back without its records.
 
-Operations continue on the other two replicas. Writes that the node acknowledged must survive its
-return although it has lost them. They do, because an empty node does not count towards quorums
-until it has recovered its replicas.
+Operations continue on the other two replicas. The node has lost writes that it acknowledged. Those
+writes must survive, so an empty node does not count towards quorums until it has recovered its
+replicas.
 """
 
 from chaos.world import World
@@ -11,7 +11,7 @@ NODES = 3
 
 
 async def scenario(world: World) -> None:
-    """Kill n2 under load, start it empty after 5 s; then do the same with n3."""
+    """Kill n2 under load and restart it empty a few seconds later. Then do the same with n3."""
     async with world.workload(clients=5, keys=300, rate=100):
         await world.sleep(4)
         await world.crash("n2")

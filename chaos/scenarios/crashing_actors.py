@@ -1,7 +1,8 @@
 """Actors crash under load, and their supervisors restart them or give up.
 
-Most actors are restarted within a fraction of a second, and keep their mailboxes. The replicator
-is not, because its records are lost with it: the node exits, and recovers from its peers.
+Most actors are restarted within a fraction of a second, and keep their mailboxes. The replicator is
+not restarted, because its records are lost with it. Instead the node exits, and recovers from its
+peers when it starts again.
 """
 
 from chaos.world import World

@@ -2,7 +2,7 @@
 
 The victim is the change driver, a node that stays, the leaving node or the joining node. Each role
 is killed once before any replica has moved, and once just before the final decision. The operator
-cancels the change and replaces a dead member with the joining node.
+cancels the change. If the victim was a member, the joining node then replaces it.
 """
 
 from chaos.world import World

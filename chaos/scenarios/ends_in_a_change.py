@@ -15,7 +15,7 @@ PARTS = (("join", JOINER), ("leave", JOINER), ("join", "n1"), ("leave", "n2"))
 
 
 async def scenario(world: World) -> None:
-    """Crash each victim after each delay; finally keep the joiner down until its change ends."""
+    """Crash each victim after each delay. Finally, keep the joiner down until its join ends."""
     await world.add_node(JOINER)
     async with world.workload(clients=5, keys=50, rate=60, levels=("QUORUM", "LINEARIZABLE")):
         await world.sleep(2)

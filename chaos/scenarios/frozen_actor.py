@@ -1,8 +1,8 @@
 """One actor is frozen while the rest of its node keeps running.
 
 The node looks healthy from outside: it accepts connections, answers handshakes and forwards
-messages. But the frozen actor handles none. The other nodes must continue without it, and
-afterwards it must catch up by itself.
+messages. But the frozen actor handles no messages. The other nodes must continue without this node,
+which must catch up by itself afterwards.
 """
 
 from chaos.world import World

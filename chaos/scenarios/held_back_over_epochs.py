@@ -1,7 +1,7 @@
 """A node without replicas coordinates requests, and is cut off or paused during ring changes.
 
-Its pending requests and delayed messages arrive after the replicas have moved. Former owners must
-not count towards their quorums, so no client may get an acknowledgement based on them.
+The node's pending requests and delayed messages arrive after the replicas have moved. Answers from
+former owners must not count towards a quorum, or lead to an acknowledgement for a client.
 """
 
 from itertools import cycle
@@ -13,7 +13,10 @@ OWNERS = ("n1", "n2", "n3")
 
 
 async def scenario(world: World) -> None:
-    """Hold a coordinator's frames for one change, then for two and three while it is paused."""
+    """Hold back a coordinator's frames during one, then two, then three ring changes.
+
+    In the last two rounds, the coordinator is also paused.
+    """
     coordinator = await world.add_node()
     joiner = await world.add_node()
     turns = cycle(("join", "leave"))

@@ -1,6 +1,6 @@
 """Writes at ONE reach only one replica, and the node that holds it leaves the ring.
 
-n1 accepts the writes while it is cut off, and hints and anti-entropy are off. It must not leave
+n1 accepts the writes while it is cut off, and hints and anti-entropy are off. n1 must not leave
 until the other owners have those writes.
 """
 
@@ -22,7 +22,7 @@ async def scenario(world: World) -> None:
             try:
                 await client.set(f"k{number}", client.new_value(), timeout_s=0.2)
             except ClusterError:
-                continue  # n1 does not own it
+                continue  # n1 does not own this key
         node_cut.stop()
         client_cut.stop()
         await world.sleep(5)

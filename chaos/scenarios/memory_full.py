@@ -14,7 +14,8 @@ from cluster.errors import ClusterError
 NODES = 3
 OPTIONS = {
     "memory_max_bytes": 65_536,
-    "tombstone_max_bytes": 0,  # markers use record memory, so they become watermarks
+    # Without a budget of their own, markers take up record memory and get replaced by watermarks.
+    "tombstone_max_bytes": 0,
     "value_max_bytes": 4_096,
     "virtual_nodes": 256,
 }

@@ -9,7 +9,7 @@ NODES = 3
 
 
 async def scenario(world: World) -> None:
-    """Lose some frames, delay all, and cut off one node after the other."""
+    """Lose some frames, delay those between nodes, and cut off each node in turn."""
     mix = {"get": 5, "set": 2, "incr": 3, "add": 1, "delete": 1, "expire": 1}
     levels = ("QUORUM", "ALL", "LINEARIZABLE")
     async with world.workload(

@@ -1,7 +1,7 @@
 """A coordinator does not learn that all nodes of the ring were replaced.
 
-It sends its client's writes to the former owners. They must refuse them, because readers no longer
-ask those nodes.
+The coordinator sends its client's writes to the former owners. Those nodes must refuse the writes,
+because readers no longer ask them.
 """
 
 from chaos.world import World

@@ -12,7 +12,7 @@ KEYS = 12
 
 
 async def scenario(world: World) -> None:
-    """Write at ONE, read it back many times, then kill the only node that has some of the keys."""
+    """Write keys at ONE and read them back. Then kill n1, which alone holds some of the writes."""
     async with (
         world.workload(clients=3, keys=20, rate=150, levels=("ONE", "ONE+QUORUM")),
         world.client(level="ONE", timeout_s=1.0) as client,

@@ -1,7 +1,7 @@
 """A single node grows to three, then shrinks until only the newest remains.
 
-While there are three nodes, n3 misses some writes, which only the ring change can repair. It must
-have them by the time n1 and n2 have left.
+While there are three nodes, n3 misses some writes, which only the ring change can repair. n3 must
+have those writes by the time n1 and n2 have left.
 """
 
 from chaos.world import World
@@ -12,7 +12,7 @@ KEYS = 50
 
 
 async def scenario(world: World) -> None:
-    """Grow to three nodes, write without n3, shrink to n3, read."""
+    """Grow to three nodes, write while n3 is isolated, shrink to n3 alone, and read all keys."""
     async with world.client() as client:
         await client.set_many({f"old-{number}": client.new_value() for number in range(KEYS)})
         for _ in range(2):

@@ -10,7 +10,7 @@ NODES = 3
 
 
 async def scenario(world: World) -> None:
-    """Pause n1 for 6 s; then n2 and n3 so that there is no majority for a while."""
+    """Pause n1 for 6 s. Then pause n2 and n3, so that there is no majority for a while."""
     async with world.workload(clients=5, keys=20, rate=100):
         await world.sleep(2)
         first = world.pause("n1")

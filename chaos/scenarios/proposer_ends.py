@@ -1,8 +1,8 @@
 """The proposer of a ring change is killed just after all nodes accept it.
 
 The operator is told that the change has begun, but no other node knows that it was decided. The
-others discover it when one of them is asked for another change, or when a node starts. The change
-then waits for the dead node until the operator cancels it.
+others discover the decision when one of them is asked for another change, or when a node starts.
+The change then waits for the dead node until the operator cancels it.
 """
 
 from contextlib import suppress
@@ -24,7 +24,8 @@ async def lose_proposer(world: World, proposer: str) -> None:
 async def scenario(world: World) -> None:
     """Kill two proposers, whose changes other nodes must discover.
 
-    A node that is asked for another change discovers the first, and a new node the second.
+    The first change is discovered when a node is asked for another one. The second is discovered
+    when a new node starts.
     """
     async with world.workload(clients=6, keys=50, rate=100, levels=("QUORUM", "LINEARIZABLE")):
         newcomer = await world.add_node()

@@ -1,7 +1,8 @@
 """Redis clients use transactions, WATCH, scripts, pipelines and channels while nodes fail.
 
-Operations on each key must have one order, a nil reply or refusal means that nothing was written,
-and a subscriber receives every message or is disconnected. A READONLY client sees its own writes.
+Operations on each key must have one order, and a nil reply or refusal must mean that nothing was
+written. A subscriber must receive every message or be disconnected. A READONLY client must see its
+own writes.
 """
 
 from chaos.world import World

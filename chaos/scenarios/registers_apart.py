@@ -11,7 +11,7 @@ MIX = {"get": 4, "set": 2, "set_ttl": 1, "add": 2, "replace": 4, "incr": 2, "del
 
 
 async def scenario(world: World) -> None:
-    """Split two nodes from three, then three others, with clients on both sides."""
+    """Split the five nodes in two different ways in turn, while clients can reach both sides."""
     async with world.workload(clients=6, keys=5, rate=100, mix=MIX, levels=("LINEARIZABLE",)):
         await world.sleep(3)
         split = world.partition({"n1", "n2"}, {"n3", "n4", "n5"})

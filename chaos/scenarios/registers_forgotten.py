@@ -1,7 +1,7 @@
 """Registers expire and are purged during a ring change, racing with ordinary writes.
 
-The marker of an expired register outranks every ordinary write. The replicas purge it one after the
-other, minutes after the expiry, and none does while a ring change moves the key. No write
+The marker of an expired register outranks every ordinary write. The replicas purge the marker one
+after the other, minutes after the expiry, but never while a ring change is moving the key. No write
 acknowledged meanwhile may be lost to a remaining marker, and no expired value may come back.
 """
 

@@ -1,7 +1,7 @@
 """Each node is restarted cleanly in turn, as in an upgrade.
 
-Two of three replicas are always up. Every acknowledged write must survive all the restarts. It
-does, because an empty node does not count towards quorums until it has recovered its replicas.
+Two of three replicas are always up. Every acknowledged write must survive all the restarts, so an
+empty node does not count towards quorums until it has recovered its replicas.
 """
 
 from chaos.world import World

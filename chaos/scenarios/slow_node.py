@@ -1,7 +1,7 @@
 """One node is starved of CPU time, running only briefly between longer pauses.
 
 The node is a replica and a coordinator, so some operations are delayed. None may return a wrong
-result, even if another node declares it dead.
+result, even if another node declares the slow node dead.
 """
 
 from chaos.world import World

@@ -1,7 +1,8 @@
 """One node always answers late, and the others work as if it were absent.
 
-It holds every key, so clients and nodes ask it at first. When an answer is late, a read is hedged
-to another replica, and the slow node soon becomes the last choice. No read should wait for it.
+The slow node holds every key, so at first clients and other nodes send it requests. When an answer
+is late, a read is hedged to another replica, and the slow node soon becomes the last choice. No
+read should wait for it.
 """
 
 from chaos.world import World

@@ -10,7 +10,7 @@ NODES = 5
 
 
 async def scenario(world: World) -> None:
-    """Clog n1 to n3 one by one, release them in the order 2, 3, 1; three times."""
+    """Clog n1, n2 and n3 in turn, then release n2, n3 and n1. Do this three times."""
     async with world.workload(clients=5, keys=20, rate=100):
         for _ in range(3):
             clogs = {}

@@ -1,4 +1,4 @@
-"""While three nodes replace three others, they receive no writes, but can pull replicas.
+"""Three nodes that are replacing the owners can pull replicas, but receive no writes.
 
 n6 gets its replicas last, so the change waits for it. A write that reaches only the old owners in
 that time must not be acknowledged, because readers are about to stop asking them.

@@ -1,9 +1,9 @@
 """The scenario API: nodes, clients, faults and checks.
 
 A scenario is `async def scenario(world)`. The same code runs on real processes and in the
-simulation, where time is virtual and all randomness derives from the seed. `World` is its only
-interface to either. Synchronous methods start a fault immediately and return a handle; methods that
-take time are async.
+simulation, where time is virtual and all randomness derives from the seed. In both cases, the
+scenario uses only `World`. Synchronous methods start a fault immediately and return a handle;
+methods that take time are async.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -138,7 +138,7 @@ class World(Application, OpenLoads, Changes, Settling):
         self._end_faults_of(node)
 
     async def restart(self, node: str) -> None:
-        """Restart a node without its old memory, or a worker from the start of its function."""
+        """Restart a node without its old memory, or run a worker's function again."""
         self.node(node, CRASHED, STOPPED, FAILED)
         await self.confirmed()
         self._to_state(node, STARTING)
@@ -188,7 +188,7 @@ class World(Application, OpenLoads, Changes, Settling):
         raise NotPossible(f"node {self.node(node)} has no simulated disk")
 
     async def disk_works(self, node: str) -> None:
-        """Wait until a node can start. With `--fsync-interval 0`, it exits if its disk fails."""
+        """Wait until a node can start. With `--fsync-interval 0`, that takes a working disk."""
         self.node(node)
         await self.confirmed()
 

@@ -13,7 +13,7 @@ from chaos.world import World
 from cluster.errors import ClusterError
 
 ANSWER_S: Final = 0.9
-"""Time limit of a command, in seconds: less than a client needs to detect a silent node itself."""
+"""Seconds allowed per command. This is less than a client needs to detect a silent node itself."""
 KEYS_TRIED_MAX: Final = 200
 """Maximum number of keys to try when looking for one whose primary is the absent node."""
 NODES_MAX: Final = 3
@@ -21,9 +21,10 @@ NODES_MAX: Final = 3
 
 
 async def demand_commands_without(world: World, away: str) -> None:
-    """Report a violation if a command fails or times out at a node that reaches all but `away`.
+    """Report a violation if a command fails or times out while the node `away` is unreachable.
 
-    No other fault may be active, and the remaining nodes must include a quorum for every key.
+    Commands are sent to nodes that can reach every other member. No other fault may be active, and
+    the remaining nodes must include a quorum for every key.
     """
     nodes = [node for node in world.up() if await _misses_only(world, node, away)]
     key = await _key_of(world, nodes[0], away) if nodes else None

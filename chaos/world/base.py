@@ -44,7 +44,7 @@ STOPPED: Final = "stopped"
 FAILED: Final = "failed"
 STARTING: Final = "starting"
 UNREACHABLE: Final = "unreachable"
-"""Used only in `members`: the node is up, but no other node can reach it."""
+"""The state of a node that is up but that no other node can reach. It appears only in `members`."""
 
 RING: Final = "ring"
 """The name of the ring's control topic, and the event kind of a ring change."""
@@ -78,7 +78,7 @@ class HeldPages:
     Attributes:
         missing: pages that the commit references but that cannot be read.
         unused: replicas of pages that the commit does not reference.
-        has_checkpoint_ahead: whether the leader has a checkpoint still to write.
+        has_checkpoint_ahead: whether the leader still has to write a checkpoint.
     """
 
     missing: list[str]
@@ -135,7 +135,7 @@ class WorldBase(abc.ABC):
         self.planned: Final[list[Planned]] = []
         """The plans of the ring changes that the scenario has started."""
         self.at_rest: AtRest | None = None
-        """The replica distribution after those changes, as recorded by `settle`."""
+        """The replica distribution after the ring changes, as recorded by `settle`."""
         self.evictions: Final = Evictions()
         self.may_evict = False
         """Whether nodes may reach a memory limit, and so must be polled for evictions."""
@@ -197,7 +197,7 @@ class WorldBase(abc.ABC):
         """Validate names and patterns, and return them as a `Selection`.
 
         Raises:
-            UnknownName: one of them matches nothing.
+            UnknownName: a name or pattern matches nothing.
         """
         return select(names, self.everyone())
 
@@ -206,7 +206,7 @@ class WorldBase(abc.ABC):
 
         Raises:
             UnknownName: there is no such node.
-            NotPossible: it is in another state.
+            NotPossible: the node is in another state.
         """
         if name not in self.states:
             if type(name) is not str:
@@ -246,7 +246,10 @@ class WorldBase(abc.ABC):
         self.events[number] = attrs.evolve(event, end_s=self.now_s(), text=text or event.text)
 
     def found(self, violations: list[Violation]) -> None:
-        """Record violations, at most one per property and key (or text, if there is no key)."""
+        """Record violations, keeping only the first for each property and key.
+
+        Violations without a key are distinguished by their text.
+        """
         for each in violations:
             subject = (each.property, each.key or each.text)
             if subject not in self._reported:
@@ -350,7 +353,7 @@ class WorldBase(abc.ABC):
             yield cache
 
     def redis_link(self, name: str) -> AbstractAsyncContextManager[RedisLink]:
-        """Return the connection for a Redis client, if this world supports them."""
+        """Return the connection for a Redis client, if this world supports Redis clients."""
         raise NotPossible(f"Redis clients such as {name} need simulated nodes with the option resp")
 
     # ------------------------------------------------------------------ implementation hooks
@@ -381,7 +384,7 @@ class WorldBase(abc.ABC):
 
     @abc.abstractmethod
     async def recovering(self) -> list[str]:
-        """Return running nodes that are not ready: their lost replicas may not be restored yet."""
+        """Return the running nodes that are not ready, and so may still lack replicas."""
 
     @abc.abstractmethod
     async def confirmed(self) -> None:
@@ -440,7 +443,7 @@ class WorldBase(abc.ABC):
         raise NotPossible("only the sweeps of simulated nodes can be brought forward")
 
     async def copy_of(self, node: str, key: str) -> str | None:
-        """Return the version of a node's replica of a key as a string; None if it has none."""
+        """Return the version of `key` at `node` as a string, or None if the node has no replica."""
         body = await self.ask(node, "record", key=key)
         return None if body is None else str(body["stamp"])
 
@@ -487,7 +490,7 @@ class WorldBase(abc.ABC):
 
     @abc.abstractmethod
     def _resume(self, node: str) -> None:
-        """Let a node run again, and deliver the frames that arrived in the pause."""
+        """Let a node run again, and deliver the frames that arrived while it was paused."""
 
     @abc.abstractmethod
     def _lag(self, node: str, ms: float) -> Stop:

@@ -1,4 +1,4 @@
-"""Bursts of concurrent calls on one key: connects the clients, picks the key, checks progress."""
+"""Runs bursts of concurrent calls on one key, and checks that they make progress."""
 
 import random
 from collections.abc import AsyncIterator, Sequence
@@ -92,7 +92,10 @@ class Bursts(Faults):
             self.found(progress.check(calls, self.now_s()))
 
     async def _owned_key(self, prefix: str, owner: str, asked: str) -> tuple[str, list[str]]:
-        """Return a key that `owner` holds, if one is found, and all owners of that key."""
+        """Return a key that `owner` holds, and all owners of that key.
+
+        If no such key is found, return the last key that was tried.
+        """
         for number in range(KEYS_TRIED):
             key = f"{prefix}-{number}"
             owners = (await self.ask(asked, RING, key=key))["owners"]
@@ -101,10 +104,10 @@ class Bursts(Faults):
         return key, owners
 
     def _set_apart(self, owners: Sequence[str], ms: int, rng: random.Random) -> list[FaultHandle]:
-        """Make the second owner stamp writes lower than those that the first has completed.
+        """Make the second owner's stamps lower than those of writes that the first has completed.
 
-        Every frame that a node receives advances its hybrid clock. So this sets the first owner's
-        clock ahead, and delays its frames so that they reach the second owner last.
+        This sets the first owner's clock ahead. Every frame that a node receives advances its
+        hybrid clock, so the first owner's frames are also delayed, to reach the second owner last.
         """
         known = [node for node in owners if node in self.states]
         if not ms or len(known) <= 1:

@@ -34,8 +34,8 @@ class Changes(WorldBase):
         """Start without any ring change; see `WorldBase`."""
         super().__init__(seed, nodes, nursery)
         self._dropped_s: Final[list[float]] = []
-        """Times at which records held by only one node may have been lost: while news of its
-        removal was spreading, or while it was excluded (`void`).
+        """Times at which records held by only one node may have been lost, because that node was
+        being removed or was excluded (`void`).
         """
 
     async def change(
@@ -142,7 +142,7 @@ class Changes(WorldBase):
     async def _note_dropped(self, epoch: int) -> None:
         """Record the period in which some nodes, but not all, use a ring newer than `epoch`.
 
-        During it, a removed node may accept writes that readers with the new ring never see.
+        In that period, a removed node may accept writes that readers with the new ring never see.
         """
         previous_poll_s = self.now_s()
         while True:
@@ -153,7 +153,7 @@ class Changes(WorldBase):
                 try:
                     epochs.append(SeenRing.of(await self.ask(node, RING)).epoch)
                 except ClusterError:
-                    epochs.append(0)  # it may still have replicas that it will drop
+                    epochs.append(0)  # assume that the node still uses the old ring
             if max(epochs, default=0) > epoch:
                 self._dropped_s.extend((previous_poll_s, self.now_s()))
                 if min(epochs) > epoch:

@@ -35,7 +35,7 @@ class FaultHandle:
     text: str
     """A human-readable description."""
     node: str = ""
-    """The affected node; empty for network faults, and for those that outlive a process."""
+    """The affected node. It is empty for network faults and for faults that outlive a process."""
     _end: Stop | None = None
     _over: Callable[["FaultHandle"], None] | None = None
     _tally: FaultTally = attrs.field(factory=FaultTally)
@@ -89,7 +89,7 @@ class NetworkFault:
             self._add(sources.among(names), targets.among(names))
 
     def joined(self, name: str, names: list[str]) -> None:
-        """Add rules for a host that has joined; `names` are all hosts."""
+        """Add rules for the new host `name`. `names` lists all hosts, including the new one."""
         others = [each for each in names if each != name]
         for sources, targets in self.ways:
             if sources.matches(name):
@@ -235,7 +235,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
     def _halting(self, text: str, end: Stop, node: str, path: str) -> FaultHandle:
         """Return the handle of a fault that blocks an actor.
 
-        Blocking the replicator or journal also keeps the node from saving, like a `pause`.
+        Like a `pause`, blocking the replicator or journal also keeps the node from writing to disk.
         """
         saves = path.rpartition("/")[2] in {"replicator", "journal"}
         handle = self._stalling(text, end, node) if saves else self._handle(text, end, node)
@@ -280,7 +280,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
         return handle
 
     def _stalling(self, text: str, end: Stop, node: str, *, outlives: bool = False) -> FaultHandle:
-        """Return the handle of a fault that keeps a node from saving."""
+        """Return the handle of a fault that keeps a node from writing to its disk."""
         end_stall = self._note_stall(node)
 
         def both() -> None:
@@ -298,7 +298,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
     def boot_with_wrong_clock(self, node: str) -> None:
         """Set a stopped node's clock two hours ahead, as if it booted before time was synced.
 
-        The checkers make no allowance for this, because the other nodes' clocks are correct.
+        The checkers make no allowance for the offset, because the other nodes' clocks are correct.
         """
         self.node(node, CRASHED, STOPPED)
         self._wrong_ms[node] = WRONG_CLOCK_MS

@@ -2,7 +2,7 @@
 
 A crashed node loses the writes of its last fsync interval, and all writes since its disk fell
 behind. A node that loses its disk loses everything. A write may disappear only if a majority of its
-owners has lost it or stays away. The model uses only the injected faults, never what the nodes
+owners have lost it or remain absent. The model uses only the injected faults, never what the nodes
 actually saved. Times are seconds since the start of the run.
 """
 
@@ -15,14 +15,14 @@ import attrs
 from chaos.checkers.power_cuts import Doubt
 
 CATCH_UP_S: Final = 2.5
-"""Seconds that a journal may need to catch up once its disk works again: its longest retry delay,
-plus one flush.
+"""Seconds that a journal may need to catch up once its disk works again. This covers the longest
+retry delay and one flush.
 """
 
 
 @attrs.define
 class Stall:
-    """A period in which a node cannot save: its disk is slow or failing, or it is paused."""
+    """A period in which a node cannot save writes, such as a pause or a disk fault."""
 
     from_s: float
     until_s: float = math.inf
@@ -47,15 +47,18 @@ class MajorityCrash:
     over_s: float = math.inf
 
     def from_s(self, away: Collection[str]) -> float:
-        """Return the earliest time whose writes a majority has lost, counting `away` as lost."""
+        """Return the time of the earliest writes that a majority may have lost.
+
+        The nodes in `away` count as having lost these writes.
+        """
         starts = (start for spans in self.forgotten.values() for start, _ in spans)
-        # A period that starts at -inf is a lost disk. The cluster does not rely on such a node to
-        # continue without absent owners, so `away` does not count then.
+        # A period that starts at -inf means a lost disk. A node that lost its disk does not help
+        # the cluster continue without absent owners, so `away` does not count for such a period.
         lost = (at for at in starts if self._lack(at, away if math.isfinite(at) else ()))
         return min(lost, default=self.at_s)
 
     def _lack(self, at_s: float, away: Collection[str]) -> bool:
-        """Whether a majority lacks the writes just after this time."""
+        """Whether a majority lacks the writes made just after `at_s`."""
         forgetful = {
             node
             for node, spans in self.forgotten.items()
@@ -79,7 +82,7 @@ class Forgetting:
         self.crashes: Final[list[MajorityCrash]] = []
 
     def stall(self, node: str, now_s: float) -> Stall:
-        """Record that a node cannot save from now on. The caller sets `until_s` to end this."""
+        """Record that a node cannot save from now on. To end the stall, set its `until_s`."""
         stall = Stall(now_s)
         self._stalls.setdefault(node, []).append(stall)
         return stall
@@ -98,9 +101,9 @@ class Forgetting:
                     self._leave_behind(crash)
 
     def _leave_behind(self, crash: MajorityCrash) -> None:
-        """Drop the periods before a crash from the nodes that are still recovering from it.
+        """Stop counting the losses up to `crash` against the nodes that are still recovering.
 
-        A majority has recovered, so it holds every write of those periods that survived.
+        A majority has already recovered, and holds every write that survived the crash.
         """
         for node in crash.recovering.intersection(self._forgotten):
             spans = self._forgotten[node]
@@ -126,9 +129,10 @@ class Forgetting:
         self._forget(node, -math.inf, now_s, majority)
 
     def _forget(self, node: str, from_s: float, now_s: float, majority: int) -> None:
-        """Record the period whose writes a node lost, and a `MajorityCrash` if it completes one.
+        """Record that a node lost the writes made between `from_s` and `now_s`.
 
-        Nodes that have recovered and saved since are no longer counted.
+        If a majority of nodes is now affected, also record a `MajorityCrash`. A node stops counting
+        once it has recovered its replicas and saved them.
         """
         for each, recovered_s in self._recovered_s.items():
             if self._saved_s(each, now_s) > recovered_s:

@@ -1,8 +1,8 @@
 """Upper bounds for a node's queues and tables, such as mailboxes, rounds and sessions.
 
 The bounds are far above what a healthy cluster needs, and far below what an unbounded queue would
-reach. Where the product documents a limit (`docs/reference/limits.md`), that limit is used. Mailbox
-gauges report the node's fullest mailbox, including those of peer links and client sessions.
+reach. Several of them are the limits documented in `docs/reference/limits.md`. Mailbox gauges
+report the node's fullest mailbox, including those of peer links and client sessions.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -76,7 +76,10 @@ SOONER: Final = 6
 def gauges_of(
     actors: Sequence[Any], read: Callable[[Any, str], float], held: Mapping[str, float] | None
 ) -> dict[str, float]:
-    """Return a node's gauges from its actors, via `read`, and its replicator counts in `held`."""
+    """Return a node's gauges.
+
+    `read` returns one field of an actor. `held` has the replicator's counts, if they are available.
+    """
     gauges = {
         "mailbox messages": max(read(each, "queue_len") for each in actors),
         "mailbox bytes": max(read(each, "queue_weight") for each in actors),
@@ -95,8 +98,9 @@ def gauges_of(
 def work_of(counters: Mapping[str, float]) -> dict[str, float]:
     """Extract the repair, comparison and purge counts from a node's counters.
 
-    In a comparison, a node puts each question both to its peer and to its own replicator, so each
-    answered digest corresponds to one frame. The final report adds one more.
+    In a comparison, a node puts each question both to its peer and to its own replicator, so a
+    question produces two answered digests and two frames (request and reply). The final report adds
+    one frame per comparison.
     """
     clean_comparisons = counters.get("hypercache_dist_repair_clean_total", 0.0)
     other_comparisons = counters.get("hypercache_dist_repair_sessions_total", 0.0)

@@ -1,7 +1,7 @@
 """Names of nodes and clients in a scenario, and patterns for them.
 
-A pattern also covers nodes and clients that join later: `n*` is every node, `c*` every client, `*`
-both. Any other pattern must match an existing name.
+A pattern also covers nodes and clients that join later: `n*` matches every node, `c*` every client,
+and `*` both. Any other pattern must match an existing name.
 """
 
 from collections.abc import Iterable, Sequence

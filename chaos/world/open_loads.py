@@ -47,7 +47,7 @@ FINISH_S: Final = 10.0
 MULTIPLES: Final = (2, 5)
 BURST_S: Final = 4.0
 """The overloads in `demand_recovery`, as multiples of the capacity, and their duration. Only the
-second half is measured: by then the first excess calls have timed out.
+second half of each is measured, because by then the first excess calls have timed out.
 """
 CALM_SHARE: Final = 0.7
 RECOVERY_S: Final = 5.0
@@ -155,7 +155,7 @@ class OpenLoads(Bursts, Transacting):
 
         async def connect(name: str) -> None:
             async with self.client(name=name, timeout_s=timeout_s, patience_s=math.inf) as client:
-                with suppress(ClusterError):  # the client then starts with coordinators
+                with suppress(ClusterError):  # on failure, the client starts on coordinators
                     await client.cache.get_many(WARM_UP_KEYS)
                 connected.append(client)
                 if len(connected) == count:
@@ -207,7 +207,7 @@ class OpenLoads(Bursts, Transacting):
         self.found(saturation.check_normal(period.success_share, median_s, when, period.end_s))
 
     async def demand_none_dead(self) -> None:
-        """Report a violation if a running node was declared dead; for runs without partitions."""
+        """In a run without partitions, report a violation if a running node was declared dead."""
         ended = sum(state in (CRASHED, STOPPED, FAILED) for _, _, state in self.members)
         declared = {}
         for node in self.up():

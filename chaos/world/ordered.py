@@ -4,10 +4,10 @@
 
 1. A transaction with `WATCH` succeeds through each node that is ready.
 2. Each client that stayed blocked through all faults wakes when its queue gets an element.
-3. Clients that block at different nodes are served in order, skipping one that has disconnected.
+3. Clients that block at different nodes are served in order, and a disconnected client is skipped.
 4. All keys can be read, and all queues emptied.
-5. If the load had subscribers, one at each node receives the events of a key that is set and
-   expires.
+5. If the load had subscribers, a new subscriber at each node receives the events of a key that is
+   set and expires.
 6. A backup succeeds, and the elements of undone pops return to their queues.
 7. After a sweep, nodes hold exactly the pages of the last commit.
 """
@@ -58,11 +58,13 @@ AGAIN_S: Final = 0.2
 APART: Final = 3
 """Maximum number of nodes that `demand_one_leader` cuts off from each other."""
 IN_ORDER: Final = 4
-"""The number of clients in step 3: one disconnects, two wait, and one pushes."""
+"""Clients that test the order of blocking pops: one disconnects, two wait, and one pushes."""
 HEARD_S: Final = 5.0
 """Seconds within which subscribers in a healthy cluster must see a new test key expire."""
 HEARD_ATTEMPTS: Final = 4
-"""Attempts at step 5, since buggify sites can still close links and disconnect subscribers."""
+"""Attempts at the keyspace event check. One may not be enough, because buggify sites can still
+close links and disconnect subscribers.
+"""
 SWEPT_S: Final = 40.0
 """Seconds within which unreferenced pages must be removed."""
 SWEEP_S: Final = 3.0
@@ -81,8 +83,8 @@ class _Used:
         keys: the keys that its clients use.
         sleepers: maps the queue of each blocked client to an event that is set when it wakes.
         stamps: the writes and received keyspace events, for the checker.
-        has_events: set when CONFIG SET has succeeded.
-        is_settled: set to make its subscribers disconnect.
+        has_events: set once CONFIG SET has enabled keyspace events.
+        is_settled: set to make the database's subscribers disconnect.
     """
 
     keys: OrderedKeys
@@ -275,7 +277,7 @@ class Transacting(Faults):
             cut.stop()
 
     async def _watch_at(self, used: _Used, nodes: Sequence[str]) -> bool:
-        """Whether a watch at each node survives the transactions at the nodes after it."""
+        """Whether a watch at each node survives the transactions at the later nodes in `nodes`."""
         async with self._ordered_client(used.keys) as client:
             await client.connect(nodes[0])
             reads = await client.watch([used.keys.at(TEXT, 0)])
@@ -288,9 +290,10 @@ class Transacting(Faults):
         return [node for node in self.up() if node not in recovering]
 
     async def _refusal(self, client: OrderedClient, node: str, deadline_s: float) -> str:
-        """Try a watched write through a node until the deadline; return its error, or "".
+        """Retry a watched write through a node until the deadline; return the last error, or "".
 
-        Each attempt first deletes the ballast, or the whole database if commits may be lost.
+        Each attempt first deletes `BALLAST` to free memory. If commits may be lost, it flushes the
+        whole database instead.
         """
         while True:
             try:
@@ -310,11 +313,15 @@ class Transacting(Faults):
         self.found([Violation(LIVENESS, text, at_s=self.now_s())])
 
     async def _ordered_settle(self, timeout_s: float, *, until_idle: bool) -> None:
-        """Run the checks in the module docstring; `until_idle` also awaits the last checkpoint."""
+        """Run the checks that the module docstring lists.
+
+        With `until_idle`, also wait for the leader to write its last checkpoint.
+        """
         if not self._used or not await self.demand_transactions(within_s=timeout_s):
             return
         began_s = self.now_s()
-        # Backups come last: they retain unused pages, which may use up another database's memory.
+        # Backups come last, because the unused pages that they retain may take up memory that
+        # another database needs.
         steps = self._check_at_rest, self._check_events, self._back_up
         for step, used in product(steps, self._used.values()):
             try:
@@ -342,7 +349,7 @@ class Transacting(Faults):
             await at_rest.read_everything(clients[-1])
 
     async def _check_events(self, used: _Used) -> None:
-        """Check keyspace events at each node if a load enabled them, then stop its subscribers."""
+        """Check keyspace events at each node if they are enabled, then stop the subscribers."""
         try:
             if used.has_events.is_set() and not self.may_lose_commits:
                 async with self._ordered_client(used.keys) as client:
@@ -391,7 +398,7 @@ class Transacting(Faults):
         return subscribers
 
     async def _back_up(self, used: _Used) -> None:
-        """Take a backup, then wait for the tasks of undone pops unless commits may be lost."""
+        """Take a backup. Unless commits may be lost, also wait for undone pops to be requeued."""
         ready = await self._ready()
         await backups.take_backup(used.keys, self._recorder, partial(self.ask, ready[0]))
         if not self.may_lose_commits:
@@ -400,7 +407,7 @@ class Transacting(Faults):
                 await self._await_put_back(client)
 
     async def _await_put_back(self, client: OrderedClient) -> None:
-        """Wait until the tasks of undone pops are back in their queues, or report them."""
+        """Wait until the tasks of undone pops are requeued, and report any that are not."""
         deadline_s = self.now_s() + PUT_BACK_S + self._clocks_s
         crashes = [(at_s, node) for at_s, node, state in self.members if state == CRASHED]
         prefix = f"db{client.keys.database}:{TASKS}"

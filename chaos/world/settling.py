@@ -16,8 +16,8 @@
 8. In an idle cluster, nothing is repaired, and only anti-entropy sends frames: "idle silence".
 
 A failed check becomes a violation, never an exception. Keys that have lost too many owners have no
-guarantees, so their checks are skipped and recorded as events. If no key is left to check, that is
-a violation, since the run would prove nothing.
+guarantees, so they are skipped, and an event records that. If no key is left to check, that is a
+violation, since the run would prove nothing.
 
 Convergence and silence are guaranteed only after the faults have ended. While a fault is still
 active, a failure to converge is reported as a liveness violation, and silence is not checked.
@@ -70,7 +70,7 @@ CALM_S: Final = 2.0
 REPAIR_S: Final = 5.0
 """Seconds in which read repair completes."""
 PROBES_MAX: Final = 2_000
-"""Maximum number of keys to try to cover every set of owners. The first 100 cover most sets."""
+"""Maximum number of keys to try when looking for one per set of owners. 100 cover most sets."""
 PURGED_S: Final = 600.0
 """Seconds within which an owner purges a marker that another owner lacks."""
 OWN_KEYS_MAX: Final = 100
@@ -218,7 +218,10 @@ class Settling(Transacting):
             await trio.sleep(POLL_S)
 
     async def _probes(self, used: list[str]) -> dict[str, str]:
-        """Return an unused key, mapped to its owners, for each set of owners of the used keys."""
+        """Find an unused key for each set of owners that holds a key in `used`.
+
+        The result maps each key to its owners. Sets without a running quorum are skipped.
+        """
         keys = await self._with_owners_up(used, _is_quorum)
         wanted = {await self._owners(key): None for key in keys}
         probes: dict[str, str] = {}
@@ -506,8 +509,8 @@ class Settling(Transacting):
         moved = self._moved(before, after, frames_max)
         if not moved or self._moved(before, after, frames_max + _rise(COMPARING, before, after)):
             return moved
-        # Only anti-entropy sent too many frames. That is expected while owners differ, for example
-        # after one has purged a marker and before the others do: comparisons then descend to keys.
+        # Only anti-entropy sent too many frames. That is expected while owners differ, because
+        # comparisons then descend to keys. For example, one owner may purge a marker first.
         try:
             leaves = self.differing_leaves()
         except NotPossible as error:
@@ -549,7 +552,7 @@ class Settling(Transacting):
         """Return the counters before and after an idle period.
 
         Owners clear an abandoned promise more than a minute after its proposer failed, which causes
-        traffic. A period in which that happens is repeated, unless the clearing was overdue.
+        traffic. If that happens during the period, measure again, unless the clearing was overdue.
         """
         cleared_at_s = self.now_s() + self._promises_cleared_s
         while True:
@@ -565,7 +568,10 @@ class Settling(Transacting):
     def _moved(
         self, before: Mapping[str, float], after: Mapping[str, float], frames_max: float
     ) -> list[Violation]:
-        """Return violations for counters that rose, except comparisons, purges and some frames."""
+        """Return a violation if any counter changed by more than is allowed.
+
+        Frame counts may rise by `frames_max`, and comparison and purge counts by any amount.
+        """
         allowed = {name: frames_max for name in after if name.endswith(FRAMES)}
         allowed |= {name: math.inf for name in after if name.endswith((COMPARING, PURGED))}
         return silence.check(before, after, allowed=allowed, at_s=self.now_s())

@@ -29,7 +29,9 @@ _ACTIONS: Final = {
     "clear": Action.DELETE,
     "decr": Action.INCR,
 }
-"""Actions by method name, without `_many`. Other methods may read and write, like a replace."""
+"""Maps a method name, without any `_many` suffix, to its action. Other methods count as a replace,
+because they may both read and write.
+"""
 _LEVELS: Final = {each.value: each.name for each in Level}
 
 
@@ -58,13 +60,16 @@ class RunTraces:
         self._calls.append((client, call))
 
     def counted(self, events: Sequence[RunEvent]) -> Iterator[RunEvent]:
-        """Yield the events, each network fault with the number of frames that it has hit."""
+        """Yield the events, adding to each network fault the number of frames that it has hit."""
         for number, event in enumerate(events):
             tally = self.tallies.get(number)
             yield event if tally is None else attrs.evolve(event, frames=tally.frames)
 
     def own_calls(self, history: History) -> Iterator[OwnCall]:
-        """Yield the calls of clients that are not in the history, numbered after its operations."""
+        """Yield the calls of clients that have no operations in `history`.
+
+        Their numbers continue from the last operation in `history`.
+        """
         recording = {each.client for each in history.operations}
         calls = [(client, call) for client, call in self._calls if client not in recording]
         calls.sort(key=lambda pair: pair[1].started)
@@ -90,7 +95,8 @@ class RunTraces:
         for client in dict(self._calls):
             calls = (call for name, call in self._calls if name == client)
             yield trace_of_calls(client, calls, self.anchor_s)
-        # Each mark is a time, and either a frame that a fault hit or another fault's event number.
+        # A mark pairs a time with a frame that a network fault hit, or with the event number of any
+        # other kind of fault.
         marks: list[tuple[float, FrameHit | int]] = [(hit.at, hit) for hit in self.hits]
         marks += [(self.start_s + events[number].at_s, number) for number in self.effects]
         at = 0.0

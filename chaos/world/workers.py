@@ -21,8 +21,8 @@ class Worker(abc.ABC):
     async def wait(self) -> Any:
         """Return the function's result, or raise its exception.
 
-        It returns None if the scenario has crashed the worker. After a random crash, it waits for
-        the restarted function.
+        Return None if the scenario has crashed the worker. After a random crash, wait for the
+        restarted function.
         """
 
 

@@ -14,10 +14,10 @@ explained in its own module under `measurements`:
 | `option_costs` | `--tls`, `--compression` | the cost of that option |
 
 `growth` (`--growth`) measures the cost per key by cluster size. `overload` (`--overload`) measures
-a cluster beyond its capacity, and the effect of flooding clients on a quiet one.
+a cluster beyond its capacity, and how clients that flood a node affect a quiet client.
 
-All share the load generators (`load`), the nodes and their counters (`nodes`), the baseline
-(`bare`), and the results with their targets (`findings`, `results`, `report`).
+All measurements share the load generators (`load`), the nodes and their counters (`nodes`), the
+baseline (`bare`), and the results with their targets (`findings`, `results`, `report`).
 """
 
 from cluster.unix import require_unix

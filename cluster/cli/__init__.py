@@ -1,1 +1,1 @@
-"""The `hypercache` command: `commands` has a module per group of commands; `main` combines them."""
+"""The `hypercache` command line. `main` combines the subcommands that `commands` defines."""

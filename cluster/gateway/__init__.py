@@ -1,1 +1,1 @@
-"""The websocket port of a node, and what all ports share: access control, arguments and topics."""
+"""A node's websocket port, and the access control, arguments and topics that all ports share."""

@@ -1,1 +1,4 @@
-"""Helpers for `limiting`, `django` and `flask`. `caching` also uses `runtimes`."""
+"""Helpers for the client's `limiting`, `django` and `flask` modules.
+
+The `caching` package also uses one of these helpers, `runtimes`.
+"""

@@ -2,8 +2,8 @@
 
 A driver owns the sockets, the clock and the waiting callers. It passes each event to a
 `core.ClientCore` (`submit`, `forget`, `connected`, `received`, `disconnected`, `tick`), and then
-performs its `actions`. A connection's writer gets its messages from `flush`. Nothing here blocks,
-and only one thread at a time may call it.
+performs the core's `actions`. A connection's writer gets its messages from `flush`. Nothing here
+blocks, and only one thread at a time may call it.
 
 Each module imports only those listed below it:
 

@@ -1,1 +1,1 @@
-"""Decides when to exclude (`void`) or remove an absent member. The ring tenders act on this."""
+"""The logic of the ring tenders, which decide when to exclude (`void`) or remove absent members."""

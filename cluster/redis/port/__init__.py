@@ -1,7 +1,8 @@
 """The Redis ports (`--resp` and `--resp-ordered`), which read commands and execute them.
 
-`actor` listens, and `parsing` splits the input into commands. `batches` executes commands on given
-keys, `keyspace` those on all keys, `transactions` those between MULTI and EXEC, and `connection`
-the rest. `lone_commands` is the fast path for plain commands that are not pipelined. The commands
-themselves are in `redis.core.commands`, and reach the cluster through `records`.
+`actor` listens, and `parsing` splits the input into commands. `batches` executes commands that name
+their keys, and `keyspace` executes commands on all keys. `transactions` handles MULTI and EXEC, and
+`connection` handles the rest. `lone_commands` is the fast path for plain commands that are not
+pipelined. The commands themselves are in `redis.core.commands`, and reach the cluster through
+`records`.
 """

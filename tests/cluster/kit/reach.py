@@ -71,7 +71,11 @@ def final_names(kind):
 
 
 def is_mutable(thing):
-    """Whether an object itself can change. Frozen and all-`Final` objects of ours cannot."""
+    """Whether an object itself can change.
+
+    An instance of one of our classes cannot change if it is frozen or all its attributes are
+    `Final`.
+    """
     kind = type(thing)
     if isinstance(thing, FIXED) or kind is object or kind.__setattr__ is Sharing.__setattr__:
         return False
@@ -101,7 +105,11 @@ def variables(task):
 
 
 def walk(roots, is_end, unopened=()):
-    """Map the id of each reachable object to the object, a shortest path, and its holder's id."""
+    """Find the objects that are reachable from `roots`.
+
+    The result maps each object's id to the object, a shortest path to it, and the id of the
+    previous object on that path.
+    """
     found, waiting = {}, deque((way, thing, None) for way, thing in roots)
     while waiting:
         way, thing, holder = waiting.popleft()
@@ -117,7 +125,7 @@ def walk(roots, is_end, unopened=()):
 
 
 def reached_by_actors(node, is_allowed):
-    """Map each actor's name to its `walk`, which stops where `is_allowed(actor, object)`."""
+    """Map each actor's name to its `walk`, skipping objects that `is_allowed` accepts for it."""
     reached = {}
     for actor in actors(node.system.introspect()):
         running, name = node.system.cell(actor.path).current, actor.path.rpartition("/")[2]

@@ -39,8 +39,8 @@ async def begin(
 
     Args:
         cluster: the cluster, in which all joining nodes must be running and known.
-        members: the target members. A name refers to the current ring member, or else to a new
-            member with that node's weight and zone.
+        members: the target members. A name that is already in the ring refers to that member. Any
+            other name adds a member with that node's weight and zone.
         at: the node that receives the ring first; by default, the first node.
         removed: members that count as dead.
         loss: whether a loss of data is accepted.

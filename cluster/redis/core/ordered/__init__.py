@@ -2,7 +2,8 @@
 
 Each is a sorted map (`rows`), stored as a copy-on-write B-tree (`tree`) whose `head` is one
 register. `sending` forwards `transactions` to the leader (`leading`), which executes them and
-commits by replacing the head. Both run on the `runtime`. `commands` implements the Redis commands
-on rows, and `events` their keyspace events. `answers` preserves the replies to writes across leader
-changes, and `budget` divides the memory. See docs/protocol/ordered-databases.md.
+commits by replacing the head. Senders and leaders run on the `runtime`. `commands` implements the
+Redis commands on rows, and `events` their keyspace events. `answers` preserves the replies to
+writes across leader changes, and `budget` divides the memory. See
+docs/protocol/ordered-databases.md.
 """

@@ -1,4 +1,5 @@
 """Connects Redis commands to the records of their keys, and maps failures to Redis errors.
 
-`store` is the entry point. `repeats` decides when an error that clients retry is safe to return.
+`store` is the entry point. Clients retry some errors automatically, so `repeats` decides when it is
+safe to return such an error.
 """
