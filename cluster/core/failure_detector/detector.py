@@ -4,7 +4,7 @@ Das, Gupta, Motivala, "SWIM: Scalable Weakly-consistent Infection-style Process 
 Protocol" (DSN 2002); Dadgar et al., "Lifeguard" (DSN 2018). One member is probed per interval, in
 round-robin order. If it does not answer and other members cannot reach it either, it becomes
 `suspect`, and gossip spreads this to all members. Unless it refutes the suspicion in time, it is
-declared `dead`. Only the member itself can end either state.
+declared `dead`. Only the member itself can refute being `suspect` or `dead`.
 
 Differences from the papers:
 
@@ -59,14 +59,14 @@ from cluster.core.values import BootId, NodeId
 SYNC_INTERVAL_S: Final = 30.0
 GOSSIP_INTERVAL_S: Final = 0.2
 EARLY: Final = 0.5
-"""Fraction of an interval by which the next one may start early if the node is awake anyway. With
-half, one of any two nodes can follow the other; with more, they would trigger each other."""
+"""Fraction of a probe interval by which an incoming ping may bring the next probe forward. At 0.5,
+one of any two nodes can synchronize with the other. Above 0.5, they would trigger each other."""
 QUIET_INTERVALS: Final = 2.0
 """Number of intervals after a stall during which the node suspects no member."""
 
 LEAVE_TIMEOUT_S: Final = 0.5
 NEWS_MAX: Final = 64
-"""Maximum number of gossip updates per message. A `StateList` may instead carry one per member."""
+"""Maximum number of gossip updates per message. A `StateList` may carry one update per member."""
 
 
 @attrs.frozen
@@ -82,7 +82,7 @@ class SwimOutput:
         overdue: connected members whose probe has just passed its first timeout.
         is_degraded: see `Prober.degraded_until`.
         distant: see `Prober.distant`.
-        has_left: whether all connected members have acknowledged the departure or timed out.
+        has_left: whether each connected member has acknowledged this node's departure or timed out.
         wake_at: when to call `wake`, on the caller's clock.
     """
 
@@ -99,7 +99,7 @@ class SwimOutput:
 
 
 class Swim:
-    """One node's failure detector. Its event methods return a `SwimOutput` to carry out."""
+    """One node's failure detector. The caller carries out each `SwimOutput` that it returns."""
 
     def __init__(
         self,
@@ -194,7 +194,7 @@ class Swim:
     def leave(self, now: float) -> SwimOutput:
         """Tell the connected members that this node is leaving.
 
-        `has_left` is set once each of them has acknowledged it or timed out.
+        `has_left` is set once each member has acknowledged the departure or timed out.
         """
         own_now = self._time(now)
         if self._leave_pings is None:
@@ -225,7 +225,7 @@ class Swim:
 
         Args:
             sender: the member, from the handshake of its connection.
-            boot: its boot, from the same handshake.
+            boot: the sender's boot, from the same handshake.
             message: a `SwimMessage` whose field types have been validated.
             now: the current time in seconds.
             wall_ms: the wall clock time, used to reject boot ids from the future.
@@ -250,7 +250,7 @@ class Swim:
     # ------------------------------------------------------------------ messages
 
     def _on_ping(self, sender: KnownMember, ping: Ping, own_now: float, _wall_ms: int) -> None:
-        """Answer a ping, and begin this node's next interval now if it is nearly due."""
+        """Answer a ping, and begin this node's next probe interval early if it is nearly due."""
         news = self._sender.news_for(sender)
         is_degraded = own_now < self._prober.degraded_until
         ack = Ack(ping.seq, self.members.counter, news, is_degraded=is_degraded)
@@ -304,7 +304,7 @@ class Swim:
     def _on_list(
         self, sender: KnownMember, message: StateList, own_now: float, wall_ms: int
     ) -> None:
-        """Merge a member's full view, and reply with the updates it lacks if it asked for them."""
+        """Merge a member's view. If it asks for an answer, send it the updates that it lacks."""
         if len(message.members) > self._settings.members_max + 1:  # plus one for the sender
             self.counters.news_refused += 1
             return
@@ -396,6 +396,6 @@ class Swim:
 
 
 def _ends_at(member: KnownMember) -> float:
-    """Return when a suspect is declared dead unless it refutes."""
+    """Return when a suspect will be declared dead, unless it refutes the suspicion first."""
     assert member.suspicion is not None, "every suspect has one"
     return member.suspicion.ends_at

@@ -43,7 +43,7 @@ class GossipQueue:
         return len(self._waiting)
 
     def add(self, news: SwimUpdate) -> None:
-        """Queue an update; it replaces a waiting one about the same member."""
+        """Queue an update, replacing any queued update about the same member."""
         self._number += 1
         self._waiting[news.node_id] = _QueuedUpdate(news, self._number)
 

@@ -5,8 +5,8 @@ Dadgar, Phillips, Currey, "Lifeguard: Local Health Awareness for More Accurate F
 three parts:
 
 * `LocalHealth` (section IV.A): a score of how unhealthy this node seems to be. A higher score
-  lengthens probe timeouts. It rises when the helpers of a failed probe do not answer either, when
-  this node has to refute a suspicion, and when its event loop is late.
+  lengthens probe timeouts. The score rises when the helpers of a failed probe do not answer either,
+  when this node has to refute a suspicion, and when its event loop is late.
 * `Suspicion` (IV.B): the fewer members confirm a suspicion, the longer the suspect has to refute
   it.
 * `OwnTime`: time during which this node was stalled does not count towards timeouts. The paper has
@@ -91,7 +91,7 @@ class OwnTime:
         return self._own, _ON_TIME
 
     def sleep_until(self, wake_at: float) -> float:
-        """Set when to wake up, on this clock, and return that time on the real clock."""
+        """Record the next wake-up time, given on this clock, and convert it to the real clock."""
         self._own_due = max(wake_at, self._own)
         self._due = self._own_due + self._lost_s
         return self._due
@@ -103,8 +103,8 @@ class Suspicion:
 
     Attributes:
         began: when this node first learned of the suspicion.
-        shortest_s: its duration if enough members confirm it, or if the cluster is too small for
-            that.
+        shortest_s: the minimum duration. It applies if enough members confirm the suspicion, or if
+            the cluster is too small to provide that many confirmations.
         members: the cluster size.
         accusers: the accusing members, in order. Only as many are kept as can shorten the
             suspicion.
@@ -124,7 +124,7 @@ class Suspicion:
 
     @property
     def ends_at(self) -> float:
-        """When the member is declared dead unless it refutes.
+        """When the member will be declared dead, unless it refutes the suspicion first.
 
         As in the paper, the timeout falls logarithmically, so the first confirmation counts most.
         """

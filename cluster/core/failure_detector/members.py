@@ -7,10 +7,10 @@ member, and whether the member has answered.
 **Accepted updates.** A member's own messages override what others say about it. An update from
 another node must be plausible: the member has been introduced, the boot is not in the future by
 this node's wall clock, and the refutation count is close to the known one (each refutation adds
-one). It must not report a restart of a member that is still answering in its known boot, or a
-suspicion raised by an unknown member or by the suspect itself. All other updates are rejected and
-counted. If this node is accused, it refutes the accusation by announcing that it is alive with a
-higher refutation count. No other node ever raises that count.
+one). The update must not report a restart of a member that is still answering in its known boot, or
+a suspicion raised by an unknown member or by the suspect itself. Implausible updates are rejected
+and counted. If this node is accused, it refutes the accusation by announcing that it is alive with
+a higher refutation count. No other node ever raises that count.
 
 **Dead members are remembered**, together with the update that declared them dead, so that older
 updates about them never apply again. Only the member itself can end that state, with a higher
@@ -95,8 +95,8 @@ class SwimCounters:
     probes_answered: int = 0
     probes_failed: int = 0
     probes_void: int = 0
-    """Failed probes that were ignored: this node had stalled, the member refuted a suspicion or
-    restarted meanwhile, or a large message delayed the probe."""
+    """Failed probes that were ignored because this node had stalled, the member refuted a suspicion
+    or restarted meanwhile, or a large message delayed the probe."""
     probes_indirect: int = 0
     """Failed probes of members that another node could still reach."""
     suspicions: int = 0
@@ -114,7 +114,7 @@ class SwimCounters:
 
 @attrs.define
 class KnownMember:
-    """The state of one member. It applies to one `boot` and refutation count (`counter`)."""
+    """What this node knows about a member, as of one `boot` and refutation count (`counter`)."""
 
     node_id: NodeId
     boot: BootId
@@ -124,19 +124,19 @@ class KnownMember:
     linked: bool = False
     """Whether there is a connection to the member."""
     answers: bool = True
-    """Whether it answered this node's last probe. If not, other nodes may still reach it."""
+    """Whether the member answered this node's last probe. If not, others may still reach it."""
     is_degraded: bool = False
-    """The `is_degraded` flag of its last `Ack`."""
+    """The `is_degraded` flag of the member's last `Ack`."""
     proven: BootId = NO_BOOT
-    """Its latest boot that this node has seen directly, in a handshake or message."""
+    """The member's latest boot that this node has seen directly, in a handshake or message."""
     spoken: BootId = NO_BOOT
-    """Its latest boot from which this node has received a SWIM message."""
+    """The member's latest boot from which this node has received a SWIM message."""
     told: tuple[BootId, ObservedState] | None = None
-    """The boot and state in the last verdict about it; None before the first."""
+    """The boot and state in the last verdict about the member; None if there was no verdict yet."""
 
     @property
     def gone(self) -> bool:
-        """Whether it is dead or has left."""
+        """Whether the member is dead or has left."""
         return self.state >= MemberState.DEAD
 
     @property
@@ -201,12 +201,12 @@ class Members:
         return SwimUpdate(self.node_id, self.boot, self.counter, state)
 
     def all_news(self) -> list[SwimUpdate]:
-        """Return the update about this node, followed by those about all others sorted by id."""
+        """Return one update per member: this node first, then the others sorted by id."""
         known = [self.known[node].news() for node in sorted(self.known)]
         return [self.own_news(), *known]
 
     def digest(self) -> int:
-        """Return a hash of this node's view, excluding accusers. It is equal if two views agree."""
+        """Return a hash of this node's view for comparison with other nodes. It omits accusers."""
         if self._digest_of != self.version:
             rows = sorted((n.node_id, *map(int, precedence(n))) for n in self.all_news())
             self._digest = xxhash.xxh3_64_intdigest(repr(rows).encode())
@@ -293,7 +293,7 @@ class Members:
             self._apply(member, accusation, now)
 
     def declare_dead(self, member: KnownMember, now: float) -> None:
-        """Declare a suspect dead, since its time to refute has passed."""
+        """Declare a suspect dead, because it has not refuted the suspicion in time."""
         self._apply(member, attrs.evolve(member.news(), state=MemberState.DEAD, by=""), now)
 
     def forget(self, node_id: NodeId) -> None:
@@ -309,7 +309,7 @@ class Members:
     # ------------------------------------------------------------------ gossip from other nodes
 
     def hear(self, news: SwimUpdate, sender: NodeId, now: float, wall_ms: int) -> None:
-        """Apply an update about a member that `sender` passed on, if it is plausible and newer."""
+        """Apply an update received from `sender`, if the update is plausible and new."""
         if news.node_id == self.node_id:
             self._on_own_update(news)
             return
@@ -356,7 +356,8 @@ class Members:
         if news.boot < self.boot or news.counter < self.counter or self.leaving:
             return
         if news.counter > self.counter:
-            self.counters.news_refused += 1  # invalid, but the refutation must still outrank it
+            # This node never had that count, but a refutation must still exceed it.
+            self.counters.news_refused += 1
             self.counter = news.counter
         if news.state is not MemberState.ALIVE:
             self._refute()
@@ -379,13 +380,13 @@ class Members:
         self.gossip_queue.add(member.news())
 
     def _confirm(self, member: KnownMember, news: SwimUpdate) -> None:
-        """Add the update's accuser to the current suspicion, and gossip it if it is new."""
+        """Add the update's accuser to the current suspicion, and gossip any new confirmation."""
         suspicion = member.suspicion
         if suspicion is not None and suspicion.confirm(news.by):
             self.gossip_queue.add(member.news())
 
     def _set(self, member: KnownMember, boot: BootId, counter: int, state: MemberState) -> None:
-        """Set a member's state, end its suspicion, and report it; `ALIVE` is also gossiped."""
+        """Set and report a member's state, ending any suspicion. Gossip the state if `ALIVE`."""
         if boot != member.boot:
             member.answers = True
         member.boot, member.counter, member.state = boot, counter, state

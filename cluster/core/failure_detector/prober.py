@@ -30,7 +30,8 @@ REPROBE_AFTER_S: Final = 0.2
 DEGRADED_S: Final = 30.0
 """How long a late answer counts as evidence that this node is degraded."""
 WITNESSES_MIN: Final = 2
-"""Minimum number of members with late answers. One alone does not show which end is at fault."""
+"""How many members must answer late, at least, before this node counts as degraded. Late answers
+from a single member do not show which end is at fault."""
 
 
 class Prober:
@@ -58,8 +59,8 @@ class Prober:
         self.overdue: list[NodeId] = []
         """Connected members whose probe has passed its first timeout since the last output."""
         self.degraded_until = -inf
-        """When this node stops being *degraded*, which means that most members answer it late and
-        the fault is therefore local."""
+        """The time until which this node counts as *degraded*. A node is degraded if most members
+        answer it late, which suggests a local fault."""
         self._late_at: dict[NodeId, float] = {}
         self._round_trips: dict[NodeId, RoundTrips] = {}
         self._far: frozenset[NodeId] = frozenset()
@@ -67,7 +68,7 @@ class Prober:
 
     @property
     def distant(self) -> frozenset[NodeId]:
-        """The members far from this node, or only this node if it is not near a majority."""
+        """The members far from this node, or just this node if at least half the cluster is far."""
         is_central = 2 * len(self._far.difference(self._members.gone)) < self._members.count
         return self._far if is_central else frozenset([self._members.node_id])
 
@@ -127,7 +128,7 @@ class Prober:
             self.probe(member, own_now)
 
     def reconnected(self, member: KnownMember, own_now: float) -> None:
-        """Ping a member now: earlier pings or their acks were lost with the old connection."""
+        """Ping a member now, because the old connection may have lost earlier pings or acks."""
         under_way = self._probes.of(member.node_id)
         if under_way is not None and under_way.boot == member.boot and not member.answers:
             under_way.next_ping = own_now
@@ -222,7 +223,7 @@ class Prober:
         if probe.is_behind_transfer:
             self.queued.append(member.node_id)
         has_refuted = member.counter > probe.counter
-        if has_refuted or probe.is_behind_transfer:  # it is alive: probe it again
+        if has_refuted or probe.is_behind_transfer:  # the member is alive, so probe it again
             members.counters.probes_void += 1
             self.probe(member, own_now)
             return
@@ -266,7 +267,7 @@ class Prober:
             return  # The delay was caused by an outage or by connection setup.
         self.late.append(member.node_id)
         self._late_at[member.node_id] = own_now
-        # Leave unresponsive peers out: they are not evidence that this node is healthy.
+        # Exclude unresponsive peers, because they are not evidence that this node is healthy.
         peers = sum(each.in_touch for each in self._members.known.values())
         needed = max(WITNESSES_MIN, peers // 2 + 1)
         times = sorted(self._late_at.values())
@@ -276,7 +277,7 @@ class Prober:
     def on_indirect_ack(
         self, helper: KnownMember, ack: IndirectAck, own_now: float, wall_ms: int
     ) -> None:
-        """Note that a helper reached the member: it is alive, but may not hear this node."""
+        """Note that a helper has reached the probed member, which is therefore alive."""
         probe = self._probes.get(ack.seq)
         if probe is None or probe.target != ack.target or helper.node_id not in probe.helpers:
             return

@@ -78,7 +78,7 @@ class Probes:
     def begin(
         self, seq: int, target: NodeId, boot: BootId, now: float, timeout_s: float
     ) -> MemberProbe:
-        """Register a new probe; this sends nothing yet."""
+        """Register a new probe, without sending anything."""
         probe = MemberProbe(
             seq, target, boot, now, timeout_s, next_ping=now, ask_at=now + timeout_s
         )

@@ -28,7 +28,7 @@ class Sender:
         self._seq = 0
 
     def next_seq(self) -> int:
-        """Return a new sequence number for a ping of this node."""
+        """Return a new sequence number for an outgoing ping."""
         self._seq += 1
         return self._seq
 
@@ -52,7 +52,7 @@ class Sender:
                 self.send(node, Gossip(self._members.counter, news))
 
     def digest_to(self, node: NodeId) -> None:
-        """Send the digest of this node's view, so that the member can compare it with its own."""
+        """Send a member the digest of this node's view, so that it can detect differences."""
         self.send(node, StateDigest(self._members.digest()))
 
     def news_for(self, receiver: KnownMember) -> list[SwimUpdate]:

@@ -58,7 +58,7 @@ CRASHED: Final = "crashed"
 _ALL_PEERS: Final = ""
 
 _PERMANENT_FAILURES: Final = frozenset((FailureCode.INVALID, FailureCode.TOO_OLD))
-"""Permanent rejections: resending the same hints would fail again."""
+"""Failure codes after which resending the same hints would fail again."""
 
 
 @attrs.frozen
@@ -70,7 +70,7 @@ class HintDelivery:
     Attributes:
         token: identifies this delivery.
         node: the peer.
-        keys: the keys whose writes it missed.
+        keys: the keys whose writes the peer missed.
         ring: digest of the ring in which the peer owns the keys; None if no ring is known.
     """
 
@@ -87,9 +87,9 @@ class HintCounts:
     queued: Counter[NodeId] = attrs.field(factory=Counter)
     replayed: Counter[NodeId] = attrs.field(factory=Counter)
     failed: Counter[NodeId] = attrs.field(factory=Counter)
-    """Counts batches, not hints."""
+    """Failed deliveries, counted in batches rather than hints."""
     dropped_for: Counter[tuple[NodeId, str]] = attrs.field(factory=Counter)
-    """By peer and reason. The peer is empty for hints that were lost in a crash."""
+    """Dropped hints, by peer and reason. The peer is empty for hints that were lost in a crash."""
     marked: int = 0
     """Partitions marked for comparison, including repeats."""
 
@@ -196,7 +196,7 @@ class HintedHandoff:
         Args:
             node: the peer.
             now: the current time.
-            keeps_hints: whether it accepts hints from coordinators that do not own the key.
+            keeps_hints: whether the peer accepts hints from coordinators that do not own the key.
         """
         self._paces[node] = ReplayPace(now + RESUME_S, self._window_max)
         if keeps_hints:
@@ -229,7 +229,7 @@ class HintedHandoff:
             node: the owner that missed the writes.
             keys: the keys of these writes.
             records: the record written for each key.
-            partitions: partitions in which it missed more writes than could be listed.
+            partitions: partitions in which the owner missed more writes than could be listed.
             now: the current time.
         """
         self._ledger.in_hand = node
@@ -239,7 +239,8 @@ class HintedHandoff:
         for key, record in zip(keys, records, strict=True):
             partition = partition_of(key, self._shift)
             owners = self._owners(partition)
-            if owners and node not in owners:  # an owner only in an earlier or later ring
+            if owners and node not in owners:
+                # The peer owns the key only in an earlier or later ring.
                 self._count_dropped(node, MOVED, count=1)
                 self._mark(node, (partition,))
                 continue
@@ -257,7 +258,7 @@ class HintedHandoff:
         self._ledger.in_hand = None
 
     def _hand_over(self, node: NodeId, owners: Sequence[NodeId], keys: list[bytes]) -> None:
-        """Hand the hints for `node` over to other owners, or drop them if none can keep them."""
+        """Hand the hints for `node` to other owners. Drop the hints if no owner can keep them."""
         keepers = tuple(each for each in owners if each in self._keepers and each != node)
         if keepers:
             self._output.handed_over.append((keepers, node, keys))
@@ -315,7 +316,7 @@ class HintedHandoff:
             self._output.counts.replayed[node] += done - gone
 
     def not_begun(self, token: int, now: float) -> None:
-        """Count a delivery that could not be started as failed."""
+        """Record a failure for a delivery that could not be started."""
         self.on_delivered(token, failure=FailureCode.OVERLOADED, took_s=0.0, keys=0, now=now)
 
     # ------------------------------------------------------------------ timers
@@ -372,7 +373,8 @@ class HintedHandoff:
         taken = self._store.take(node, self._paces[node].window, BATCH_BYTES_MAX)
         token = self._ledger.new_token()
         timer = ResendTimer(now + DELIVERY_S + UNANSWERED_S)
-        timer.allow(now, VALUE_BYTES_MAX)  # only the replicator knows the current values
+        # Allow for the largest value, because only the replicator knows the current sizes.
+        timer.allow(now, VALUE_BYTES_MAX)
         self._batches[node] = _Batch(token, taken, timer)
         ring = None if self._view is None else self._view.digest
         delivery = HintDelivery(token, node, taken.keys(), ring)

@@ -32,15 +32,15 @@ REST_FACTOR: Final = 3.0
 unless `REST_MAX_S` shortens the pause."""
 
 DRAIN_S: Final = 8.0
-"""The period over which a replay may be spread. Anti-entropy waits for the replay only for a
-limited time, and running both at once would send the same records twice."""
+"""The period over which a replay may be spread. Anti-entropy waits only a limited time for a replay
+to finish. If the two overlapped, they would send the same records twice."""
 
 REST_MAX_S: Final = 0.1
 """Upper limit for the pause derived from a batch's duration. A batch needs only a few milliseconds
-of work, so a much slower one was delayed by other load, and a longer pause would not help."""
+of work. If it took much longer, other load delayed it, and a longer pause would not help."""
 
 SPREAD_MAX_S: Final = 0.2
-"""Upper limit for the pause that spreads out a replay, so that a few hints still arrive soon."""
+"""Upper limit for the pause that spreads out a replay, so that a short replay finishes quickly."""
 
 BACKOFF: Final = ExponentialBackoff(0.5, 8.0)
 SMOOTHING: Final = 0.2

@@ -30,7 +30,7 @@ NODE_BYTES: Final = "node_bytes"
 WITHIN_LIMITS: Final = ""
 
 _SIZE_BYTES: Final = 4
-"""Length of the field after the stamp in a hint, which holds the wire size of key and record."""
+"""Length of a hint's size field. It follows the stamp and holds the wire size of key and record."""
 
 
 @attrs.frozen
@@ -41,7 +41,7 @@ class HintLimits:
         count_max: maximum number of hints in total.
         bytes_max: maximum memory for all hints.
         node_count_max: maximum number of hints per peer.
-        ttl_s: how long a peer's hints for a partition are kept, counted from the first one.
+        ttl_s: how long a peer's hints for a partition are kept after the first hint is added.
         node_bytes_max: maximum memory per peer, so that one peer cannot fill the store.
     """
 
@@ -122,7 +122,8 @@ class HintBatch:
     """A batch of hints for one peer. They stay in the store until `HintStore.done` is called.
 
     Attributes:
-        hints: by partition and key. `done` compares them by identity to detect newer writes.
+        hints: the hints, by partition and key. `HintStore.done` compares them by identity to detect
+            newer writes.
         count: number of hints.
     """
 
@@ -162,7 +163,7 @@ class HintStore:
         """
         target = self._targets.get(node)
         bucket = None if target is None else target.buckets.get(partition)
-        # Always a new object, so that `done` can detect that the peer missed another write.
+        # Each write creates a new object, so that `done` can tell if the peer missed another write.
         hint = _stamp_and_size(key, record)
         held = None if bucket is None else bucket.hints.get(key)
         if held is not None and hint < held:
@@ -256,7 +257,7 @@ class HintStore:
             del self._targets[node]
 
     def _exceeded_limit(self, target: _Target | None, more: int, *, is_new: bool) -> str:
-        """Return the limit that a hint would exceed by adding `more` bytes, or `WITHIN_LIMITS`."""
+        """Return the limit that a hint needing `more` bytes would exceed, or `WITHIN_LIMITS`."""
         limits = self._limits
         if is_new and target is not None and target.count >= limits.node_count_max:
             return NODE_COUNT

@@ -17,7 +17,7 @@ ROOTS_AHEAD: Final = 64
 """Maximum number of upcoming partitions whose digests are refreshed before they are requested."""
 
 HELD_AT_ONCE: Final = 16
-"""Maximum number of partitions in one advance lookup of digests."""
+"""Maximum number of partitions that `LocalDigests.to_look_up` returns at once."""
 
 
 class LocalDigests:

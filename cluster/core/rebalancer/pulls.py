@@ -10,16 +10,16 @@ a different position in its queue, so when a second source reaches a partition, 
 usually matches already.
 
 Sources take turns, and a partition that one source has sent moves to the front of the other queues.
-Replicas therefore complete one by one: they vote early, and peers can tell a long pull from a stuck
-one.
+Replicas therefore complete one by one. This lets them vote early, and lets peers tell a long pull
+from a stuck one.
 
 A page is valid only for the boot of the source that sent it. If a source restarts, its earlier
 pages no longer count and are requested again. The merged records stay, since merging is harmless.
 Answers from an earlier ring epoch do not count either.
 
 While replicas are recovering, a source whose link is broken is asked through a *relay*: another
-source that reports being able to reach it. Otherwise, after a power failure, the two ends of the
-link would wait for each other.
+source that reports a working link to it. Without relays, the two ends of the broken link would wait
+for each other after a power failure.
 
 This module does not decide whether a replica may vote: it reports the answers of the sources to
 `VotingReplicas.try_complete`.
@@ -65,7 +65,8 @@ millisecond. Smaller pages would cost more in total. The byte limit is the large
 and the size of `GENTLE_KEYS` average records."""
 
 GENTLE_ASKED: Final = 16
-"""Maximum number of partitions in a request for such a page, since each needs a digest lookup."""
+"""Maximum number of partitions per request for moves while clients are active. Each partition needs
+a digest lookup."""
 
 BEGIN_S: Final = 0.1
 """The first requests after a new ring are spread over this period, because all nodes start pulling
@@ -113,7 +114,7 @@ class Pulls:
             sources_max: how many owners are asked at the same time.
             pace: throttles the pulls for a ring change; None for the default.
             has_journal: whether this node has a journal, so that a majority of the owners may be
-                enough; see `replicator.recovery.majority`.
+                enough to recover a replica; see `replicator.recovery.majority`.
         """
         self._has_journal: Final = has_journal
         self._is_returning = False
@@ -155,7 +156,8 @@ class Pulls:
             held: wanted partitions that are mostly here already. Their digests are looked up first.
             now: seconds on the node's clock.
             from_start: whether to discard all progress so far, as after a new ring.
-            is_returning: whether this node was void, so that one voting owner may be enough.
+            is_returning: whether this node was void. If so, pulling from one voting owner may be
+                enough.
 
         Returns:
             The partitions that have no other owner to pull from.
@@ -179,7 +181,7 @@ class Pulls:
         return self._wanted.without_sources()
 
     def _fill_queues(self, owned: Mapping[NodeId, Sequence[int]]) -> None:
-        """Queue for each source the partitions that it owns and has not sent yet.
+        """Fill each source's queue with the partitions that it owns and has not sent yet.
 
         Each queue starts at a different position, so that sources send different partitions first.
         """
@@ -216,7 +218,7 @@ class Pulls:
     # ------------------------------------------------------------------ sources
 
     def peer_up(self, node: NodeId, boot: BootId, now: float, *, can_relay: bool = False) -> None:
-        """Note that a node is reachable in this boot, and whether its release supports relaying."""
+        """Note that a node is reachable. `can_relay` says whether its release supports relaying."""
         self.learn_boot(node, boot)
         source = self._source(node)
         source.can_relay = can_relay
@@ -245,7 +247,7 @@ class Pulls:
         return self._source(node).relay
 
     def _learn_relays(self, peer: NodeId, report: DiskReport, now: float) -> None:
-        """Use a connected peer as the relay for the unreachable sources that it can reach."""
+        """Use `peer` as the relay for sources that it can reach but this node cannot."""
         unreached = {node for node, _, _ in report.absent}
         for node, source in self._sources.items():
             if node in unreached or is_fence(source.boot):
@@ -277,7 +279,7 @@ class Pulls:
         return self._sources[node]
 
     def _absent(self) -> AbstractSet[NodeId]:
-        """Return the disconnected or fenced sources, if replicas may vote without them."""
+        """Return the disconnected or fenced sources, if recovery may finish without them."""
         if not (self._has_journal or self._is_returning):
             return frozenset()
         return {
@@ -291,7 +293,8 @@ class Pulls:
     def requests(self, now: float) -> list[tuple[NodeId, TransferRead]]:
         """Return the new requests and resends that are due, each with its source."""
         if not self._wanted.urgent:
-            self._end_relays()  # a move waits for the direct link, as writes during a change do
+            # Moves need no relay. Like writes during a ring change, they wait for the direct link.
+            self._end_relays()
         self._ask_again(now)
         free_slots = self._free_slots()
         requests: list[tuple[NodeId, TransferRead]] = []
@@ -337,8 +340,8 @@ class Pulls:
         """Return a source's highest-priority partitions, except those better requested later.
 
         If two sources reached the same partition together, they would send duplicate data from then
-        on. A source therefore skips partitions that others are about to send, and returns to them
-        once they are here. It also skips partitions whose digests have yet to be looked up.
+        on. A partition that another source is about to send is therefore skipped for now, and
+        requested once it is here. Partitions that are waiting for a digest lookup are skipped too.
         """
         coming = set[int]()
         for other in self._sources.values():
@@ -351,7 +354,7 @@ class Pulls:
         """Create and return a source's next request. A partially sent partition comes first."""
         cursor = source.queue.resume_at
         if cursor is None:
-            source.queue.drop_cursor()  # its partition may have left the queue
+            source.queue.drop_cursor()  # the cursor's partition may have left the queue
         begun = [] if cursor is None else [cursor.partition]
         bytes_max, partitions_max = self._page_limits(source, begun)
         further = (each for each in self._worth_requesting(source) if each not in begun)
@@ -373,7 +376,7 @@ class Pulls:
     def _page_limits(self, source: RemoteSource, begun: Sequence[int]) -> tuple[int, int]:
         """Return the maximum bytes and partitions for a source's next page.
 
-        A page that includes a move is kept small while clients are active, because it delays them.
+        While clients are active, a page that includes a move is kept small to limit their latency.
         """
         moves = self._wanted.moves
         has_move = not moves.isdisjoint([*begun, *source.queue.most_pressing(moves)])
@@ -395,7 +398,7 @@ class Pulls:
         """Return the partitions for which a retry would not delay the source's other work.
 
         A move waits until the source has no other work. An urgent partition waits only for other
-        urgent ones, since the paced moves last as long as the ring change.
+        urgent partitions, because moves are throttled and last as long as the ring change.
         """
         if not source.is_up:
             return ()
@@ -408,7 +411,7 @@ class Pulls:
     # ------------------------------------------------------------------ replies
 
     def on_reply(self, node: NodeId, reply: TransferReply, now: float) -> TransferReply | None:
-        """Validate a reply and return it if its page should be merged. Then call `merged`."""
+        """Validate a reply, and return it if the caller should merge it and then call `merged`."""
         source = self._source(node)
         request = source.match_reply(reply)
         if request is None:
@@ -433,7 +436,7 @@ class Pulls:
         Args:
             node: the source.
             now: seconds on the node's clock.
-            ok: whether it was merged.
+            ok: whether the page was merged.
             load: the client load of this node.
 
         Returns:
@@ -450,7 +453,7 @@ class Pulls:
         next_at = self._account_for(merging, now, load)
         source.finish(next_at)
         if merging.page.boot < source.boot:
-            return []  # the source has restarted while its page was merged
+            return []  # the source restarted while its page was being merged
         absent = self._absent()
         to_judge: list[Pulled] = []
         answers = source.queue.advance(merging.request, merging.page)
@@ -463,7 +466,7 @@ class Pulls:
         return to_judge
 
     def _account_for(self, merging: MergingPage, now: float, load: int) -> float:
-        """Count a merged page, and return when its source may be asked again; moves are paced."""
+        """Count a merged page, and return the earliest time for the next request to its source."""
         page = merging.page
         size = sum(map(len, page.keys)) + sum(map(len, page.records))
         self.counters.pages += 1
@@ -498,8 +501,8 @@ class Pulls:
     def roots_wanted(self, node: NodeId) -> list[int]:
         """Return the partitions whose digests to look up when a source's page is merged.
 
-        These are the partitions that the page completes, since other sources will be asked for them
-        too, and this source's next partitions if their records are mostly here already.
+        The partitions that the page completes are included, because other sources will be asked for
+        them too. So are this source's next partitions, if their records are mostly here already.
         """
         source = self._source(node)
         merging = source.state

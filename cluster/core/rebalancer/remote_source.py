@@ -20,7 +20,7 @@ from cluster.core.rebalancer.source_queue import SourceQueue
 from cluster.core.values import VALUE_BYTES_MAX, BootId, NodeId
 
 ASKED_MAX: Final = 256
-"""Maximum number of partitions per request. If they all match locally, one page completes them."""
+"""Maximum number of partitions per request. If all digests match, one page completes them."""
 
 ASKED_PER_DONE: Final = 4
 """Number of partitions to request for each partition that the previous page completed."""
@@ -38,8 +38,8 @@ PAGE_BYTES_MIN: Final = 4096
 SILENT: Final = ExponentialBackoff(0.5, 4.0)
 GREETING: Final = ExponentialBackoff(0.05, 4.0)
 REFUSED: Final = ExponentialBackoff(0.02, 1.0)
-"""Backoff for a source that stopped answering, one that has not answered since connecting (it may
-have no return connection yet), and one that refused."""
+"""Backoff when a source has stopped answering (`SILENT`), has not answered since connecting,
+perhaps because it cannot connect back yet (`GREETING`), or has refused a request (`REFUSED`)."""
 
 
 class _Contact(Enum):
@@ -77,13 +77,13 @@ class RemoteSource:
     """Another owner from which this node pulls. Times are seconds on this node's clock.
 
     Attributes:
-        boot: its latest known boot.
-        relay: the peer through which it is reachable; None if it is connected directly or down.
-        can_relay: whether its release can forward requests to other sources.
-        queue: the partitions that it still has to send.
+        boot: the source's latest known boot.
+        relay: the peer that forwards requests; None if the source is connected directly or down.
+        can_relay: whether the source's release can forward requests to other sources.
+        queue: the partitions that the source still has to send.
         state: the state of the current request. Only a reachable source is `AwaitingPage`.
         timer: when to send the next request, or to resend the open one.
-        bytes_max: maximum size of its next page.
+        bytes_max: maximum size of the next page.
         partitions_max: maximum number of partitions in the next request.
     """
 
@@ -102,7 +102,7 @@ class RemoteSource:
         self._failures = 0
         """Number of consecutive requests that timed out or failed."""
         self._new_per_page = 0
-        """The estimated number of new partitions in its next page."""
+        """Estimated number of partitions in the next page that this node does not have yet."""
 
     @property
     def is_up(self) -> bool:
@@ -131,7 +131,7 @@ class RemoteSource:
             here: the partitions that this node already has, for which little will be sent.
         """
         if self._failures or self._contact is _Contact.DOWN:
-            return []  # it may never continue, so other sources must not rely on it
+            return []  # this source may never resume, so the others must not wait for it
         cursor = self.queue.resume_at
         partitions = [] if cursor is None else [cursor.partition]
         if not isinstance(self.state, NoRequest):
@@ -142,7 +142,7 @@ class RemoteSource:
     # ------------------------------------------------------------------ external events
 
     def start_over(self) -> None:
-        """Drop the queue, the open request and any pause, since no earlier page counts."""
+        """Drop the queue, the open request and any pause, so that pulling starts from scratch."""
         self.queue = SourceQueue()
         self.state = NoRequest()
         self.timer.due_at = 0.0
@@ -157,7 +157,7 @@ class RemoteSource:
         self._drop_unanswered()
 
     def on_progress(self, now: float) -> None:
-        """Postpone the resend of the open request: its page may be arriving."""
+        """Postpone the resend of the open request, because its page may be arriving."""
         if isinstance(self.state, AwaitingPage):
             self.timer.note_progress(now)
 
@@ -173,7 +173,7 @@ class RemoteSource:
             self.state = NoRequest()
 
     def on_restart(self, boot: BootId) -> None:
-        """Record a new boot, which cannot continue a partition that an earlier boot started."""
+        """Record the source's new boot, which cannot resume a partially sent partition."""
         assert boot > self.boot, "the boots of a node only rise"
         self.boot = boot
         self.queue.drop_cursor()
@@ -181,7 +181,7 @@ class RemoteSource:
     # ------------------------------------------------------------------ request lifecycle
 
     def rest_until(self, due_at: float) -> None:
-        """Drop the open request, if there is one, and allow the next one at this time."""
+        """Drop any open request, and delay the next request until `due_at`."""
         self.state = NoRequest()
         self.timer.due_at = due_at
 
@@ -208,7 +208,7 @@ class RemoteSource:
         assert self.is_up, "only a reachable source is asked"
         backoff = SILENT if self._contact is _Contact.PROVEN else GREETING
         self.timer.due_at = now + backoff.pause_s(self._failures)
-        # A page can end with a maximum-size value, and be queued behind another one.
+        # Allow for two maximum-size values: one that ends the page, and one queued ahead of it.
         self.timer.allow(now, self.bytes_max + 2 * self._value_max)
 
     def match_reply(self, reply: TransferReply) -> TransferRead | None:
@@ -236,13 +236,14 @@ class RemoteSource:
         self._failures += 1
 
     def finish(self, next_at: float) -> None:
-        """End a request whose page was merged, and size the next request by that page."""
+        """End a request whose page was merged, and adjust the size of the next request."""
         assert isinstance(self.state, MergingPage), "only a page that has arrived is merged"
         page = self.state.page
         self.bytes_max = min(2 * self.bytes_max, self._page_bytes)
         self.partitions_max = partitions_after(page)
         if page.keys:
-            known = sum(root != 0 for root in self.state.request.roots[: page.done])  # 0: unknown
+            # A root of 0 means that the local digest is unknown.
+            known = sum(root != 0 for root in self.state.request.roots[: page.done])
             # A page may also cover a partial partition at each end.
             self._new_per_page = len(self.state.request.partitions[: page.done]) - known + 2
         self._failures = 0

@@ -10,8 +10,8 @@ from cluster.core.messages.transfer import TransferRead, TransferReply, is_set
 from cluster.core.owners.voting_replicas import PulledFrom
 
 ASK_AGAIN_S: Final = 1.0
-"""How long to wait before asking a source again after an insufficient answer. By then it may have
-recovered its replica or saved a fence."""
+"""How long to wait before asking a source again if its answer did not complete a replica. By then
+the source may have recovered its own replica or saved a fence."""
 
 
 @attrs.frozen
@@ -84,7 +84,7 @@ class SourceQueue:
 
     @property
     def resume_at(self) -> PageCursor | None:
-        """The cursor if the rest of its partition is still to be sent, else None."""
+        """The cursor, if its partition is still in the queue; otherwise None."""
         if self.cursor is not None and self.cursor.partition in self._partitions:
             return self.cursor
         return None

@@ -21,7 +21,7 @@ REPORT_AGAIN_S: Final = 1.0
 
 @attrs.frozen
 class Pulled:
-    """A partition that may be complete now, and the answers of its sources about it."""
+    """A partition that may now be complete, together with the answers of its sources."""
 
     partition: int
     heard: dict[NodeId, PulledFrom]
@@ -33,7 +33,7 @@ class WantedPartitions:
     Attributes:
         epoch: the epoch of the ring in which all answers were given.
         urgent: the wanted partitions that this node is recovering, as an ordered set.
-        moves: the partitions that are not urgent. They remain in this set after completion.
+        moves: the partitions needed only for a ring change. They stay in this set once complete.
     """
 
     def __init__(self, node_id: NodeId) -> None:
@@ -46,7 +46,7 @@ class WantedPartitions:
         self._sources: dict[int, tuple[NodeId, ...]] = {}
         """The current owners of each wanted partition, excluding this node."""
         self._heard: dict[int, dict[NodeId, PulledFrom]] = {}
-        """For each wanted partition, the answers of the sources that have sent all of it."""
+        """For each wanted partition, the answers of the sources that have finished sending it."""
         self._put_off: Final[set[int]] = set()
         self._put_off_until = 0.0
 
@@ -90,7 +90,7 @@ class WantedPartitions:
         self._put_off.discard(partition)
 
     def by_source(self) -> dict[NodeId, list[int]]:
-        """Return for each source the wanted partitions that it owns, the urgent ones first."""
+        """Return the wanted partitions grouped by source, with the urgent ones first."""
         owned: dict[NodeId, list[int]] = {}
         for partition, sources in self._sources.items():
             for node in sources:
@@ -120,10 +120,11 @@ class WantedPartitions:
             partition: the partition, which may no longer be wanted.
             node: the source.
             answer: what the source reported about its replica.
-            absent: disconnected or fenced sources, without which a majority may be enough.
+            absent: disconnected or fenced sources. If one of them owns the partition, answers from
+                a majority may be enough.
 
         Returns:
-            The partition with all its answers if these may be enough, else None.
+            The partition and its answers, if they may be enough to complete it; otherwise None.
         """
         sources = self._sources.get(partition, ())
         if node not in sources:

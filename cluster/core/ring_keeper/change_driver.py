@@ -3,15 +3,15 @@
 The **change driver** is the node whose proposal decided the change. That is the node that received
 the request, unless another node completed its proposal. If the driver is unreachable for `AWAY_S`,
 the reachable member with the lowest id takes over. That member also takes over if the driver does
-not act, because a restarted node forgets that it was the driver. Two drivers are harmless, since
-their proposals go through consensus (`ring_consensus`).
+not act, which happens when a restarted node has forgotten that it was the driver. Two drivers are
+harmless, since their proposals go through consensus (`ring_consensus`).
 
 The driver finishes the change once every target member has reported, in its current boot, that it
 has all its replicas, and has saved them if it has a disk. It cancels the change if a joining node
 has been unreachable for `AWAY_S`. A change that makes a member void is also cancelled if any other
-target member is unreachable for that long or its disk is stuck: during that change, writes need all
-remaining owners of their key, even if the absent member has returned. The same applies when a 0.5.0
-node uses a change to reinstate a void member.
+target member is unreachable for that long or its disk is stuck. This is because, during such a
+change, writes need all remaining owners of their key, even if the absent member has returned. The
+same applies when a 0.5.0 node uses a change to reinstate a void member.
 """
 
 from math import inf
@@ -25,7 +25,7 @@ from cluster.core.values import BootId, NodeId
 
 AWAY_S: Final = 10.0
 """How long a node may be unreachable before it is replaced as the driver, or causes a change to be
-cancelled. A restart takes less time."""
+cancelled. This is long enough for a node to restart."""
 
 SAVING_S: Final = 2.0
 """How long a target member may take to save its replicas before its disk is reported as slow."""
@@ -61,7 +61,7 @@ class ChangeDriver:
         self._saving_since: Final[dict[NodeId, float]] = {}
 
     def enter(self, ring: RingSpec, proposer: NodeId, now: float) -> None:
-        """Adopt a ring. If the ring begins a change, `proposer` is the node that got it decided."""
+        """Adopt a ring. If it begins a change, `proposer` is the node whose proposal decided it."""
         if self._ring is None or ring.epoch != self._ring.epoch:
             self._reports.clear()
             self._saving_since.clear()
@@ -148,9 +148,9 @@ class ChangeDriver:
         )
 
     def _fallback_driver(self, ring: RingSpec) -> NodeId:
-        """Return the reachable member with the lowest id, except removed ones; empty if none."""
-        # Void members are candidates too: one may be running, and be the only node that cannot
-        # reach the driver.
+        """Return the lowest id among reachable members that are not removed; empty if none."""
+        # Void members are candidates too, because a void member may be running and may be the only
+        # node that cannot reach the driver.
         holders = (each.id for each in ring.members if each.owner_id not in ring.removed)
         return min(filter(self._is_reachable, holders), default="")
 

@@ -6,8 +6,8 @@ forwarding its records could resurrect deleted keys.
 
 Example: n1 founds a cluster in boot 7, and n2 and n3 join. During a network partition, n1 restarts
 empty in boot 9, computes the same first ring and accepts writes. When the partition heals, it
-adopts the cluster's later ring, which names boot 7 for n1. Its records must therefore be new
-writes, and it forwards them. If the ring named boot 9, n1 would merely have missed some changes.
+adopts the cluster's later ring, which names boot 7 for n1. The records on n1 must therefore be new
+writes, so n1 forwards them. If the ring named boot 9, n1 would merely have missed some changes.
 
 There are two proofs:
 
@@ -48,13 +48,14 @@ class EarlierClusterProof:
         self._next_epoch: Final = left.epoch + 1
         tables = (left.members, left.target) if left.is_changing else (left.members,)
         self._possible_voters: Final = [{member.id for member in table} for table in tables]
-        """The possible member sets of the next ring: a change can be cancelled or finished."""
+        """The possible member sets of the next ring. There are two during a change, because the
+        change can be cancelled or finished."""
         self._skippers: Final[set[NodeId]] = set()
         self.members: Final = sorted(set().union(*self._possible_voters))
         self.is_complete = False
 
     def add(self, node: NodeId, founding: Mapping[NodeId, BootId], skipped_epoch: int) -> None:
-        """Add the evidence that a node sent with a ring of the same lineage.
+        """Add evidence from a node whose ring descends from the same first ring as the founder's.
 
         Args:
             node: the sender, which may be the founder itself.

@@ -38,7 +38,8 @@ class RingQuery:
 class SendToPeer:
     """Send a message to a peer immediately, if it is reachable, with `ring` in the frame header.
 
-    The peer thus receives a ring decided here before the first request that is routed by it.
+    Sending immediately ensures that the peer receives a ring decided by this node before any
+    request that is routed by that ring.
     """
 
     node: NodeId

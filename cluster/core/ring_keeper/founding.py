@@ -17,8 +17,8 @@ NO_FOUNDERS: Final = 0
 """The expected number of founders for a node that never bootstraps by meeting other nodes."""
 
 STARTUP_WAIT_S: Final = 3.0
-"""How long a starting node waits for others to send it the latest ring, if it has no node to ask or
-the nodes that it asks do not have that ring. This is `peers.link.REDIAL_MAX_S` plus 2 s."""
+"""How long a starting node waits for others to send it the latest ring. The wait matters if there
+is no node to ask, or the nodes asked lack that ring. It is `peers.link.REDIAL_MAX_S` plus 2 s."""
 
 FIRST_STARTUP_WAIT_S: Final = 1.5
 """How long the first node of a cluster waits for others to send it the latest ring. Its clients are
@@ -85,8 +85,8 @@ def plan_start(
 
     Args:
         options: the node's options.
-        used_ring: the ring to which its saved records belong, if any.
-        voted_ring: the ring on whose successor it last voted, if a vote is saved.
+        used_ring: the ring to which the node's saved records belong, if any.
+        voted_ring: the ring that was current when the node last voted, if a vote is saved.
         founding: the saved boots of the founders.
     """
     saved = [ring for ring in (used_ring, voted_ring) if ring is not None]

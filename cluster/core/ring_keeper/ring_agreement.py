@@ -85,7 +85,7 @@ class PeerVote:
 
 @attrs.frozen
 class _PendingChange:
-    """A requested change that has not been answered yet, and its deadline."""
+    """A change request that has not been answered yet, and its deadline."""
 
     wanted: RingSpec
     until: float
@@ -151,7 +151,7 @@ class RingAgreement:
 
         Args:
             ring: the new ring.
-            news: the message that announces it to all peers; None if it came from another node.
+            news: the announcement to send to all peers; None if the ring came from another node.
             founded: whether this node helped to bootstrap the cluster in its current boot.
         """
         self.propagation.enter(ring)
@@ -166,7 +166,7 @@ class RingAgreement:
     # ------------------------------------------------------------------ peers
 
     def on_peer_up(self, node: NodeId, peer: RingPeer, news: RingNews | None) -> None:
-        """Send the current ring, if it was decided, and any open question to a new peer."""
+        """Send a new peer any open question, and the current ring if consensus decided it."""
         self._peers[node] = peer
         self.change_driver.up(node, peer.boot)
         self.consensus.note_boot(node, peer.boot)
@@ -209,7 +209,7 @@ class RingAgreement:
             if answer is not None and consensus.ring is not None:
                 self._send(consensus.ring, [message.sender], answer)
             if consensus.is_saving:
-                self._unanswered[message.sender] = message  # `on_saved` answers it again
+                self._unanswered[message.sender] = message  # answered once the vote is saved
         else:
             consensus.on_answer(message.sender, said)
         self._advance()
@@ -255,7 +255,7 @@ class RingAgreement:
     def _count_old_releases(self) -> None:
         """While reading votes, count an empty vote for each peer that is too old to be asked.
 
-        Its release does not support ring changes, so it cannot have accepted another ring.
+        Such a peer does not support ring changes, so it cannot have accepted another ring.
         """
         for node, peer in self._peers.items():
             if not peer.changes_ring and not self.consensus.has_read:
@@ -265,7 +265,7 @@ class RingAgreement:
         """Return whether all reachable members have accepted the ring, or `READY_S` has passed.
 
         The first call for a ring starts the wait. A member that has accepted the ring can switch to
-        it immediately, which matters because requests stall while only some owners have switched.
+        it immediately. This matters because requests stall while only some owners have switched.
         """
         if self._decided_at is None:
             self._decided_at = self._now()
@@ -292,7 +292,7 @@ class RingAgreement:
                 self._send(ring, [node], question)
 
     def _schedule_tick(self) -> None:
-        """Schedule `tick` if anything is pending. Incoming messages do not postpone it.
+        """Schedule `tick` if anything is pending. Only a preempted ballot moves a scheduled tick.
 
         The backoff after a preempted ballot is random, so that two proposers stop colliding.
         """
@@ -338,7 +338,7 @@ class RingAgreement:
         self._answer_change(refused=f"{why}; it may still be decided")
 
     def _drive(self) -> None:
-        """Propose to finish or cancel the ring change, if this node drives it and that is due."""
+        """If this node drives the ring change, propose to finish or cancel it when that is due."""
         consensus = self.consensus
         if consensus.confirmed and consensus.proposal is None:
             following = self.change_driver.next_ring(self._now())
@@ -395,7 +395,7 @@ class RingAgreement:
 
     @property
     def epoch(self) -> int:
-        """The epoch of the ring whose successor is voted on, or `NO_EPOCH`."""
+        """The epoch of the current ring in `consensus`, or `NO_EPOCH`."""
         return NO_EPOCH if self.consensus.ring is None else self.consensus.ring.epoch
 
     def _propose(self, wanted: RingSpec) -> None:
@@ -444,7 +444,7 @@ class RingAgreement:
             )
 
     def _answer_if_decided(self, ring: RingSpec) -> None:
-        """Answer the pending request once a ring with at least its epoch is decided."""
+        """Answer the pending change request if `ring` has reached the proposed ring's epoch."""
         change = self._pending_change
         if change is None or ring.epoch < change.wanted.epoch:
             return

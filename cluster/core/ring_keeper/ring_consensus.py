@@ -20,7 +20,7 @@ three steps:
 
 Votes from a member's earlier boots stop counting as soon as its restart is known. A node that
 reports its vote to a restarted node learns of the restart, and includes the new boot in all later
-answers. A majority therefore never relies on a vote that its member has forgotten.
+answers. A majority therefore never relies on a vote that the voter has forgotten.
 
 A member with a journal reports or counts its own vote only after saving it. It therefore remembers
 its vote after a restart, and only needs to read from a majority that includes itself.
@@ -141,8 +141,8 @@ class RingProposal:
     wanted: RingSpec
     ballot: Ballot
     ring: RingSpec | None = None
-    """The ring to send in accepts, set once a majority has promised. It may be another node's
-    proposal instead of `wanted`."""
+    """The ring to send in accept messages, set once a majority has promised. It may be another
+    node's proposal instead of `wanted`."""
     accepted: dict[NodeId, BootId] = attrs.field(factory=dict)
 
 
@@ -208,14 +208,14 @@ class RingConsensus:
         self._advance()
 
     def end_startup_wait(self) -> None:
-        """Note that this node has run for a while, so that any later ring would have reached it."""
+        """Note that this node has run long enough for any later ring to have reached it."""
         self.has_waited = True
         self._advance()
 
     def mark_restarted(self) -> None:
         """Note that an earlier boot of this node may have voted in this cluster after all.
 
-        The node reads votes again in the next ring that it enters.
+        In the next ring that it adopts, the node must restore its vote from other members again.
         """
         self.confirmed = self.has_read = False
         self.proposal = None
@@ -243,7 +243,7 @@ class RingConsensus:
         return self._reported != self.vote
 
     def vote_row(self) -> Sequence[Any]:
-        """Return the ring and this node's vote, for saving; empty if the vote may be incomplete."""
+        """Return the ring and vote to save to the journal; empty if the vote may be incomplete."""
         known = self._loaded if self.ring is None else (self.ring, self.vote)
         if known is None or not self._saves_votes:
             return ()
@@ -302,8 +302,8 @@ class RingConsensus:
         """Answer another node's question with this node's vote.
 
         Returns:
-            None if the question refers to another ring, or if it is an accept and this node may not
-            vote or has not saved its vote yet.
+            The answer, or None if the question refers to another ring. An accept also gets no
+            answer if this node may not vote or has not saved its vote yet.
 
         Raises:
             InvalidRingError: The question is invalid.
@@ -362,7 +362,7 @@ class RingConsensus:
         self._advance()
 
     def abandon(self) -> None:
-        """Stop proposing, if this node is confirmed. An accepted ring may still be decided."""
+        """Stop proposing, if this node is confirmed. The proposal may still be decided later."""
         if self.confirmed:
             self.proposal = None
 
@@ -403,7 +403,8 @@ class RingConsensus:
         if proposal is None:
             question = RingPrepare(ring.epoch, ring.digest, NO_BALLOT)
             told, members = self.reported_votes, frozenset(self._members())
-            unanswered = [  # a member that had no vote may have restored it by now
+            # Ask a member again if it could not vote, because it may have restored its vote by now.
+            unanswered = [
                 node
                 for node in self._everyone()
                 if node not in told or (node in members and not told[node].votes)
@@ -427,7 +428,7 @@ class RingConsensus:
         if not self.is_about(answer):
             return
         if isinstance(answer, RingPromise) and answer.asker != self.boot:
-            return  # meant for an earlier boot: the sender may not know about the restart
+            return  # the promise is for an earlier boot, so its sender may not know of the restart
         for node, boot in (*answer.boots, (sender, answer.boot)):
             self.note_boot(node, boot)
         if answer.boot < self.boots.get(sender, answer.boot):
@@ -486,10 +487,10 @@ class RingConsensus:
         """Restore this node's vote from the votes of other nodes, once enough have reported.
 
         If too many members have forgotten their votes, the remaining votes must suffice, provided
-        that all other current and target members have answered. However, all of them may have
-        restarted and received an outdated ring, so the node first waits until a later ring would
-        have reached it (`has_waited`). The same wait applies before it counts its saved vote,
-        because the disk may be a stale copy that no other node has rejected yet.
+        that all other current and target members have answered. However, they may all have
+        restarted and received an outdated ring, so this node first waits until a later ring would
+        have arrived (`has_waited`). It also waits that long before counting its own saved vote,
+        because its disk may be a stale copy that no other node has rejected yet.
         """
         if self.ring is None:
             return

@@ -36,7 +36,8 @@ from cluster.core.ring_keeper.ring_tracker import RingOutput, RingTracker
 from cluster.core.values import BootId, CoreError, NodeId
 
 AT_ONCE_MAX: Final = 2_000
-"""Largest ring, in members times partitions, that is placed in one step of a few milliseconds."""
+"""Size of the largest ring, in members times partitions, whose owners are computed in one step.
+Such a step takes a few milliseconds."""
 
 PLACED_MAX: Final = 8
 """How many large rings are remembered as placed. The `placement` cache holds more than this."""
@@ -70,7 +71,7 @@ class RingMachine:
         """Start without a ring.
 
         Args:
-            own: this node; its address is passed to `start` later.
+            own: this node. Its address is passed to `start` later.
             plan: how the node gets its first ring.
             consensus: the node's Paxos state. Unlike this object, it survives a crash of the ring
                 keeper.
@@ -120,14 +121,14 @@ class RingMachine:
         self.is_started = True
         self.tracker.note_own_address(address)
         if self.plan.saved_ring is not None:
-            # The saved ring must precede any other ring, so it is not deferred for placement. The
-            # replicator has usually computed its owners already.
+            # The saved ring must be adopted before any other, so this does not wait for its owners
+            # to be computed. The replicator has usually computed them already.
             learned = self.tracker.learn(self._own, self.plan.saved_ring, self.plan.saved_founding)
             self._apply(learned, self._own)
         self._apply(self.tracker.start(), self._own)
 
     def end_startup_wait(self) -> None:
-        """Note that other nodes have had time to send their ring; found a cluster if planned."""
+        """Stop waiting for a ring from other nodes, and found a cluster if the plan says so."""
         self._has_waited = True
         if self.plan.founds_after_wait:
             self._apply(self.tracker.bootstrap_alone(), self._own)
@@ -177,11 +178,11 @@ class RingMachine:
             self.agreement.propagation.note_epoch(sender, news.ring.epoch)
 
     def on_vote(self, vote: PeerVote) -> None:
-        """Compare the sender's ring with this node's, then answer or count its vote message.
+        """Compare the sender's ring with this node's, then handle the question or answer.
 
         If the rings differ, this node sends its ring or asks for the sender's. It accepts a
-        proposed ring only after placing it, so that it can switch immediately: requests cannot
-        reach a quorum while only some owners have switched.
+        proposed ring only after computing the owners, so that it can switch immediately. This
+        matters because requests cannot reach a quorum while only some owners have switched.
         """
         said = vote.message
         self._apply(self.tracker.compare_ring(vote.sender, said.epoch, said.digest), vote.sender)
@@ -224,7 +225,7 @@ class RingMachine:
     # ------------------------------------------------------------------ large rings
 
     def _is_placed(self, ring: RingSpec) -> bool:
-        """Return whether a ring has been placed, or is small enough to place in one step."""
+        """Return whether a ring's owners have been computed, or can be computed in one step."""
         is_small = len(ring.everyone()) * ring.virtual_nodes <= AT_ONCE_MAX
         return is_small or ring.digest in self._placed
 
@@ -237,7 +238,7 @@ class RingMachine:
         self._placing[ring.digest][type(message), sender] = message
 
     def on_placed(self, digest: int) -> None:
-        """Note that a ring has been placed, and process the messages deferred for it."""
+        """Process the messages that were deferred until this ring's owners had been computed."""
         self._placed.append(digest)
         for (_, sender), message in self._placing.pop(digest, {}).items():
             if isinstance(message, PeerVote):
@@ -253,7 +254,7 @@ class RingMachine:
             self._learn(self._own, RingNews(ring, driver=self._own))
 
     def _learn(self, sender: NodeId, news: RingNews) -> None:
-        """Pass a ring to the tracker, which adopts it if this node has none or an earlier one."""
+        """Pass a ring to the tracker, which may adopt it as this node's first or next ring."""
         if self.tracker.would_adopt(sender, news.ring) and not self._is_placed(news.ring):
             self._keep_until_placed(news.ring, sender, news)
             return
@@ -298,9 +299,9 @@ class RingMachine:
             self.tell_ring(source)
 
     def _enter(self, view: RingView, source: NodeId, driver: NodeId) -> None:
-        """Pass a new ring to the agreement, and then to the rest of the node."""
+        """Pass a new ring to `agreement`, and then publish it to the rest of the node."""
         self._emit(ReportRing(view))
         self.agreement.change_driver.enter(view, driver, self._now())
         to_spread = self.news() if source == self._own else None
         self.agreement.enter(view.spec, to_spread, founded=self.tracker.is_founder)
-        self._emit(self.publication())  # the agreement may have adopted the next ring already
+        self._emit(self.publication())  # `agreement` may have adopted the next ring already

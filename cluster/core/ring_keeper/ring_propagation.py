@@ -2,8 +2,8 @@
 
 The node that gets a ring decided sends it to all reachable nodes. Each of them then announces its
 replicas to all others (`replicator.recovery.announcements`), in frames whose header identifies the
-ring. A node keeps querying any peer that has not reported the ring, because a message may have been
-lost and an idle cluster sends no other message that would reveal this.
+ring. A node keeps querying any peer that has not reported the ring. A message may have been lost,
+and an idle cluster sends nothing else that would reveal the loss.
 """
 
 from collections.abc import Iterable
@@ -48,9 +48,9 @@ class RingPropagation:
     def may_end(self) -> bool:
         """Whether this node may exit without the risk of losing a ring decision.
 
-        A ring member always may: the others wait for it, and it restores its vote when it returns.
-        They do not wait for a node that has left the ring, so such a node must keep running until a
-        majority of the members have its ring.
+        A ring member may always exit, because the other members wait for it and it restores its
+        vote when it returns. Nobody waits for a node that has left the ring, so such a node must
+        keep running until a majority of the members have its ring.
         """
         ring = self._ring
         if ring is None or not ring.founded or ring.member(self._own) is not None:

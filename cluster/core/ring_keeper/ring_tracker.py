@@ -12,7 +12,7 @@ decreases. A separately bootstrapped ring is a conflict, whatever its epoch. It 
 never merged, because neither side can tell which owners hold the acknowledged writes. If the two
 rings share a member, an existing cluster was bootstrapped again, perhaps because a seed was
 omitted. The smaller ring then **yields**: its nodes report that they are not ready, so that clients
-stay with the larger one. Rings without a common member ignore each other.
+stay with the larger ring. Rings without a common member ignore each other.
 
 Nodes need not agree on a member's address: the address that the member reports overrides the one in
 the view.
@@ -102,7 +102,7 @@ class RingTracker:
         self._met: dict[NodeId, RingMember] = {own.id: own}
         self._has_ring: dict[NodeId, bool] = {own.id: False}
         self._known_to: dict[NodeId, frozenset[NodeId]] = {}
-        """For this node and each node that it has met, the nodes that it last reported knowing."""
+        """The nodes that each node last reported knowing. This node has an entry too."""
         self.view: RingView | None = None
         self._boots: dict[NodeId, BootId] = {own.id: boot}
         self._conflicting_digests: dict[NodeId, int] = {}
@@ -112,7 +112,8 @@ class RingTracker:
         self.founding: dict[NodeId, BootId] = {}
         """The boot of each founder at the bootstrap; empty if unknown."""
         self.skipped_epoch = NO_EPOCH
-        """The first epoch that this founder skipped when it suspected an earlier cluster."""
+        """The first epoch that this founder skipped by adopting a ring that may come from an
+        earlier cluster."""
         self.earlier_cluster: EarlierClusterProof | None = None
         """Evidence that the cluster is older than this boot; None if that is not suspected."""
 
@@ -170,17 +171,17 @@ class RingTracker:
 
     @property
     def awaited_count(self) -> int:
-        """How many more members this node must meet to bootstrap a ring; 0 if it will not."""
+        """How many more members this node must meet to bootstrap a ring; 0 if it awaits none."""
         if self.view is not None:
             return 0
         return max(0, self._bootstrap_expect - len(self._met))
 
     def note_own_address(self, address: str) -> None:
-        """Set the address at which peers reach this node. Call this before it has a ring."""
+        """Set the address at which peers reach this node. Call this before there is a ring."""
         self._met[self._own.id] = self._own = attrs.evolve(self._own, address=address)
 
     def start(self) -> RingOutput:
-        """Bootstrap a cluster of one node, if only one is expected."""
+        """Bootstrap a one-node cluster if this node expects no other members."""
         return RingOutput(changed=self._bootstrap_if_complete())
 
     def bootstrap_alone(self) -> RingOutput:
@@ -226,7 +227,7 @@ class RingTracker:
             known_here: All nodes that this node knows, including those that it has not met.
         """
         if self.view is not None and self.view.member(member.id) is None:
-            # Do not record nodes outside the ring: their number could grow without bound.
+            # Do not record nodes outside the ring, because their number could grow without bound.
             return self.compare_ring(member.id, epoch, digest)
         if member.id not in self._met and len(self._met) >= MEMBERS_MAX:
             return RingOutput(conflict=f"{member.id}: more than {MEMBERS_MAX} nodes met")
@@ -246,7 +247,8 @@ class RingTracker:
     def compare_ring(self, sender: NodeId, epoch: int, digest: int) -> RingOutput:
         """Compare the ring in another node's frame header with this node's ring.
 
-        A different epoch alone is not a conflict: only the full ring reveals its lineage.
+        A different epoch alone is not a conflict, because only the full ring shows which bootstrap
+        it descends from.
         """
         may_conflict = epoch == self.epoch or digest in self._conflicting_rings
         if self.view is not None and epoch != NO_EPOCH and digest != self.digest and may_conflict:
@@ -260,7 +262,7 @@ class RingTracker:
         return RingOutput(ask=epoch > self.epoch, tell=epoch < self.epoch)
 
     def would_adopt(self, sender: NodeId, ring: RingSpec) -> bool:
-        """Return whether `learn` would adopt a ring. If not, the ring need not be placed."""
+        """Return whether `learn` would adopt a ring, and would therefore compute its owners."""
         if self.view is None:
             return self._is_candidate(sender, ring) and not self._rejection_reason(sender, ring)
         return follows(ring, self.view)
@@ -274,7 +276,7 @@ class RingTracker:
     ) -> RingOutput:
         """Adopt the ring of another node, if it is a successor of this node's ring.
 
-        A node without a ring adopts one if the sender or the node itself is in it.
+        If this node has no ring yet, it adopts a ring that includes the sender or this node.
 
         Args:
             sender: The node that sent the ring, or this node for a ring that it decided or
@@ -358,8 +360,8 @@ class RingTracker:
     def _is_candidate(self, sender: NodeId, ring: RingSpec) -> bool:
         """Return whether a ring is a candidate for this node's first ring.
 
-        It must contain the sender or this node, or come from this node itself. Rings from other
-        senders can be ignored, because the ring's members send them too.
+        The ring must contain the sender or this node, or come from this node itself. Any other ring
+        can be ignored, because its own members will send it too.
         """
         own = self._own.id
         return sender == own or any(ring.member(each) is not None for each in (sender, own))
@@ -419,8 +421,8 @@ class RingTracker:
     def _config_mismatch(self, member: RingMember) -> str | None:
         """Describe how a node's configuration differs from the ring, which takes precedence.
 
-        Returns None if there is no difference, or once the ring has changed: weights are then
-        managed through ring changes, so a difference is intended.
+        Returns None if there is no difference. Also returns None after the first ring change,
+        because weights are then managed through ring changes and may differ on purpose.
         """
         view = self.view
         if view is None or view.founded:  # `founded` is set only on rings after the first

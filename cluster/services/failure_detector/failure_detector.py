@@ -1,9 +1,9 @@
 """The failure detector: probes members over the links of `peers`, and reports their state.
 
 This actor wraps `core.failure_detector.detector`. Its messages use the urgent lane of the links
-that carry data, so its verdicts apply to the path that requests take. It is never restarted,
-because its refutation count is part of the node's identity in this boot. If it crashes, the node
-exits.
+that carry data, so its verdicts apply to the path that requests take. The actor is never restarted,
+because its refutation count is part of the node's identity in this boot. If the actor crashes, the
+node exits.
 """
 
 from collections.abc import Sequence
@@ -83,7 +83,8 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._swim: Swim
         """Created in `started`, because it needs the actor's clock and random number generator."""
         self._links: Final[dict[NodeId, Ref[Outgoing]]] = {}
-        """The link to each member, from `LinkTo`. `PeerUp` depends on this actor's own verdicts."""
+        """The link to each member. Links come from `LinkTo` rather than `PeerUp`, because `PeerUp`
+        depends on this actor's own verdicts."""
         self._ring: Final = FollowedRing()
         self._timer: Final = Timer(_Wake(), self._late_s)
         self._wake_at: float | None = None
@@ -93,7 +94,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         """Each member's last boot from which a message has arrived."""
         self._is_degraded = False
         self._distant = frozenset[NodeId]()
-        """The values last sent to the front door."""
+        """The values of `is_degraded` and `distant` that were last sent to the front door."""
         self._leaving: Final[list[Reply[None]]] = []
 
     async def started(self, ctx: _Context) -> None:
@@ -184,7 +185,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
     # ------------------------------------------------------------------ output
 
     def _carry_out(self, ctx: _Context, output: SwimOutput) -> None:
-        """Send the core's messages, report its verdicts, and answer `Leave` once it has left."""
+        """Send the core's messages, report its verdicts, and answer `Leave` if the node left."""
         self._send(output.sends)
         for verdict in output.verdicts:
             self._report_verdict(ctx, verdict)
@@ -204,7 +205,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         return BUGGIFIED_LATE_S if is_late else 0.0
 
     def _send(self, sends: Sequence[tuple[NodeId, SwimMessage]]) -> None:
-        """Send each member its messages as one batch. Drop them if there is no link to it."""
+        """Send the messages in one batch per member, skipping members without a link."""
         by_node: dict[NodeId, list[SwimMessage]] = {}
         for node, message in sends:
             by_node.setdefault(node, []).append(self._with_clock(node, message))
@@ -236,8 +237,8 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._verdicts[node] = verdict
         self._node.refs.peers.tell_control(_as_message(verdict))
         self._metrics.changed(state)
-        # Count a crash only if the previous boot sent messages: a boot that is rejected in the
-        # handshake restarts itself without being able to announce that.
+        # Count a crash only if the previous boot sent messages. A node whose boot is rejected in
+        # the handshake restarts itself, but cannot announce that it is leaving.
         if (
             before is not None
             and self._heard_in.get(node) == before.boot
@@ -245,7 +246,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         ):
             self._metrics.crashes.add(node)
         if before is None and state is ObservedState.ALIVE:
-            return  # the member is seen for the first time, which `peers` logs
+            return  # `peers` already logs a member's first appearance
         text = f"{node} {_TEXTS[state]}"
         level = _LEVELS.get(state, "warning")
         decision = Decision(_DECISIONS[state], [node])

@@ -13,7 +13,7 @@ from cluster.core.telemetry.recent import CRASHES_S, LATE_PROBES_S, QUEUED_PROBE
 ROUND_TRIPS_MIN: Final = 3
 ROUND_TRIPS_MAX: Final = 8
 """The reported round trip is the shortest of a peer's last `ROUND_TRIPS_MAX` probes. At least
-`ROUND_TRIPS_MIN` are required, because the first ones wait for connection setup."""
+`ROUND_TRIPS_MIN` probes are required, because connection setup delays the first few."""
 
 _COUNTERS: Final = {
     "probes_answered": ("heartbeat_successes", "Successful probes."),
@@ -49,7 +49,7 @@ _COUNTERS: Final = {
 
 
 class RecentGauge:
-    """A gauge of recent events per member. A member gets its series with its first event."""
+    """A gauge of recent events per member. A member's series is created on its first event."""
 
     def __init__(
         self, family: MetricFamily[Gauge], window_s: float, now: Callable[[], float]

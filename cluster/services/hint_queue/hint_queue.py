@@ -33,11 +33,11 @@ from cluster.services.node_context import NodeContext
 from cluster.services.timer import Timer
 
 SLICE_KEYS: Final = 250
-"""Maximum number of hints to queue in one step. The rest goes back into the mailbox."""
+"""Maximum number of hints to queue in one step. The remaining keys go back into the mailbox."""
 
 BUGGIFIED_LATE_S: Final = 0.5
 BUGGIFIED_WINDOW: Final = 2
-"""The replay delay and batch size that buggify can impose."""
+"""The timer delay and batch size that buggify can impose in simulations."""
 
 
 @attrs.frozen
@@ -117,7 +117,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
                 self._ring.use(message.view)
                 self._hints.set_view(message.view)
             case Republish():
-                self._published = None  # `settled` publishes
+                self._published = None  # makes `settled` send `HintsHeld` again
             case GetHints():
                 ctx.answer(message, self._status(ctx.now()))
             case WaitDrained():
@@ -142,7 +142,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
         self._timer.set(ctx, self._hints.wake_at)
 
     async def stopping(self, ctx: _Context) -> None:
-        """Flush the pending decisions, so that replays during a clean shutdown are traced."""
+        """Write pending decisions to the trace, so that it shows replays made during shutdown."""
         self._decisions.flush(ctx)
 
     # ------------------------------------------------------------------ incoming messages
@@ -150,7 +150,8 @@ class HintQueue(Behaviour[HintQueueMessage]):
     def _on_missed(self, ctx: _Context, missed: Missed) -> None:
         """Queue up to `SLICE_KEYS` hints.
 
-        The rest goes to the end of the mailbox, or is left to anti-entropy if the mailbox is full.
+        The remaining keys go to the end of the mailbox. If the mailbox is full, they are left to
+        anti-entropy.
         """
         keys = missed.keys
         records = missed.records
@@ -211,7 +212,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
                 ring=each.ring,
             )
             if not self._node.refs.replicator.tell(delivery):
-                self._hints.not_begun(each.token, ctx.now())  # its mailbox is full
+                self._hints.not_begun(each.token, ctx.now())  # the replicator's mailbox is full
         for keepers, node, keys in output.handed_over:
             for keeper in keepers:
                 missed = DirectMissed(keys, [node])

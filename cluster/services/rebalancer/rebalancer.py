@@ -1,10 +1,10 @@
 """The rebalancer: pulls the replicas that this node is missing.
 
 These are replicas lost in a restart, and replicas that a ring change assigns to this node. This
-actor wraps `core.rebalancer`: it requests pages from other owners and passes each to the
+actor wraps `core.rebalancer`. It requests pages from other owners and passes each page to the
 replicator. It waits for each merge before asking that source again, so that client requests run
 between pages. It reports fully pulled partitions to the replicator, which decides whether they may
-vote. The replicator tracks what is missing, so after a crash this actor just asks it again.
+vote. The replicator tracks what is missing, so this actor can fetch that list again after a crash.
 
 *Moves* are the partitions pulled for a ring change. *Roots* are the digests of the local replicas,
 which let a source skip data that this node already has.
@@ -63,8 +63,8 @@ class RebalancerOptions:
         page_bytes: maximum size of a page.
         value_max: the value of `--value-max`.
         sources_max: maximum number of owners to ask concurrently.
-        bytes_per_s: rate limit for the pulls of a ring change, which also yield to clients. With 0,
-            they only yield to clients; with None, they are not throttled at all.
+        bytes_per_s: rate limit for the pulls of a ring change; 0 means no limit. These pulls also
+            slow down while clients are active. None disables both kinds of throttling.
         moves: whether to pull partitions for the target ring.
     """
 
@@ -109,7 +109,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         """Increases when the replicator discards replicas, which invalidates earlier pulls."""
         self._peers: Final = FollowedPeers(node.trace)
         self._ring: Final = FollowedRing()
-        """Set from `PullPartitions`, so that it always matches the partitions to pull."""
+        """The ring from the last `PullPartitions`, which always matches the partitions to pull."""
         self._timer: Final = Timer(_Wake())
         self._loss_timer: Final = Timer(_TellLoss())
         self._merging: dict[int, str] = {}
@@ -124,7 +124,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         self._began_at = 0.0
         """How many partitions were missing when pulling last began, and when that was."""
         self._keys_before = 0
-        """How many records had been pulled by then; the core's counter is cumulative."""
+        """The core's cumulative count of pulled records when pulling last began."""
         self._metrics: Final = RebalancerMetrics(node.registry, self._pulls, self._left_s)
 
     async def started(self, ctx: _Context) -> None:
@@ -133,7 +133,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         self._node.refs.replicator.tell_control(SubscribeToPulls(ctx.ref))
 
     def receive(self, ctx: _Context, message: RebalancerMessage) -> None:
-        """Pass a message to the core; `settled` sends the requests that follow from it."""
+        """Pass a message to the core. `settled` sends the resulting requests."""
         match message:
             case PullPartitions():
                 self._on_pull_partitions(ctx, message)
@@ -220,7 +220,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
     def _submit_for_verdict(self, ctx: _Context, pulled: Sequence[Pulled]) -> None:
         """Report pulled partitions to the replicator, which answers with `PartitionsJudged`."""
         for start in range(0, len(pulled), JUDGED_AT_ONCE):
-            # Use the control lane: a lost report would leave its partitions recovering.
+            # Use the control lane, because a lost report would leave its partitions recovering.
             some = tuple(pulled[start : start + JUDGED_AT_ONCE])
             message = PartitionsPulled(ctx.ref, some, self._ring.header.epoch, self._attempt)
             self._node.refs.replicator.tell_control(message)
@@ -228,8 +228,9 @@ class Rebalancer(Behaviour[RebalancerMessage]):
     def _on_judged(self, ctx: _Context, message: PartitionsJudged) -> None:
         """Handle the replicator's verdict on pulled partitions.
 
-        A partition is complete (`whole`), possibly with `lost` writes; or must be reported again
-        later (`put_off`); or must be pulled again from sources that have restarted (`boots`).
+        Partitions in `whole` are complete, those in `lost` may have lost writes, and those in
+        `put_off` must be reported again later. If `boots` shows that a source has restarted, its
+        incomplete partitions are pulled again.
         """
         self._pulls.stop_pulling(message.whole)
         self._pulls.put_off(message.put_off, ctx.now())
@@ -319,7 +320,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             epoch=self._ring.header.epoch,
         )
         if not self._node.refs.replicator.tell(merge):
-            # Its mailbox is full. That counts as a failed merge, so the page is pulled again.
+            # The replicator's mailbox is full. Report a failed merge, so the page is pulled again.
             del self._merging[token]
             self._pulls.merged(message.sender, ctx.now(), ok=False)
 
@@ -332,7 +333,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         """Tell the core whether a page was merged, and submit the partitions that it completes."""
         node = self._merging.pop(message.token, None)
         if node is None:
-            return  # requested before pulling started over, or before this actor crashed
+            return  # the merge was requested before pulling started over or this actor crashed
         if message.reason:
             repeats = self._merge_warnings.suffix(node, ctx.now())
             if repeats is not None:

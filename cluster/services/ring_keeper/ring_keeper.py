@@ -1,8 +1,8 @@
 """The ring keeper: owns the ring state and publishes immutable views of it.
 
-This actor wraps `core.ring_keeper.ring_machine`, which contains the logic and defines the terms. It
-passes in member introductions, frame headers that identify a different ring, and the rings and
-votes of peers. It publishes each new view to all actors that route by it, and logs it.
+This actor wraps `core.ring_keeper.ring_machine`, which contains the logic and defines the terms.
+The actor passes in member introductions, frame headers that identify a different ring, and the
+rings and votes of peers. It logs each new ring and publishes it to the actors that use it.
 """
 
 from typing import Any, Final, TypeAlias, assert_never
@@ -118,7 +118,8 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._startup_timer: Final = Timer(_StartupWaitOver())
         self._timer: Final = Timer(AskAgain())
         self._last_read: tuple[Any, RingSpec] | None = None
-        """The last ring received, in wire and parsed form. Every connecting peer sends it again."""
+        """The last ring received, in wire and parsed form. It is cached because connecting peers
+        usually send the same ring."""
         self._void = frozenset[str]()
         """The void members of the last ring that was logged."""
         self._confirmed = False
@@ -153,7 +154,8 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
                 self._timer.fired()
                 self._agreement.tick()
             case _ if not core.is_started:
-                pass  # No address yet. `_on_bound` requests the dropped state again.
+                # Drop the message until the address is known. `_on_bound` requests the state again.
+                pass
             case MemberMet():
                 self._on_met(message)
             case FrameObserved():
@@ -318,7 +320,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._node.log("warning", text)
 
     def _on_met(self, message: MemberMet) -> None:
-        """Pass a member's description of itself to the core, which may bootstrap the ring."""
+        """Pass a member's introduction to the core, which may then bootstrap the ring."""
         entry = message.entry
         try:
             member = RingMember(entry.id, entry.address, entry.weight, entry.zone)
@@ -385,7 +387,8 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         subscribers: tuple[Ref[RingChanged] | None, ...] = (
             refs.replicator,
             refs.front_door,
-            refs.failure_detector,  # before `peers`, so that its frames never name an older ring
+            # The failure detector precedes `peers`, so that its frames never name an older ring.
+            refs.failure_detector,
             refs.peers,
             refs.hint_queue,
             refs.anti_entropy,
