@@ -5,6 +5,7 @@ import re
 import pytest
 import trio
 
+from actors._calls.explanation import INSIDE, MISSING
 from actors.testing import virtual
 from actors.tracing import explain_calls, write_ring
 from chaos.clients.redis import stream
@@ -81,7 +82,7 @@ async def test_a_command_is_one_chain_with_the_time_that_its_caller_saw(database
             assert "secret" not in repr(cluster[link.node].node.system.trace.raw())
         lines = explained(cluster, tmp_path, chains)
         assert all(re.search("round trip|a connection", lines[chain]) for chain in chains)
-        assert "own work" not in str(lines)
+        assert [line for line in lines.values() if INSIDE in line or MISSING in line] == []
 
 
 @pytest.mark.parametrize("database", [0, 16])
