@@ -15,6 +15,7 @@ Locks belong to open file descriptions, so the kernel releases those of a killed
 """
 
 import errno
+import functools
 import hashlib
 import mmap
 import os
@@ -140,12 +141,36 @@ class _Descriptor:
         return _Descriptor(Path(f"/proc/self/fd/{self.number}"))
 
     def lock(self, at: int, kind: int) -> None:
-        fcntl.fcntl(self.number, _F_OFD_SETLK, _FLOCK.pack(kind, os.SEEK_SET, at, 1, 0))
+        _gil_holding_fcntl()(self.number, _F_OFD_SETLK, _FLOCK.pack(kind, os.SEEK_SET, at, 1, 0))
 
     def is_locked(self, at: int) -> bool:
         wanted = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, at, 1, 0)
         conflict: int = _FLOCK.unpack(fcntl.fcntl(self.number, _F_OFD_GETLK, wanted))[0]
         return conflict != fcntl.F_UNLCK
+
+
+@functools.cache
+def _gil_holding_fcntl() -> Callable[[int, int, bytes], object]:
+    """Return an `fcntl` that keeps the GIL, for commands that never wait.
+
+    The standard one releases it. Next to a busy thread, a poll would then lose 5 ms for each lock
+    and unlock, and entries would lapse before it is applied.
+    """
+    try:
+        import ctypes  # noqa: PLC0415 - some builds of Python lack it
+
+        libc = ctypes.PyDLL(None, use_errno=True)
+        function = getattr(libc, "fcntl64", None) or libc.fcntl  # `_FLOCK` has 64-bit offsets
+    except (ImportError, OSError, AttributeError):
+        return fcntl.fcntl
+    function.argtypes = ctypes.c_int, ctypes.c_int  # the third argument is variadic
+
+    def call(descriptor: int, command: int, argument: bytes) -> None:
+        if function(descriptor, command, argument) < 0:
+            number = ctypes.get_errno()
+            raise OSError(number, os.strerror(number))
+
+    return call
 
 
 def _is_supported() -> bool:

@@ -9,6 +9,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -175,6 +176,25 @@ def test_a_lock_excludes_other_callers_in_the_same_process():
 
     assert one.run_locked(8, while_locked) == [False, False, True, True]
     assert other.run_locked(8, lambda: True)
+
+
+def test_locking_does_not_let_another_thread_take_the_gil():
+    file, switches, is_over = opened(), [], threading.Event()
+
+    def compete():
+        while not is_over.wait(0.0001):
+            switches.append(None)
+
+    assert file.run_locked(8, lambda: True)
+    interval_s = sys.getswitchinterval()
+    sys.setswitchinterval(60)
+    with ExitStack() as stack:
+        stack.callback(sys.setswitchinterval, interval_s)
+        stack.enter_context(ThreadPoolExecutor(1)).submit(compete)
+        stack.callback(is_over.set)
+        before = len(switches)
+        assert all(file.run_locked(8, lambda: True) for _ in range(2000))
+        assert len(switches) == before
 
 
 @pytest.mark.slow
