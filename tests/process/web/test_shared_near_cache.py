@@ -10,6 +10,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
@@ -50,12 +51,23 @@ FAULT_S = 2.0
 class Visit:
     host: "Host"
     key: str
-    number: int
+    number: int | None
+    """None: the key had no value."""
     began: float
     ended: float
     pid: int
     hits: int
     misses: int
+
+
+@attrs.frozen
+class Failure:
+    host: "Host"
+    key: str
+    number: int | None
+    """None for a read."""
+    began: float
+    ended: float
 
 
 @attrs.frozen
@@ -73,8 +85,9 @@ class Host:
             if response.status != http.HTTPStatus.OK:
                 raise http.client.HTTPException(response.status)
             fields = json.loads(response.read())
-        [found] = set(fields.pop("page").split())
-        return Visit(self, key, int(found), **fields)
+        page = fields.pop("page")
+        [found] = [None] if page is None else {*map(int, page.split())}
+        return Visit(self, key, found, **fields)
 
     def files(self):
         return [*self.directory.glob("hypercache-*/*/*")]
@@ -173,7 +186,9 @@ class Traffic:
     def __init__(self, hosts):
         self.hosts = hosts
         self.writes = [host.visit(key, 0) for key in KEYS for host in hosts]
-        self.reads, self.failures = [], []
+        self.reads, self.failures, self.kills = [], [], []
+        self.refused_writes = []
+        """Writes that raised an error in the view. The backend then deletes the old value."""
         self.is_over = threading.Event()
 
     def read(self, seed):
@@ -186,11 +201,33 @@ class Traffic:
         while not self.is_over.wait(rng.uniform(0, 8 * AGE_S)):
             self._visit(self.writes, rng.choice(self.hosts), key, next(numbers))
 
-    def _visit(self, visits, host, *request):
+    def _visit(self, visits, host, key, number=None):
+        began = time.monotonic()
         try:
-            visits.append(host.visit(*request))
-        except (ConnectionError, http.client.HTTPException, json.JSONDecodeError):
-            self.failures.append(request)
+            visits.append(host.visit(key, number))
+        except (ConnectionError, http.client.HTTPException, json.JSONDecodeError) as error:
+            self.failures.append(failure := Failure(host, key, number, began, time.monotonic()))
+            if type(error) is http.client.HTTPException and number is not None:
+                self.refused_writes.append(failure)
+
+    def failures_without_a_kill(self):
+        """Return the failed requests during which no worker of their host was killed."""
+        return [
+            each
+            for each in self.failures
+            if not any(
+                host is each.host and each.began < at < each.ended for host, at in self.kills
+            )
+        ]
+
+    def lost_values(self):
+        """Return the reads that found nothing, although the backend had no reason to delete."""
+        return [
+            read
+            for read in self.reads
+            if read.number is None
+            and not any(x.key == read.key and x.began < read.ended for x in self.refused_writes)
+        ]
 
     def staleness_s(self, *, same_host):
         """Return the longest time for which a read has missed an acknowledged write.
@@ -198,10 +235,11 @@ class Traffic:
         A write whose worker was killed may take effect after later ones, so its value is skipped.
         """
         writes = {key: [each for each in self.writes if each.key == key] for key in KEYS}
+        failed = {(each.key, each.number) for each in self.failures}
         missed = [
             read.began - write.ended
             for read in self.reads
-            if (read.key, read.number) not in self.failures
+            if read.number is not None and (read.key, read.number) not in failed
             for write in writes[read.key]
             if write.number > read.number and (write.host is read.host) == same_host
         ]
@@ -212,8 +250,10 @@ class Traffic:
         return sum(each.hits for each in latest) / sum(each.hits + each.misses for each in latest)
 
 
-async def disturb_workers(host, rng):
+async def disturb_workers(host, rng, kills):
     def send(pid, number):
+        if number == signal.SIGKILL:
+            kills.append((host, time.monotonic()))
         with suppress(ProcessLookupError):  # it was recycled
             os.kill(pid, number)
 
@@ -251,7 +291,7 @@ async def test_staleness_is_bounded_while_nodes_and_workers_are_killed_and_stopp
                     nursery.start_soon(trio.to_thread.run_sync, traffic.write, key)
                     nursery.start_soon(trio.to_thread.run_sync, traffic.read, seed)
                 for seed, host in enumerate(traffic.hosts):
-                    nursery.start_soon(disturb_workers, host, random.Random(seed))
+                    nursery.start_soon(disturb_workers, host, random.Random(seed), traffic.kills)
                 try:
                     await disturb_nodes(cluster)
                 finally:
@@ -263,8 +303,9 @@ async def test_staleness_is_bounded_while_nodes_and_workers_are_killed_and_stopp
     )
     counts = map(len, (traffic.reads, traffic.writes, traffic.failures))
     print_row(*counts, traffic.hit_rate(), 1000 * local_s, 1000 * remote_s)
+    assert len(traffic.failures_without_a_kill()) <= len(traffic.reads + traffic.writes) / 200
+    assert traffic.lost_values() == []
     assert local_s == 0
     assert 0 < remote_s <= AGE_S
     assert traffic.hit_rate() > 0.1
-    assert len(traffic.failures) < len(traffic.reads) / 5
     assert not one.files() + other.files()
