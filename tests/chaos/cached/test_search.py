@@ -7,6 +7,7 @@ import attrs
 import pytest
 
 from chaos.history.violation import CACHED_RESULTS
+from chaos.swarm import cached_calls
 from chaos.swarm.draw import draw
 from tests.chaos.cached import bugs
 from tests.chaos.kit.search import search_plans
@@ -28,7 +29,10 @@ from tests.chaos.kit.search import search_plans
         bugs.refreshes_in_the_context_of_the_first_caller,
     ],
 )
-def test_the_swarm_finds_a_bug_of_cached_functions(bug, seeds, pytestconfig):
+def test_the_swarm_finds_a_bug_of_cached_functions(bug, seeds, pytestconfig, monkeypatch):
+    if bug is bugs.invalidations_of_all_results_that_leave_claims:
+        # It affects one of three arguments of one function. Among the other calls, it is rare.
+        monkeypatch.setattr(cached_calls, "KEYS", ())
     plans = (draw(seed, ("delay", "redis"), nodes=3) for seed in seeds)
     fitting = (only_cached_calls(plan) for plan in plans if "resp" in plan.options)
     search_plans(bug, fitting, CACHED_RESULTS, pytestconfig, is_rare=False)
