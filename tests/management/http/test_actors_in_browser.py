@@ -18,6 +18,8 @@ LAPTOP = {"width": 1280, "height": 720}
 HINTS = """[...document.querySelectorAll(".members td[data-label=Hints]")]
     .map((cell) => [cell.parentElement.firstChild.textContent, Number(cell.textContent) || 0])"""
 ALL_HINTED = f"() => {HINTS}.reduce((sum, [, count]) => sum + count, 0) >= 300"
+# Each update replaces the chart, so it has to be found and measured in one step.
+CHART_HEIGHT = 'document.querySelector(".backlog path").getBoundingClientRect().height'
 
 
 def watch_hints(browser, peer, cache):
@@ -34,7 +36,7 @@ def watch_hints(browser, peer, cache):
     node, count = max(page.evaluate(HINTS), key=lambda each: each[1])
     page.get_by_label("Node of the diagram").select_option(node)
     hints.get_by_text(f"{count} hints for n3").wait_for()
-    assert hints.locator("path").bounding_box()["height"] > 40
+    assert page.evaluate(CHART_HEIGHT) > 40
     trio.from_thread.run(peer.restart)
     hints.get_by_text(f"0 hints down from {count}").wait_for()
 
