@@ -71,9 +71,9 @@ def see_lock_waits(browser):
     page = browser.page()
     page.get_by_role("link", name="Requests", exact=True).click()
     table = page.get_by_role("table", name="Slow requests")
-    table.get_by_role("row", name=re.compile("^set")).first.wait_for()
     locks = table.get_by_role("row", name=re.compile("^lock "))
-    assert locks.count() == 1
+    locks.first.wait_for()
+    assert locks.count() == 1 < table.locator("tbody tr").count(), "other requests are listed too"
     more = int(locks.get_by_role("button").inner_text().split()[0])
     locks.get_by_role("button").click()
     assert 3 <= locks.count() == 1 + more <= 9
