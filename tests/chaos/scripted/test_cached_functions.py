@@ -7,7 +7,7 @@ that property as violated. Without a bug, they have to report nothing.
 import pytest
 
 from chaos.checkers import cached_results
-from chaos.clients.cached_function import FLUSHED_KEY, RELEASES, CachedProgram
+from chaos.clients.cached_function import FLUSHED_KEY, NAMED, RELEASES, CachedProgram
 from chaos.history.violation import CACHED_RESULTS
 from tests.chaos.cached import bugs
 from tests.chaos.scripted.kit import REDIS, shows, under_way
@@ -83,3 +83,14 @@ async def test_results_are_stored_after_all_clocks_were_set_back(world):
             await program.delete(cache, "key")
             await program.call(cache, "key", 0.0)
             assert await cache.exists("key")
+
+
+@shows({bugs.invalidations_of_all_results_that_leave_claims: CACHED_RESULTS})
+async def test_all_results_are_invalidated_while_one_is_loaded(world):
+    program = CachedProgram(world.now_s, 60)
+    async with world.cache() as cache:
+        async with under_way(program.call, cache, NAMED, 1.0, for_s=0.2):
+            await program.invalidate_all(cache)
+        await program.call(cache, NAMED, 0.0)
+    assert len(program.invalidations) == 1
+    world.found(cached_results.check(program.calls, program.invalidations))
