@@ -123,7 +123,7 @@ class NodeHealth:
         return self.rank is Rank.FIRST
 
     @property
-    def is_awaited(self) -> bool:
+    def is_late(self) -> bool:
         """Whether the node is LATE or worse."""
         return self.health >= HealthState.LATE
 
@@ -187,7 +187,7 @@ class ResponseTimes:
     def answered(self, node: NodeHealth, now: float) -> None:
         """Make a node RESPONSIVE after a frame, and learn from the silence before it."""
         silence_s = now - node.silent_since
-        if node.is_awaited:
+        if node.is_late:
             node.worsen(node.health, silence_s, now)
         node.health = HealthState.RESPONSIVE
         silence_s -= node.travel_s
@@ -208,7 +208,7 @@ class ResponseTimes:
 
     def follow_majority(self, nodes: Collection[NodeHealth], now: float) -> None:
         """Adjust the limits at once to the delay and the distance of most connected nodes."""
-        delay_s = _median(0.0 if node.is_awaited else node.delay_at(now) for node in nodes)
+        delay_s = _median(0.0 if node.is_late else node.delay_at(now) for node in nodes)
         if delay_s < LATE_MAX_S / 2:  # a longer or unfinished silence may be an outage, not load
             self._usual.value_s = max(self._usual.value_s, 2 * delay_s / LATE_RATIO)
         majority_s = _median(node.travel_s for node in nodes)

@@ -221,7 +221,7 @@ class Links:
         The silence continues while connections that were closed because of it are dialled again.
         """
         up = self.up.values()
-        if up and all(link.is_awaited for link in up):
+        if up and all(link.is_late for link in up):
             heard_at = max(link.heard_at for link in up)
             self._silent_since = max(min(link.unanswered_since for link in up), heard_at)
         elif up:
@@ -246,7 +246,7 @@ class Links:
     def lacking_since(self, owners: Sequence[str], level: Level) -> float:
         """Return since when fewer of these owners answer than a level needs; inf: enough do."""
         links = [self.up[node] for node in owners if node in self.up]
-        late = [link.unanswered_since for link in links if link.is_awaited]
+        late = [link.unanswered_since for link in links if link.is_late]
         if not late:  # also while no ring is known, and so no owner
             return inf
         return inf if len(owners) - len(late) >= level.needed(len(owners)) else max(late)

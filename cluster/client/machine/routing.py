@@ -160,7 +160,7 @@ class Router:
         """Set the nodes that can be asked."""
         links = sorted(links, key=lambda link: link.node_id)
         healthy = [link for link in links if link.is_healthy]
-        healthy = healthy or [link for link in links if not link.is_awaited]
+        healthy = healthy or [link for link in links if not link.is_late]
         self.coordinators.set_links(links, now)
         distances = [link.distance_s for link in links]
         if (links, healthy, distances) != (self._links, self._healthy, self._distances):

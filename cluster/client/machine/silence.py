@@ -84,7 +84,7 @@ class SilenceJudge:
 
     def awaited(self) -> list[ClientLink]:
         """Return the connected nodes that are late or silent."""
-        return [link for link in self._links.up.values() if link.is_awaited]
+        return [link for link in self._links.up.values() if link.is_late]
 
     # ---------------------------------------------------------------- nodes that owe an answer
 
@@ -264,7 +264,7 @@ class SilenceJudge:
         unreached = self._links.unreached()
         links = self._links.up.values()
         asked_at = max((link.unanswered_since for link in links if link.silent), default=-inf)
-        answering = (link for link in links if not link.is_awaited and link.heard_at > asked_at)
+        answering = (link for link in links if not link.is_late and link.heard_at > asked_at)
         self.probe([link for link in answering if link.told_unreached != unreached])
 
     def probe_sent(self, link: ClientLink, now: float) -> None:

@@ -78,8 +78,8 @@ class DataCache(Calls):
         """
         encoded = encode_key(key, self._prefix)
         if self._near is not None and (near := self._near_for(consistency, timeout)):
-            if near.is_rest_due(encoded):
-                timeout = await near.rest(self._seconds(timeout))
+            if near.is_upkeep_due(encoded):
+                timeout = await near.upkeep(self._seconds(timeout))
             held = near.get(encoded)
             if held is not MISSED:
                 return default if held is ABSENT else held
@@ -363,8 +363,8 @@ class DataCache(Calls):
         near = self._near_for(consistency, timeout_s)
         if near is None:
             return await self._read_many(asked, encoded, consistency, timeout_s)
-        if encoded and near.is_rest_due(encoded[0]):
-            timeout_s = await near.rest(self._seconds(timeout_s))
+        if encoded and near.is_upkeep_due(encoded[0]):
+            timeout_s = await near.upkeep(self._seconds(timeout_s))
         cached = list(map(near.get, encoded))
         missed_keys = {key for key, value in zip(encoded, cached, strict=True) if value is MISSED}
         missed_positions = [at for at, key in enumerate(encoded) if key in missed_keys]

@@ -110,11 +110,11 @@ class BaseNearCache(ABC, Generic[S]):
         }
 
     @abstractmethod
-    def is_rest_due(self, key: bytes) -> bool:
-        """Whether the caller has to await `rest` before it gets this key."""
+    def is_upkeep_due(self, key: bytes) -> bool:
+        """Whether the caller must await `upkeep` before reading this key."""
 
-    async def rest(self, timeout_s: float) -> float:
-        """Let other tasks run; returns what is left of the caller's timeout."""
+    async def upkeep(self, timeout_s: float) -> float:
+        """Let other tasks run, and return what is left of the caller's timeout."""
         await self._driver.sleep(0)
         return timeout_s
 
@@ -286,7 +286,7 @@ class NearCache(BaseNearCache[NearStore]):
 
     # ---------------------------------------------------------------- reading
 
-    def is_rest_due(self, key: bytes) -> bool:
+    def is_upkeep_due(self, key: bytes) -> bool:
         """Whether other tasks should run before this key is served from the near cache.
 
         If so, the count of hits until the next rest begins again.

@@ -98,7 +98,7 @@ class SharedCache(BaseNearCache[_Request]):
         self._check_at = -inf
         """When to check whether a poll is due."""
         self._due_key = b""
-        """The key of the read that calls `rest` next. A race only affects whether it waits."""
+        """The key of the read that calls `upkeep` next. A race only affects whether it waits."""
         self._used: Final = deque[bytes](maxlen=USED_MAX)
         self._threads = None if rest_every else Background()
         """Polls without an event loop. Unlike the driver's threads, these end before a fork."""
@@ -156,7 +156,7 @@ class SharedCache(BaseNearCache[_Request]):
 
     # ---------------------------------------------------------------- reads
 
-    def is_rest_due(self, key: bytes) -> bool:
+    def is_upkeep_due(self, key: bytes) -> bool:
         """Whether a poll may be due, or other tasks should run."""
         if self._now() >= self._check_at:
             self._used.append(key)  # so that the poll asks for its confirmation
@@ -164,8 +164,8 @@ class SharedCache(BaseNearCache[_Request]):
             return True
         return self._rest_every > 0 and self._hits >= self._rest_at
 
-    async def rest(self, timeout_s: float) -> float:
-        """Poll if no other client has done so recently; see `BaseNearCache.rest`."""
+    async def upkeep(self, timeout_s: float) -> float:
+        """Poll if no other client has done so recently; see `BaseNearCache.upkeep`."""
         self._driver.deadline(0.0)  # raises `WrongContext`
         self._rest_at = self._hits + self._rest_every - 1
         key = self._due_key

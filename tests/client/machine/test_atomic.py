@@ -74,7 +74,7 @@ def test_a_late_node_goes_on_coordinating():
     unsent = world.decide(AtomicKind.INCREMENT, key, body=BY_ONE)
     world.advance(0.25)
     link = world.core._links.up["n2"]
-    assert link.is_awaited
+    assert link.is_late
     assert link.rank is Rank.COORDINATOR
     world.hold_replies = world.hold_writes = set()
     world.release()

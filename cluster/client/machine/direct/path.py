@@ -497,7 +497,7 @@ class DirectQuorums:
         since = now - self._times.late_after_s
         rounds = self._sent.values()
         asked = dict.fromkeys(link for each in rounds for link in each.waits_for.values())
-        return [link for link in asked if link.heard_at < since and not link.is_awaited]
+        return [link for link in asked if link.heard_at < since and not link.is_late]
 
     def restart(self) -> None:
         """Handle a change of the ring: answers given by the old one do not count any more."""

@@ -96,7 +96,7 @@ class Polls:
             left = [link for link in awaited if link.is_up and now < operation.deadline]
             if not operation.done and self._awaits_majority(operation, left):
                 continue
-            if all(link.is_awaited for link in left):
+            if all(link.is_late for link in left):
                 del self._open[request_id]
                 # The silence of these nodes still counts, so that a frozen one becomes late.
                 for link in awaited:
@@ -111,7 +111,7 @@ class Polls:
         lacking = [each for each in operation.replica_sets if not _has_majority(each, replied)]
         if len(lacking) < len(operation.replica_sets):  # slow sets must not hold up the others
             reach_s = DISTANT_RATIO * operation.distance_s
-            left = [link for link in left if link.distance_s <= reach_s and not link.is_awaited]
+            left = [link for link in left if link.distance_s <= reach_s and not link.is_late]
         expected = replied.union(link.node_id for link in left)
         return any(_has_majority(each, expected) for each in lacking)
 

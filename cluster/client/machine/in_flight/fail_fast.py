@@ -83,7 +83,7 @@ class FailFast:
 
     def missing_nodes(self) -> set[str]:
         """Return the nodes that are late or away."""
-        late = {node for node, link in self._links.up.items() if link.is_awaited}
+        late = {node for node, link in self._links.up.items() if link.is_late}
         return late.union(self._links.unreached())
 
     def _failed_at(self) -> float:

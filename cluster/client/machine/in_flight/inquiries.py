@@ -167,7 +167,7 @@ class Inquiries:
     def _next_wait(self, wait: _Wait, now: float) -> _Wait:
         """Double the pause. If all other nodes are late too, overload is likelier than a loss."""
         links = self._links.up.values()
-        seems_overloaded = not self.lost and len(links) > 1 and all(x.is_awaited for x in links)
+        seems_overloaded = not self.lost and len(links) > 1 and all(x.is_late for x in links)
         pause_s = max(2 * wait.pause_s, SILENT_AFTER_S if seems_overloaded else 0.0)
         return _Wait(now + pause_s, pause_s)
 

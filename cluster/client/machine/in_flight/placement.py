@@ -64,7 +64,7 @@ class KeyPlacement:
         if isinstance(operation, ControlOperation):
             return self._try_send_control(operation, tried)
         if operation.is_searching(indices):
-            late = tuple(link.boot for link in self._links.up.values() if link.is_awaited)
+            late = tuple(link.boot for link in self._links.up.values() if link.is_late)
             if len(tried) < TRIED_MAX and self._try_send_keys(operation, indices, tried, late):
                 return True
             operation.at_quorum = operation.at_quorum.union(indices)

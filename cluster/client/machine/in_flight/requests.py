@@ -117,7 +117,7 @@ class Requests:
         if link.gathering:
             return
         can_wait = part.operation.level is Level.LINEARIZABLE and len(link.outbox) < WAITING_MAX
-        if not (can_wait and link.outstanding >= GATHERED_FROM) or link.is_awaited:
+        if not (can_wait and link.outstanding >= GATHERED_FROM) or link.is_late:
             self.send_now(link)
 
     def has_unsent_write(self, link: ClientLink) -> bool:

@@ -66,8 +66,8 @@ class StoredValues:
         codec = wanted.codec or _PLAIN
         decode = partial(codec.decode, calls._values)
         key = calls._prefix + wanted.encoded
-        if near.is_rest_due(key):
-            await near.rest(min(calls._timeout_s, wanted.wait_s))
+        if near.is_upkeep_due(key):
+            await near.upkeep(min(calls._timeout_s, wanted.wait_s))
         held = near.get(key, wanted.stale_s, decode)
         if type(held) in KEPT_DECODED and not codec.accepts(held):  # `get` may have decoded it
             return MISSED

@@ -107,7 +107,7 @@ def test_a_client_that_was_busy_itself_takes_nobody_for_late():
     read = world.get(key)
     world.now += 0.5  # its loop stalled: the answer waits to be read
     world.core.tick(world.now)
-    assert not world.core._links.up["n1"].is_awaited
+    assert not world.core._links.up["n1"].is_late
     world.release()
     assert read.done
     assert world.core.statistics().moved_keys == 0
