@@ -148,7 +148,6 @@ class DigestAnswers:
         self._purge_timer: Final = Timer(PurgeDue())
 
     def _register_metrics(self) -> None:
-        """Register the metrics for pending and completed purges."""
         registry = self._node.registry
         table = self._table
         registry.gauge("hypercache_dist_tombstones", "Tombstones: records of deleted keys.").follow(
@@ -279,7 +278,7 @@ class DigestAnswers:
         self._was_incomplete = is_incomplete
 
     def purging_status(self) -> PurgingStatus:
-        """Return the memory that awaits purging, and the progress of the comparisons."""
+        """Return the memory that awaits purging, and the progress of anti-entropy comparisons."""
         journal = self._journal
         lacks_ring = journal is not None and journal.saved.state.ring != journal.ring
         is_disk_behind = lacks_ring or self._is_disk_behind()
@@ -359,7 +358,7 @@ class DigestAnswers:
         return self._table.digests.refresh(asked.partitions, work_max)
 
     def _validate(self, asked: _QueuedQuery) -> Iterator[int]:
-        """Validate a query against the current ring, and return the partitions that it needs."""
+        """Validate a query against the ring. Return the partitions it needs, or none if refused."""
         view = self._responder.view
         asked.view = view
         question = asked.question

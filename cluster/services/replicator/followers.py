@@ -5,7 +5,7 @@ pauses in between. With more followers, changes accumulate for longer, which bou
 time spent on invalidations. Without followers, no timer runs and no changes are recorded.
 
 A slow follower does not delay the others. Once its session's mailbox is full, it gets a final
-`OVER` message and is unsubscribed. Its state is dropped when its connection closes.
+`OVER` message and is unsubscribed. A follower is forgotten when its connection closes.
 """
 
 from collections.abc import Iterator

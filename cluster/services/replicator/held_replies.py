@@ -113,7 +113,7 @@ class HeldReplies:
         return len(self._held)
 
     def is_stuck(self, now: float) -> bool:
-        """Whether the disk is failing, or a reply has waited for `STUCK_S`."""
+        """Whether the disk is failing, or a held reply has waited at least `STUCK_S`."""
         return bool(
             self._ledger.saved.failure or (self._held and now - self._held[0].at >= STUCK_S)
         )
@@ -194,7 +194,7 @@ class ReservedReplies:
         return self._held.hold(flush, answers={node: [answer]}, replies={}, now=now)
 
     def hold_own(self, output: Effects | None, replies: RepliesBySession, now: float) -> None:
-        """Remove and hold those `replies` that may depend on unsaved local replicas."""
+        """Hold the replies that may depend on unsaved records, and remove them from `replies`."""
         if output is not None:
             self._note_output(output)
         for session_id in [each for each in replies if each in self.sessions]:

@@ -27,13 +27,13 @@ NEAR_INTERVAL_S: Final = 0.02
 
 INTERVAL_MAX_S: Final = 1.0
 FILLING_BYTES_PER_S: Final = 2 << 30
-"""A faster rate of growth than any node reaches. A measurement costs as much as several requests,
-so the next one is delayed until the spare memory could have run out at this rate. The delay is
+"""An upper bound on how fast a node's memory grows. Measuring costs as much as several requests,
+so the next measurement waits until the spare memory could have run out at this rate. The wait is
 limited to `INTERVAL_MAX_S`."""
 
 RECOVERED_FACTOR: Final = 2
-"""Prevents the low memory warning from flapping. The warning is rearmed only when records of this
-many times the current size would not trigger it."""
+"""Prevents the low memory warning from flapping. The warning is rearmed only when it would not be
+triggered even with the size of the records multiplied by this factor."""
 
 BUGGIFIED_INTERVAL_S: Final = 0.5
 BUGGIFIED_RATE: Final = 0.15

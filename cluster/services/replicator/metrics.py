@@ -97,7 +97,7 @@ class ReplicatorMetrics:
         self._trace: Final = node.trace
         self._path: Final = f"/{node.node_id}/replicator"
         self._redis_sessions: Final = redis_sessions
-        """The sessions of the Redis port. That port records its own slow commands."""
+        """The sessions of the Redis port, which records its own slow commands."""
         self._requests: Final = registry.counter(
             "hypercache_dist_operations_total",
             "Requests coordinated by this node, counting a batch as one. Excludes direct requests "
@@ -131,7 +131,7 @@ class ReplicatorMetrics:
         self._misses.value += len(records) - hits
 
     def finished(self, done: PendingRequest, outcome: str, wall_ms: int) -> None:
-        """Count one answered request, and keep it if it is among the slowest."""
+        """Count one answered request, and add it to the slow list if it qualifies."""
         if done.op == GET and not done.keys[0].startswith(RESERVED_PREFIX):
             records = done.records
             if done.failures:  # a key that failed is neither a hit nor a miss

@@ -30,7 +30,7 @@ class ReplicatorOptions:
         clock: the source of stamps.
         tombstone_ttl_ms: minimum age at which a tombstone may be purged.
         tombstone_max_bytes: marker memory that is exempt from the memory limit.
-        on_serving: called once, when a quorum is reachable for every key.
+        on_serving: called once, when every key has a quorum and no local replica is recovering.
         on_fenced: called when a peer has fenced this boot, with that peer's id and the fence. The
             node must then restart with a later boot id.
         journal: tracks what was loaded from disk and what must be saved; None without a disk.

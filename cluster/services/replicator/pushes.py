@@ -107,7 +107,7 @@ class Pushes:
         )
 
     def _tell_missed(self, actor: Ref[Missed], output: Effects) -> None:
-        """Report missed writes. If the mailbox is full, keep their partitions for a retry."""
+        """Report missed writes to `actor`. If its mailbox is full, keep the partitions to retry."""
         unreported = self.unreported.pop(actor.path, {})
         for node, missed in output.missed.items():
             partitions = unreported.pop(node, {})  # left over from earlier reports

@@ -71,7 +71,7 @@ class RecordQueries:
         ctx.answer(message, RecordPage(page.keys, page.cursor, *self._state_of_replicas()))
 
     def count_keys(self, ctx: Context[Never], message: CountKeys) -> None:
-        """Answer with key counts for a slice of partitions, starting at the given one."""
+        """Answer with key counts for a slice of partitions, starting at `message.partition`."""
         counts = self._counter.count(message.selection, message.partition, self._time.wall_ms)
         ctx.answer(message, CountedKeys(counts, *self._state_of_replicas()))
 
@@ -84,7 +84,7 @@ class RecordQueries:
         return epoch, bool(recovering), voting
 
     def find_large_keys(self, ctx: Context[Never], message: FindLargeKeys) -> None:
-        """Answer with the largest records in a slice of partitions, starting at the given one."""
+        """Answer with the largest records in a slice of partitions, from `message.partition` on."""
         keys, next_partition = largest(
             self._replicas.table,
             partition=message.partition,

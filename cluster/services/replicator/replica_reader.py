@@ -33,8 +33,9 @@ class ReplicaReader:
     def read(self, keys: Sequence[bytes]) -> Sequence[bytes | None] | None:
         """Return the local records of keys, or None if the caller must send a normal request.
 
-        A local read needs a trusted clock and a voting local replica of every key. With
-        `--fsync-interval 0`, all changes must also be on disk, so that no unsaved data is exposed.
+        A local read needs a trusted clock, and valid, unreserved keys that all have a voting local
+        replica. With `--fsync-interval 0`, all changes must also be on disk, so that no unsaved
+        data is exposed.
         """
         if not self._coordinator.is_clock_sure:
             return None

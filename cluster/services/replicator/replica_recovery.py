@@ -94,7 +94,7 @@ RecoveryTimer: TypeAlias = (
 
 
 class ReplicaRecovery:
-    """Drives the recovery of this node's replicas, and frees dropped ones in slices."""
+    """Drives the recovery of this node's replicas, and frees dropped replicas in slices."""
 
     def __init__(
         self,
@@ -151,7 +151,6 @@ class ReplicaRecovery:
         self.decisions: Final = DecisionSums(node.trace)
 
     def _register_replica_metrics(self) -> None:
-        """Register the replica state metrics."""
         registry = self._node.registry
         registry.gauge(
             "hypercache_dist_partitions_recovering",
@@ -174,7 +173,6 @@ class ReplicaRecovery:
         registry.follow(self.recovery.counters, _COUNTERS)
 
     def _register_loss_metrics(self) -> None:
-        """Register the gauges for the window of possible data loss."""
         registry = self._node.registry
         judge = self.recovery.judge
         registry.gauge(
@@ -413,7 +411,7 @@ class ReplicaRecovery:
         self._on_change()
 
     def _is_outdated(self, message: PartitionsPulled) -> bool:
-        """Whether the ring has changed or replicas were discarded since the pull began."""
+        """Whether the ring has changed or replicas have been discarded since the pull began."""
         if self._view is None:
             return True
         return message.epoch != self._view.epoch or message.attempt != self.recovery.attempt
@@ -452,7 +450,7 @@ class ReplicaRecovery:
         self.recovery.announcer.set_needs_void(is_needed=bool(view.void) and is_impaired)
 
     def status(self) -> RecoveryStatus:
-        """Return how many partitions are recovering, here and at peers."""
+        """Return the recovery status of this node and its peers, including any possible loss."""
         voting = self.voting
         limit = self._coordinator.replicas.memory_limit
         return RecoveryStatus(
@@ -556,7 +554,7 @@ class ReplicaRecovery:
         self._plan_freeing(ctx)
 
     def settled(self, ctx: Context[RecoveryTimer]) -> None:
-        """Send or schedule the reports to peers. Called after a batch if any are pending."""
+        """Send or schedule the reports to peers, after a batch that has left reports pending."""
         announcer = self.recovery.announcer
         announcer.refresh()
         self._save_soon()

@@ -164,7 +164,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
         self._sent_positions = self._known_boots.journals.as_rows()
         """The peer boots and journal positions that the front door has been sent."""
         self._idle_waiters: list[Reply[None]] = []
-        """Pending `WaitIdle` requests. A clean shutdown sends one to wait for all replies."""
+        """Pending `WaitIdle` requests. A clean shutdown uses them to wait for all replies."""
 
     async def started(self, ctx: _Context) -> None:
         """Restore the saved state, if any, and request the current peers and ring."""
@@ -343,7 +343,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
         self._parts.recovering.on_stop()
 
     def _restore(self, ctx: _Context, journal: JournalExchange) -> None:
-        """Restore the last saved ring, as if the ring keeper had sent it.
+        """Restore the last saved ring, if any, as if the ring keeper had sent it.
 
         Comparing the saved ring with the next ring shows which replicas on the disk are still
         valid. The journal must not save anything until the ring has been restored.

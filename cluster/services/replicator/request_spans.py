@@ -206,7 +206,6 @@ def _size_of(message: ClientRequest | NodeRequest) -> dict[str, int]:
 
 
 def _name_of(request: ClientRequest) -> str:
-    """Return a request's span name."""
     if isinstance(request, Atomic):
         return _ATOMIC_NAMES.get(request.kind, "Atomic")
     return _NAMES.get(type(request), type(request).__name__)
@@ -220,7 +219,7 @@ _ATOMIC_NAMES: Final[Mapping[int, str]] = {
 
 
 def _failure(reply: ClientReply) -> str:
-    """Return the name of the first failure; empty if there is none."""
+    """Return the name of a reply's refusal or first failure, or "" if it has neither."""
     if isinstance(reply, Refused):
         return reply.code.name.lower()
     failures: list[Failure] = [] if isinstance(reply, InquiryReply | PollReply) else reply.failures

@@ -90,7 +90,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
     def _round_for(
         self, request: PendingRequest, route: Route, size_bytes: int, *, may_mix: bool
     ) -> ReadRound:
-        """Return an unsent round of similar reads that has room for more keys, or a new one."""
+        """Return an unsent round of similar reads that has room for more keys, or a new round."""
         takes_any_owners = may_mix and route.is_stable
         owners = ANY_OWNERS if takes_any_owners else (route.owners, route.recovering, route.votes)
         quorums = route.needed[request.level], route.joints[request.level]
@@ -193,7 +193,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
                 self._probe_slow_owner(round_, [node for node in others if node not in first])
 
     def _read_own(self, round_: ReadRound, own: NodeId) -> None:
-        """Count the local replicas as the first answer, unless they are non-voting."""
+        """Count the local replicas as the first answer, or as a refusal if they cannot vote."""
         keys = round_.keys
         non_voting = self._replicas.non_voting_in(keys)
         if non_voting and not counts(own, non_voting, round_.joint):
@@ -388,7 +388,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         self._settle(round_)
 
     def repeat(self, round_: ReadRound) -> None:
-        """Resend to owners that are slow, and ask another owner."""
+        """Resend to owners whose answers are overdue, and ask another owner if needed."""
         # If this node itself was busy, the delay is not the fault of its peers.
         if self._time.now <= round_.repeat_at + self._hedging.delay_s:
             self._note_missed(round_)

@@ -128,7 +128,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             records: the records by key index; not None for any index in `groups`.
             kind: whether the stamps are guessed or final; see `WriteKind`.
             origin: the reason for the write, as an `Origin`.
-            is_admitted: never fail keys here, for example because an owner may have the record.
+            is_admitted: whether to skip those checks, as when an owner may already have the record.
             may_mix: whether keys with different owners may share a round.
         """
         if not request.size_bytes:
@@ -154,7 +154,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         *,
         may_mix: bool,
     ) -> WriteRound:
-        """Return an unsent round of similar writes that has room for more keys, or a new one."""
+        """Return an unsent round of similar writes that has room for more keys, or a new round."""
         owners = ANY_OWNERS if may_mix and route.is_stable else (route.owners, route.recovering)
         acks_needed = route.needed[request.level]
         joint_quorum = route.joints[request.level]  # None unless the owners are changing
@@ -181,8 +181,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     ) -> Mapping[int, Sequence[int]]:
         """Return the keys whose owners may be asked for their stamps, and fail the other keys.
 
-        Only an evicting node checks for room this early. If peer writes use up the room in the
-        meantime, the write waits for eviction.
+        Only an evicting node checks the keys this early; other nodes return all keys. If peer
+        writes use up the free memory in the meantime, the write waits for eviction.
         """
         if not self._replicas.evicts:
             return groups
@@ -282,7 +282,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 index: records[index] or b"" for index in sorted({*indices} - {*fitting})
             }
             size = sum(map(len, without_room.values()))
-            # The owners' answers include their stamps, so the write can then be final.
+            # The owners' answers to `seek` include their stamps, so the new stamp can be final.
             self._room.seek(
                 request, route, list(without_room), size, Restamp(request, without_room)
             )
@@ -432,7 +432,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         return True
 
     def refused(self, round_: WriteRound) -> None:
-        """Handle a refusal. The round ends if it cannot succeed, and is otherwise resent later."""
+        """Handle a refusal. End the round if a resend cannot help; otherwise it is resent later."""
         self._output.send_held()  # the round may need the slower owners now
         is_delivery = _is_delivery(round_)
         if is_delivery and (code := round_.refused[round_.owners[0]]) in _PERMANENT_REFUSALS:

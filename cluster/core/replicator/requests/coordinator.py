@@ -351,13 +351,12 @@ class Coordinator:
         """Whether a write must ask a group's owners for their stamps instead of guessing.
 
         The write must ask if an owner is unreachable, recovering or being replaced, or has
-        recently refused a message.
+        recently refused a message, unless too few owners are available for it to succeed.
         """
         route = self.routes.route(group)
         if self.replicas.is_disk_stuck:  # the local replica must not vote on reserved keys
             route = self.replicas.route_for(pending.keys[0], route)
         if not route.is_stable or route.reachable < len(route.owners):
-            # If too few owners are available, the write fails anyway and need not ask.
             return route.serves[pending.level]
         if self._rounds.recent_refusals.are_healthy(route.owners, self.time.now):
             return False
@@ -523,7 +522,7 @@ class Coordinator:
         parts.repairs.tick()
 
     def _check_round(self, round_: Round) -> None:
-        """Run whatever is due for a round: its deadline, a resend, or its `early` action."""
+        """Run whatever is due for a round: its timeout, a resend, or its `early` action."""
         handler = self._parts.handlers[type(round_)]
         now = self.time.now
         if now >= round_.deadline:
@@ -558,7 +557,7 @@ class Coordinator:
     # ------------------------------------------------------------------ 4. follow-ups
 
     def _follow_agenda(self) -> None:
-        """Execute the follow-ups depth first: newly added ones run before those already queued."""
+        """Execute the follow-ups depth first, so that new follow-ups run before older ones."""
         agenda = self._agenda
         stack: list[FollowUp] = []
         while agenda or stack:
@@ -685,8 +684,8 @@ class Coordinator:
     def set_view(self, view: RingView) -> None:
         """Switch to a ring.
 
-        If it differs from the previous one, open rounds restart, because all answers in a round
-        must belong to the same epoch.
+        If the ring differs from the previous ring, open rounds restart, because all answers in a
+        round must belong to the same epoch.
         """
         known = self.routes.view
         while self.flush():  # start the unsent rounds under the old ring

@@ -65,7 +65,7 @@ class ClientFrames:
         if not self._reply_routes.heard(session_id, batch.connection, batch.reply_to):
             return  # the connection is closed or replaced, so no reply could be delivered
         is_clock_sure = self._dispatcher.hear_client(batch.header.clock)
-        # Without a trusted clock, direct requests are refused like those for another ring.
+        # Without a trusted clock, direct requests are refused as if they were for another ring.
         same_ring = is_clock_sure and batch.header.digest == self._links.ring.header.digest
         to_coordinate: list[ClientRequest | AboutRequests] = []
         unanswered = 0

@@ -97,7 +97,7 @@ class JournalExchange:
         self._open_question = _OpenQuestion(question, ctx.message_id)
 
     def answer_question(self, ctx: Context[JournalAnswerDue]) -> None:
-        """Answer the journal's pending request, or set the timer if the answer is not due yet."""
+        """Answer the journal's pending request, if any, or schedule the answer if not yet due."""
         asked = self._open_question
         if asked is None:
             return
@@ -114,7 +114,7 @@ class JournalExchange:
         self._journal.tell_control(answer, cause=asked.message_id)
 
     def on_timer(self) -> None:
-        """Mark the timer as fired. `answer_question` runs at the end of the batch."""
+        """Only mark the timer as fired, because `answer_question` runs when the batch ends."""
         self._timer.fired()
 
     def on_saved(self, ctx: Context[Never], report: ChangesSaved) -> None:

@@ -29,7 +29,7 @@ from cluster.wire.client_messages import FrameHeader
 
 
 def outcome_of(answer: NodeReply | None) -> str:
-    """Return an answer's outcome for the trace. None means that the request had expired."""
+    """Return an answer's outcome for the trace. `answer` is None if the request had expired."""
     if answer is None:
         return "expired"
     if answer.refused:
@@ -104,7 +104,7 @@ class ReplicatorOutbox:
             answers = {}
             replies = {}
         header = links.header()
-        # Send requests and replies first, because no client is waiting for the reports.
+        # Send requests and replies before `_report`, because no client is waiting for reports.
         if output is not None:
             self._send_requests(ctx, output, answers, header)
         if replies:

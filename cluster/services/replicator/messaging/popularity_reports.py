@@ -42,7 +42,7 @@ class PopularityReports:
         ).labels()
 
     def arm(self, ctx: Context[PopularityReportDue]) -> None:
-        """Set the timer if keys were used since the last report."""
+        """Schedule the next report if keys have been used since the last report."""
         popularity = self._popularity
         if (
             self._timer.due is None
