@@ -74,7 +74,7 @@ class RequestSpans:
     def received(
         self, session_id: int, requests: Iterable[ClientRequest | AboutRequests], now: float
     ) -> None:
-        """Start spans for a client's requests. Retries of open requests are ignored."""
+        """Start spans for traced or sampled client requests, except retries of open requests."""
         for request in requests:
             if isinstance(request, AboutRequests):
                 continue

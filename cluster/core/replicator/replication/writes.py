@@ -128,7 +128,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             records: the records by key index; not None for any index in `groups`.
             kind: whether the stamps are guessed or final; see `WriteKind`.
             origin: the reason for the write, as an `Origin`.
-            is_admitted: whether to skip those checks, as when an owner may already have the record.
+            is_admitted: if true, no key fails here; for example, if an owner may have the record.
             may_mix: whether keys with different owners may share a round.
         """
         if not request.size_bytes:

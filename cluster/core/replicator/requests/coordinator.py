@@ -399,7 +399,7 @@ class Coordinator:
         return outcome is not None
 
     def _answer_inquiry(self, session: SessionReplies, inquiry: Inquiry) -> bool:
-        """Tell the client which requests are not in progress. Return whether there are any."""
+        """Report the queried requests that are not in progress. Return whether there are any."""
         asked = inquiry.asked[:INQUIRY_IDS_MAX]
         absent = [request_id for request_id in asked if not session.is_under_way(request_id)]
         if absent:
