@@ -266,7 +266,7 @@ class SimulatedEnvironment(_BaseEnvironment):
         return self._wall_start_ms + int(self.now() * 1000) + self.skew_ms
 
     async def wait_until_idle(self) -> None:
-        """Wait until the simulated CPU is idle. With no CPU, work is instant, so just yield."""
+        """Wait until the simulated CPU is idle, or just yield if no CPU is simulated."""
         if self._processor is None:
             await trio.lowlevel.checkpoint()
         else:

@@ -115,7 +115,7 @@ def _configure(arguments: Sequence[str]) -> Config:
 async def serve(config: Config) -> int:
     """Run one node in this process until a signal stops it. Returns the exit code."""
     threading.Thread(target=use_huge_pages, name="huge pages", daemon=True).start()
-    # Before `receive_signals`, a signal ends the process immediately, even in a slow DNS lookup.
+    # Start `receive_signals` last, so that a signal during a slow DNS lookup ends the process.
     memory = SystemMemory()
     budget = make_budget(has_transport=config.transport is not None)
     boots = await Boots.open(config, budget, memory.for_node(config.memory_max_in))
@@ -157,7 +157,7 @@ async def _process_tasks(
 
 
 def _memory_limit_warning(config: Config, limit: SystemLimit) -> str:
-    """Return a warning if `--memory-max` does not suit the system's limit, or an empty string."""
+    """Return a warning if `--memory-max` does not suit the system's limit, and "" otherwise."""
     applied = attrs.evolve(config, memory_max_bytes=config.memory_max_in(limit.size_bytes))
     return applied.memory_limit_warning(
         limit.name, limit.size_bytes, is_machine=limit.name == MACHINE

@@ -88,7 +88,7 @@ class _FaultyPort(SocketPort):
 
 
 class Boots:
-    """The resources that outlive a single boot. Create it with `open`, and `close` it when done."""
+    """Holds the resources that outlive a boot. Create it with `open`, and `close` it when done."""
 
     def __init__(
         self, config: Config, budget: ConnectionBudget, machine: MachineMemory | None = None
@@ -154,7 +154,7 @@ class Boots:
         return not self._above
 
     def reload(self) -> bool:
-        """Reload the identity and certificate files. Returns False if there are none."""
+        """Reload the identity and certificate files. Returns False if the node uses neither."""
         self._identities.authority.ask_again()
         return self._files.reload()
 
@@ -223,7 +223,7 @@ class Boots:
         return _FaultyPort(self._resp[kind], self._config.node_id, self.faults.table, rng)
 
     async def _run_boot(self, node: Node, open_nursery: OpenNursery) -> NodeFailed | None:
-        """Run one boot to completion. Returns its error if it failed."""
+        """Run one boot to completion. Returns its error, or None if it stopped cleanly."""
         failure = None
         async with open_nursery(node) as nursery:
             nursery.start_soon(self._files.run, partial(node.happened, "file"))
@@ -265,7 +265,6 @@ async def _prepare_restart(config: Config, node: Node, failure: NodeFailed, boot
 
 
 async def _load(config: Config, directory: Directory) -> LoadedJournal:
-    """Load the journal, and log the number of records."""
     began = trio.current_time()
     try:
         journal = await load_journal(

@@ -48,8 +48,8 @@ class ClientBudget:
     def size_bytes(self) -> int:
         """Return the current budget: `--client-memory-max`, or else what the records leave free.
 
-        If the node has its own process and no `--memory-max`, the default budget is also limited by
-        the measured free memory.
+        The default budget never exceeds `BUDGET_BYTES_MAX`. If the node has its own process and no
+        `--memory-max`, the default is also limited by the measured free memory.
         """
         config, machine = self._config, self._machine
         if config.client_memory_max_bytes:

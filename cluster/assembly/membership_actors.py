@@ -81,7 +81,7 @@ def members_spec(
 
 
 def detector_spec(wiring: Wiring) -> ChildSpec:
-    """Return the failure detector's spec. It is not used with static membership."""
+    """Return the spec of the failure detector, which does not run with static membership."""
     return ChildSpec(
         "failure_detector",
         lambda: _detector(wiring),
@@ -104,7 +104,7 @@ def _place(config: Config) -> NodePlace:
 
 
 def _saved_cluster_ids(wiring: Wiring, journal: FoundJournal) -> ClusterIds:
-    """Return the saved cluster ids. A node that has moved discards them."""
+    """Return the saved cluster ids, after discarding them if the node has moved."""
     config = wiring.config
     has_moved = journal.start_at(config.node_id, _place(config))
     ring = journal.ring

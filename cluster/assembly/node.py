@@ -75,7 +75,7 @@ M = TypeVar("M")
 
 DRAIN_TIMEOUT_S: Final = 3.0
 REDIS_TIMEOUT_S: Final = 5.0
-"""Timeout for draining the Redis port. It exceeds the port's own grace period for commands."""
+"""Timeout for draining the Redis port, longer than the port's own grace period for commands."""
 DISCONNECT_TIMEOUT_S: Final = 4.0
 LEAVE_TIMEOUT_S: Final = 1.0
 HINTS_TIMEOUT_S: Final = 1.0
@@ -274,7 +274,7 @@ class Node:
 
     @property
     def is_fenced(self) -> bool:
-        """Whether the node stopped because peers fenced this boot. It restarts with its journal."""
+        """Whether the node stopped because peers fenced this boot. A restart keeps the journal."""
         return is_fence(self.outdated_by)
 
     @property
@@ -438,7 +438,7 @@ class Node:
         self.bound.set()
 
     def _on_outdated(self, known: BootId, reason: str) -> None:
-        """Stop this boot, usually because peers have rejected it. They may accept a later one.
+        """Stop this boot, usually because peers have rejected it but may accept a later boot.
 
         Args:
             known: see `Reject.known_boot`. 0 if a restart would not help, because another node has
@@ -457,7 +457,7 @@ class Node:
 
         `known` is either a fence or a higher boot id that peers have learned indirectly. In the
         second case, peers accept this node's connections but ignore its replies. A node that is
-        already serving then keeps running, since that boot is probably another node with its id.
+        already serving then keeps running, since `known` is probably another node with the same id.
         """
         if is_fence(known):
             self._on_outdated(

@@ -33,8 +33,8 @@ ROUND_BYTES: Final = 1 << 20
 """Maximum size of one round, so that small requests do not queue behind a huge frame."""
 
 REPLY_BYTES: Final = USUAL_FRAME_BYTES // 2
-"""Maximum size of a reply to a peer. It is based on the default `--frame-max`, which the peer may
-still have while that limit is being raised node by node."""
+"""Maximum size of a reply to a peer. It is based on the default `--frame-max`, because the peer may
+still use the default while an operator raises that limit node by node."""
 
 
 def journal_spec(

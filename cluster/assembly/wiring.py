@@ -39,7 +39,7 @@ from cluster.wire.handshake import LocalNode
 
 @attrs.frozen
 class NodePlugins:
-    """The `--transport` and `--seed-source` plug-ins, or None if unset. They outlive restarts."""
+    """The `--transport` and `--seed-source` plug-ins (None if unset), which outlive restarts."""
 
     transport: StreamTransport | None
     seed_source: SeedSource | None

@@ -65,7 +65,7 @@ class DecisionSums:
         self._trace: Final = trace
         self._timer: Final = Timer(SumsDue())
         self._sums: Final[dict[tuple[str, str], _Sum]] = {}
-        """The sums by phrase and peer. The timer is set whenever there are any."""
+        """The sums by phrase and peer. `_timer` is set whenever this dict is not empty."""
 
     def add(self, ctx: Context[SumsDue], what: str, peer: str, amount: int) -> None:
         """Trace a new decision, or add a repeat to its sum. An amount of 0 is ignored."""

@@ -47,7 +47,7 @@ class _Result(NamedTuple):
 
 
 def verb_of(request: Any) -> str:
-    """Return the operation name of a possibly malformed client message, or an empty string."""
+    """Return the key operation of a possibly malformed client message, or "" if it has none."""
     if type(request) is op.DirectWrite:
         is_delete = request.records and request.records[0].startswith(_TOMBSTONE, rec.FLAGS_AT)
         return DELETE if is_delete else SET
@@ -95,7 +95,7 @@ def trace_changes(log: KeyLog, expiries: Mapping[bytes, int | None], wall_ms: in
 def trace_delivery(
     log: KeyLog, sender: str, write: op.ReplicaWrite, reply: NodeReply | None
 ) -> None:
-    """Record a peer's hint, repair or write-back. Client writes are left to the coordinator."""
+    """Record a peer's hint, repair or write-back. The coordinator records client writes."""
     if event := _DELIVERIES.get(write.origin):
         outcomes = _outcomes(reply, len(write.keys))
         chain = write.chains[0] if len(write.chains) == 1 else 0

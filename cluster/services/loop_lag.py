@@ -12,7 +12,7 @@ from actors import TraceLog
 from cluster.core.telemetry.metrics import Registry
 
 STALL_S: Final = 0.01
-"""Lag of at least this much is noted in the trace, to explain slow calls at that time."""
+"""The minimum lag that is noted in the trace, where it can explain slow calls."""
 
 
 class LoopLag:

@@ -47,7 +47,7 @@ class Timer(Generic[M]):
     def set_by(self, ctx: Context[M], due: float) -> None:
         """Fire no later than this time. An earlier setting is kept.
 
-        For deadlines that change with every request, firing early is cheaper than rescheduling.
+        Use this for deadlines that change often, since firing early is cheaper than rescheduling.
         """
         if self.due is None or due < self.due:
             self._start(ctx, due)

@@ -67,7 +67,8 @@ SECOND_PASS_S: Final = 1.0
 RECORDS_AT_ONCE: Final = 4
 """Maximum number of concurrent record requests, which limits the memory for their replies."""
 DIGESTS_AT_ONCE: Final = 4
-"""Maximum concurrent digest requests. Their replies, up to 8,192 sums, take 0.5 ms to compare."""
+"""Maximum number of concurrent digest requests. Their replies hold up to 8,192 sums in total, which
+take 0.5 ms to compare."""
 PAIRS_AT_ONCE: Final = 250
 """(key hash, version) pairs to compare per slice. A differing pair takes 2 to 3 microseconds."""
 _END_OF_SLICE: Final = 0.0
@@ -106,7 +107,7 @@ class SessionResult:
         except_leaves: the leaves that differed, each as partition * 256 + leaf.
         lacking_leaves: leaves in which only one node holds a purgeable register record; see
             `retired_register_gc`.
-        root: the common root sum if all shared partitions were equal, otherwise None.
+        root: the common root sum. None if a shared partition differs, is recovering or is `hinted`.
         their_interval_ms: the peer's `DigestReply.interval_ms`.
         purges_early: whether both nodes purge tombstones early.
         divergent: number of keys for which either node was stale.
@@ -173,7 +174,6 @@ class Comparison:
         """Whether this node, or the peer, has no memory for the records that it lacks."""
         self._has_found_differences = False
         self._pairs_in_slice = 0
-        """Pairs compared in the current slice."""
 
     @property
     def outcome(self) -> str:
@@ -212,7 +212,7 @@ class Comparison:
         """Compare the roots of all shared partitions.
 
         Returns:
-            Two lists: the partitions that differ, with marked partitions first, and the partitions
+            Two lists: the partitions that differ, with those in `first` ahead, and the partitions
             that may be reported as equal. The second list omits any partition that either node is
             recovering or lists as `hinted`.
         """
@@ -412,7 +412,6 @@ def _replies_of(query: DigestQuery) -> tuple[DigestReply, DigestReply, list[int]
 
 
 def _pairs_by_item(answer: DigestReply) -> list[Pairs]:
-    """Split the pairs of a reply by leaf."""
     runs: list[Pairs] = []
     at = 0
     for count in answer.counts:

@@ -165,7 +165,7 @@ def still_behind(
 
     Args:
         first: the differences of the first pass, by key hash.
-        second: those of the second pass.
+        second: the differences of the second pass.
         among: the key hashes to examine, in this order.
 
     Returns:

@@ -30,7 +30,7 @@ from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, LEAF_BITS, LEAVES
 from cluster.core.values import CoreError, bytes_for_bits, hash_of
 
 LEAF_PARTITIONS_MAX: Final = 8
-"""Maximum partitions in one request for pairs or records. The responder scans each in full."""
+"""Maximum partitions in one request for pairs or records, since each is scanned in full."""
 
 
 class InvalidAnswerError(CoreError):

@@ -46,9 +46,9 @@ WINDOW: Final = 4
 """Maximum number of queries in flight."""
 DIGESTS_BYTES: Final = 2 << 20
 RECORDS_BYTES: Final = 7_000_000
-"""Assumed transfer sizes, which limit how long progress on the link may postpone the timer. The
-real size of records is unknown, so `RECORDS_BYTES` is what the slowest supported link carries in
-about half of `SESSION_S`."""
+"""Assumed sizes of replies. While a large message is in transit, a session postpones a resend or
+its second pass for about as long as this size takes on the slowest supported link. The real size of
+records is unknown, so `RECORDS_BYTES` is chosen to take about half of `SESSION_S`."""
 
 
 class RepairSession:
@@ -247,11 +247,10 @@ class RepairSession:
             query = self._waiting.popleft()
             self._open[query.exchange_id] = query
             actions += query.actions()
-        self._restart_timer()  # the remaining replies may have been queued behind the last one
+        self._restart_timer()  # pending replies may have been queued behind the latest reply
         return actions
 
     def _unanswered(self) -> list[Question]:
-        """Return the requests that the peer has not answered yet."""
         awaited = (each for each in self._open.values() if each.ask_peer and each.theirs is None)
         return [each.request for each in awaited if each.request is not None]
 

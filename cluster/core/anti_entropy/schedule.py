@@ -21,9 +21,9 @@ Unless it is forced, a due comparison is postponed in three cases:
 
 Equal replicas stay equal until one of them changes. So once a comparison has found all roots equal,
 each node only *checks* its own sum of those roots, for all such peers at once. An unchanged sum
-counts as a comparison. A node whose sum has changed starts the next one, whatever its id. Each
-check skips the peer with the oldest session, so that no pair relies on checks forever. The number
-of sessions of an idle node is thus independent of the cluster size.
+counts as a comparison. A node whose sum has changed starts the next comparison, whatever its id.
+Each check skips the peer with the oldest session, so that no pair relies on checks forever. With
+checks, the number of sessions of an idle node is independent of the cluster size.
 
 At most `SESSIONS_MAX` sessions run at once, and the most overdue peer goes first. This module does
 no I/O and reads no clock.
@@ -49,12 +49,12 @@ LOWER_STARTS: Final = 0.75
 """The fraction of the interval after which the node with the lower id starts a comparison."""
 HIGHER_STARTS: Final = 0.85
 """The fraction of the interval after which the node with the higher id starts a comparison, if the
-roots were last equal. Its peer may then rely on checks, which miss changes on this node. The value
-lets a session of the peer finish first, and still leaves time to repair within the interval."""
+roots were last equal. It cannot wait for its peer, whose checks miss changes on this node. The
+value lets a session of the peer finish first, but leaves time to repair within the interval."""
 CHECK_EVERY: Final = 0.5
 """Time between two checks of the local root sums, as a fraction of the interval."""
 CHECK_PEERS_MIN: Final = 3
-"""With fewer peers, checks would cost as much as the comparisons that they save."""
+"""Minimum number of peers for checks. With fewer, checks would cost as much as they save."""
 SPREAD: Final = 0.1
 """Jitter: gaps are shortened by up to this fraction, so that comparisons do not start together."""
 BURST_GAPS: Final = 3
@@ -69,11 +69,11 @@ class _ComparedPeer:
     gap_s: float
     due_at: float
     compared_at: float
-    """When the current gap began: at a completed comparison, a check, `peer_up` or a pause."""
+    """When the current gap began: at a comparison, a check, `peer_up` or a pause of this node."""
     session_at: float
     """When the last comparison was completed, not counting checks. Starts as the `peer_up` time."""
     root: int | None = None
-    """The root sum that both nodes had at `session_at`. None if they may not be equal now."""
+    """The root sum that both nodes had at `session_at`, or None if checks cannot rely on one."""
     marked: dict[int, None] = attrs.field(factory=dict)
     in_session: bool = False
     forced: bool = False
@@ -252,7 +252,7 @@ class RepairSchedule:
 
     @property
     def wake_at(self) -> float | None:
-        """When to call `begin` next; None if no peer is idle or `SESSIONS_MAX` is reached."""
+        """When to call `begin` next; None at `SESSIONS_MAX` or if all peers are in sessions."""
         waiting = [peer.due_at for peer in self._peers.values() if not peer.in_session]
         if not waiting or len(self._peers) - len(waiting) >= SESSIONS_MAX:
             return None
@@ -266,7 +266,7 @@ class RepairSchedule:
 
     @property
     def check_at(self) -> float | None:
-        """When to call `begin_check` next; None while it has nothing to check."""
+        """When to call `begin_check` next; None with too few peers or no root sum to check."""
         times = [peer.compared_at for peer in self._peers.values() if peer.root is not None]
         if len(self._peers) < CHECK_PEERS_MIN or not times:
             return None
@@ -297,8 +297,8 @@ class RepairSchedule:
     def _notice_pause(self, now: float) -> None:
         """Postpone unforced comparisons if this node has just been paused.
 
-        Peers replay their hints after a pause. Comparisons are postponed at most once in two
-        intervals, so that a node that is always late still compares.
+        This lets peers replay their hints first, so it applies only if hints are enabled. It
+        happens at most once in two intervals, so that a node that is always late still compares.
         """
         wake_at = self.wake_at
         late = not self._was_at_limit and wake_at is not None and now - wake_at > self._shortest_s
@@ -347,5 +347,4 @@ class RepairSchedule:
 
 
 def _oldest(peers: Mapping[NodeId, _ComparedPeer]) -> NodeId:
-    """Return the peer whose last session is the oldest."""
     return min(peers, key=lambda node: peers[node].session_at)

@@ -122,7 +122,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         self._syncs: Final = ForcedSyncs()
         self._decisions: Final = DecisionSums(node.trace)
         self._in_doubt: Final[set[str]] = set()
-        """Peers that were unreachable, differed or failed a session since last found equal."""
+        """Peers that were lost, differed or failed a session since they were last found equal."""
         self._limits = Limits()
         if environment.buggify("repair_does_little"):
             self._limits = BUGGIFIED_LIMITS
@@ -193,7 +193,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
     # ------------------------------------------------------------------ time
 
     async def _tick(self, ctx: _Context) -> None:
-        """Let the sessions that are due resume after a pause, resend or time out.
+        """Advance each session that is due: end its pause, resend its requests or time it out.
 
         Only the timer calls this, so that one message never triggers two slices of work.
         """
@@ -203,7 +203,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
                 await self._carry_out(ctx, node, running.session.tick(now))
 
     async def _root_sums(self, nodes: Sequence[str]) -> dict[str, int]:
-        """Return the local sum of the roots shared with each peer. Some peers may be missing."""
+        """Return the local sum of the roots shared with each peer. Omitted peers get a session."""
         shared = {node: each.shared for node in nodes if (each := self._geometry(node))}
         try:
             replicator = self._node.refs.replicator
@@ -245,7 +245,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         await self._carry_out(ctx, node, session.start())
 
     async def _carry_out(self, ctx: _Context, node: str, actions: list[Action]) -> None:
-        """Carry out the actions of a session. If it has ended, process its result."""
+        """Perform the actions that a session requests, and process its result if it has ended."""
         session = self._running[node].session
         if hops := self._node.trace.hops:
             hops.work(session.id, f"comparison with {node}", ctx.path)
@@ -458,7 +458,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
                 self._mark(ctx, member.id, message.partitions)
 
     def _mark(self, ctx: _Context, node: str, partitions: Sequence[int]) -> None:
-        """Mark the given partitions that are shared with `node`. Other owners compare the rest."""
+        """Mark the partitions shared with `node`, and leave the rest to their own owners."""
         geometry = self._geometry(node)
         if geometry is not None:
             shared = frozenset(geometry.shared)

@@ -87,7 +87,7 @@ class RepairActions:
         await self.do(ctx, session, actions)
 
     def whose(self, token: int) -> str:
-        """Forget a finished delivery and return its peer, or an empty string if it is unknown."""
+        """Forget a finished delivery and return its peer, or "" if the token is unknown."""
         return self._pushes.pop(token, "")
 
     async def _ask_own(self, session: RepairSession, action: AskOwn) -> list[Action]:

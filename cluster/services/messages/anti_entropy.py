@@ -30,9 +30,9 @@ class Burst:
 
 @attrs.frozen
 class MarkDirty:
-    """Tells `anti_entropy` that a peer may lack writes in these partitions.
+    """Tells `anti_entropy` that a peer may lack writes that no hint covers.
 
-    No hints cover those writes. Partitions that the two nodes do not share are ignored.
+    `partitions` locates those writes. Partitions that the two nodes do not share are ignored.
     """
 
     node_id: str
@@ -46,7 +46,7 @@ class SyncRow:
     Attributes:
         node: the peer.
         outcome: a `comparison.SessionResult` outcome, `unreachable` or `under way`.
-        reason: why the comparison was not completed.
+        reason: why the comparison ended early or a repair failed, if known.
         divergent: number of keys that were outdated or missing on either node.
         pulled: number of records that this node lacked.
         pushed: number of records that the peer lacked.

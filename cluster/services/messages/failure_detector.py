@@ -60,7 +60,7 @@ class Leave(Request[None]):
 
 @attrs.frozen
 class IsDegraded(Request[bool]):
-    """Asks whether most peers answer this node late, which suggests a local fault ("degraded")."""
+    """Asks whether this node is degraded: most peers answer it late, suggesting a local fault."""
 
     unless_common: bool = False
-    """Answer False if most peers are also degraded, which suggests a network problem instead."""
+    """Answer False if most peers are degraded too, since the network is then the likely cause."""

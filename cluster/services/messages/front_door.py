@@ -147,10 +147,7 @@ ToSession: TypeAlias = Replies | CloseSlowClient
 
 @attrs.frozen
 class KeysUsed:
-    """Reports the keys of a sampled Redis request, for `core.telemetry.hot_keys`.
-
-    Each sample stands for several requests.
-    """
+    """Reports the keys of one sampled Redis request, for `core.telemetry.hot_keys`."""
 
     keys: list[bytes]
     is_write: bool

@@ -25,7 +25,7 @@ class PullPartitions:
         moves: partitions to pull for the target ring.
         held: the partitions in either list for which this node already has most of the records.
         attempt: incremented when replicas are discarded, which invalidates earlier pulls.
-        is_returning: whether this node was void, in which case one voting owner may be enough.
+        is_returning: whether this node was void, so that a pull may need only one voting owner.
     """
 
     view: RingView

@@ -83,7 +83,7 @@ class ClientBatch:
 
 @attrs.frozen
 class ClientGone:
-    """A client's connection has closed. Its reply cache is dropped after a delay."""
+    """A client's connection has closed. The client's reply cache is dropped after a delay."""
 
     session_id: int
     connection: int
@@ -433,7 +433,7 @@ class PurgingStatus:
         compared: for each peer, the number of comparisons since that peer began sharing partitions
             with this node. Each comparison is weighted by the fraction of leaves found equal.
         baseline_bytes: for each peer in `compared`, the value of `marker_bytes` at the latest
-            comparison. If this node has loaded or pulled replicas since, the value at that time.
+            comparison, or when this node last loaded or pulled replicas if that was later.
         is_disk_behind: whether the journal is far behind or lacks the current ring.
         is_full: whether this node has recently rejected a write for lack of memory.
     """

@@ -184,5 +184,5 @@ class WaitRingHeard(Request[None]):
     """Asks `ring_keeper` to answer once this node can exit without losing a ring decision.
 
     It answers immediately unless this node has left the ring. In that case it waits until a
-    majority of the ring members know of that decision, which otherwise only this node might know.
+    majority of the members know that it has left, because it may be the only node that knows.
     """
