@@ -76,7 +76,7 @@ def _of_failed_calls(
 def _of_calls(
     source: Source, wanted: Filter, args: argparse.Namespace, warnings: list[str]
 ) -> list[str]:
-    """Return the lines of a view of calls; empty if actor messages should be shown instead."""
+    """Return the lines of a view of calls; empty if there is no such view to show."""
     if args.failed:
         return _of_failed_calls(source, wanted, args, warnings)
     if args.slow and args.actor is None:
@@ -156,7 +156,7 @@ def _print(lines: Iterator[str]) -> None:
 def _show(args: argparse.Namespace) -> int:
     """Print the view and return the exit status.
 
-    The id of `--chain` is read as hexadecimal or, if that matches nothing, as decimal.
+    The `--chain` argument is read as hexadecimal or, if that matches nothing, as decimal.
     """
     warnings: list[str] = []
     for chain in args.chains or (None,):
@@ -239,7 +239,6 @@ def _conclude(
     *,
     is_found: bool,
 ) -> int:
-    """Print the errors and warnings, and return the exit status."""
     for message in dict.fromkeys(errors):
         _tell(f"error: {message}")
     for message in warnings:
@@ -257,7 +256,7 @@ def _non_empty(streams: list[Iterator[Entry]]) -> list[Iterator[Entry]]:
 
 
 def _filters(args: argparse.Namespace) -> str:
-    """Return the filters as they were typed; empty if there are none."""
+    """Return the filter options as typed, except `--since` and `--until`; empty without any."""
     given = [(name, getattr(args, name)) for name in ("chain", "actor", "type", "node")]
     given += [("key", key) for key in args.key or ()]
     return " ".join(f"--{name} {value}" for name, value in given if value is not None)

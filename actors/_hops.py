@@ -14,7 +14,7 @@ from actors._fields import Record
 class HopLog:
     """Writes the hops of one node.
 
-    `read` and `carry` describe the next message that is sent, so call them just before sending it.
+    `read` and `carry` describe the next message that is sent, so call them just before the send.
     """
 
     def __init__(

@@ -6,7 +6,7 @@ A record of the kind `key` uses its fields as follows:
 
 * `type` is the event, followed by `: ` and its outcome if that is known, as in `set: ok`.
 * `actor` is the client or peer that caused the event; empty if another record names it.
-* `outcome` has the keys, separated by spaces. A large batch therefore needs few records.
+* `outcome` lists the keys, separated by spaces, so that a large batch needs few records.
 * `message_id` and `cause_id` are the two halves of the version, or 0.
 * `incarnation` is the `KeyEffect`, and `queue_len` the remaining TTL in milliseconds, or 0.
 """
@@ -46,7 +46,7 @@ class KeyEffect(enum.IntEnum):
 
 
 def key_text(key: bytes) -> str:
-    """Return a key as text without spaces. Different keys give different texts."""
+    """Return a key as escaped text without spaces, truncating it at `TRACED_KEY_BYTES_MAX`."""
     escaped = key[:TRACED_KEY_BYTES_MAX].replace(b"\\", rb"\x5c").replace(b" ", rb"\x20")
     return escaped.decode(errors="backslashreplace")
 
@@ -66,7 +66,7 @@ class KeyLog:
         self.clock = clock
         self._share: Final = share
         self._numbers: Final = itertools.count(1)
-        """A counter that stands in for the trace id when sampling events without one."""
+        """Numbers the events that have no trace id, so that they can be sampled too."""
 
     def skips(self, chain: int) -> bool:
         """Whether a trace id is outside the sample, so that its keys need not be collected."""

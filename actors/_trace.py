@@ -136,7 +136,6 @@ assert len(FIELDS) == WIDTH, "both describe the same record"
 
 
 def _rows(fields: Iterable[Any]) -> Iterator[Any]:
-    """Group fields into tuples, one for each record."""
     return zip(*[iter(fields)] * WIDTH, strict=True)
 
 
@@ -234,7 +233,7 @@ class TraceLog:
         self.append(record)
         fresh = self.kept.fresh
         fresh += record
-        # A call's steps are added just before its end, and must be sifted in the same block.
+        # Prefer to sift at a call's end, so that its steps, added just before, share its block.
         if len(fresh) >= (self.kept.due_at if kind == "call" else 2 * BLOCK_FIELDS):
             self.kept.on_due()
 

@@ -58,7 +58,7 @@ class PlaceConditions:
         return "it was busy" if has_worked else "it waited for a core"
 
     def stalled(self, stall: CallEvent) -> str:
-        """Describe a stall by its longest report, since several timers may have measured it."""
+        """Say that the node was busy, or else give the longest of the stall's measurements."""
         span = stall.place, stall.begin_s, stall.end_s
         notes = [stall, *self._during(stall.place, "Stall", stall.begin_s, stall.end_s)]
         took_s = max(each.record.took for each in notes)
@@ -76,7 +76,7 @@ class PlaceConditions:
         return unseen_ms / 1000
 
     def stall_after(self, place: str, at_s: float, end_s: float) -> str:
-        """Describe a stall that ended at about `end_s`; empty if there was none.
+        """Describe a stall from about `at_s` to about `end_s`; empty if there was none.
 
         A stall can begin before it is detected, so its record may start shortly after `at_s`.
         """

@@ -135,7 +135,7 @@ def _part_text(part: tuple[tuple[str, str], ...], took_s: float, lost_frames: se
 
 
 def _stalls_around(call: CallStructure, end: CallEvent, line: str) -> str:
-    """Describe a long stall before a node read the call, or while it waited for other calls."""
+    """Describe a long stall before a call was read, or while the call waited for other calls."""
     is_at_node = end.record.actor.startswith("/")
     waits_for_calls = any(
         event.record.kind == "wait" and event.record.type not in WAITS for event in call.events
@@ -164,7 +164,7 @@ def _stalls_around(call: CallStructure, end: CallEvent, line: str) -> str:
 def _concurrent_faults(call: CallStructure, end: CallEvent, line: str) -> str:
     """Describe the faults that were active when a call ended as `timeout` or `unavailable`.
 
-    They may not appear on its critical path, because nodes send nothing to unreachable owners.
+    Such faults may be off the critical path, because nodes send nothing to unreachable owners.
     """
     if end.record.outcome not in {"timeout", "unavailable"}:
         return ""
@@ -281,7 +281,7 @@ class _CriticalPath:
         self.moments = {at_s for each in call.events for at_s in (each.begin_s, each.end_s)}
 
     def at_work(self, work: PlaceWork, at_s: float, seen: set[PlaceWork]) -> list[_Blame]:
-        """Return what a place was waiting for at `at_s`, and why. Add `work` to `seen`."""
+        """Return what a place was waiting for at `at_s`, and why. `seen` prevents repeats."""
         leg = next((each for each in self._legs[work] if _covers(each, at_s)), None)
         if leg is None or work in seen:
             return []
@@ -295,7 +295,6 @@ class _CriticalPath:
     def _in_leg(
         self, work: PlaceWork, leg: _Leg, at_s: float, seen: set[PlaceWork]
     ) -> list[_Blame]:
-        """Return what a place was waiting for at `at_s` within a leg, and why."""
         if not leg.wait and self._is_blocked(work.place, at_s, leg.end_s):
             return [_Blame(work.place, "its own program was blocked or busy")]
         if why := self._why_held_up(work.place, at_s, leg.end_s):
@@ -416,7 +415,7 @@ class _CriticalPath:
     def _silent(self, exchange: PeerExchange, at_s: float, until_s: float) -> str:
         """Describe a gap in the peer's trace at `at_s`; empty if there is none.
 
-        A stall is sought at the end of the gap, because timers detect only the end of a stall.
+        If the gap ends in a stall, describe that instead: timers detect only the end of a stall.
         """
         place, sender = exchange.peer, exchange.sends[0].place
         for hold in self._holds_at(place, at_s, until_s):
@@ -430,7 +429,7 @@ class _CriticalPath:
 
 
 def _contended_until(work: PlaceWork) -> float:
-    """Return when the last contention wait ended. Earlier attempts lost to competing writes."""
+    """Return the time before which attempts lost to competing writes, or minus infinity."""
     waits = (each.end_s for each in work.events if each.record.type == "contention")
     return max(waits, default=-math.inf)
 

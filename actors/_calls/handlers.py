@@ -88,7 +88,7 @@ class HandlerSteps:
 def handlers_of(source: Source, chain: int) -> HandlerSteps:
     """Return the steps for a trace id. The source must include hops."""
     subjects = _Subjects(chain)
-    for _ in range(PASSES_MAX):  # a link may be recorded after the records that it leads to
+    for _ in range(PASSES_MAX):  # repeat, as a link may follow the records that it leads to
         known = subjects.count
         search = _Search(subjects)
         search.read(source())
@@ -128,7 +128,7 @@ class _Subjects:
         return any((subject, place) in self._rounds for place in places)
 
     def follow(self, node: str, record: Record) -> None:
-        """Add the id that an included record links to."""
+        """Add the id that a record links to. The record must have passed `include`."""
         kind = record[KIND]
         link = record[MESSAGE_ID]
         if self.count >= RECORDS_MAX:
@@ -217,7 +217,6 @@ class _Search:
         self.steps[step] = None
 
     def _on_included(self, entry: Entry) -> None:
-        """Add the steps for a record that is about one of the subjects."""
         _, node, record = entry
         kind = record[KIND]
         actor = record[ACTOR]
@@ -296,7 +295,7 @@ class _Search:
             self._step_of(entry)
 
     def _step_of(self, entry: Entry) -> HandlerStep:
-        """Return the step of the message that a record is about; add it if it is new."""
+        """Return the step for a record's message, adding the step if it is new."""
         wall_s, node, record = entry
         step = self._messages.get(record[MESSAGE_ID])
         if step is None:
@@ -308,7 +307,7 @@ class _Search:
 
 
 def _objection_of(record: Record) -> str:
-    """Return why a replica rejected a request; empty for any other record."""
+    """Return why a replica rejected a request; empty if the record notes no rejection."""
     is_of_replica = record[CHAIN_ID] and record[CAUSE_ID] and not record[MESSAGE_ID]
     if record[KIND] != "note" or not is_of_replica:
         return ""

@@ -62,7 +62,7 @@ class KeyHistoryRow:
         return any(each.effect in _WRITES for each in self.answers)
 
     def conclude(self) -> None:
-        """Derive the result from the answers. A late replica does not override the majority."""
+        """Derive the result from the answers. For a read, a majority of the answers must agree."""
         if not self.answers:
             return
         if self.is_write:
@@ -102,7 +102,10 @@ def explain_misses(rows: Sequence[KeyHistoryRow], *, is_complete: bool) -> None:
 
 
 def _why_gone(write: KeyHistoryRow, at_s: float) -> str:
-    """Return why the key has no value at `at_s` after this write; empty if it should have one."""
+    """Return why this write leaves the key without a value at `at_s`.
+
+    The result is empty if the value should still exist, or if the write's effect is uncertain.
+    """
     if write.result != "stored":
         return write.result
     return "expired" if write.ttl_s and write.at_s + write.ttl_s <= at_s else ""

@@ -121,7 +121,7 @@ def _is_near(span: tuple[float, float], first_s: float, last_s: float) -> bool:
 
 @attrs.define(eq=False)
 class CallRecords:
-    """The records of one call, and the holds of nodes at that time."""
+    """The records of one call, and the holds that occurred at about the same time."""
 
     entries: list[Entry] = attrs.field(factory=list)
     holds: list[Entry] = attrs.field(factory=list)
@@ -166,7 +166,7 @@ def _read(
     found: dict[int, CallRecords],
 ) -> None:
     """Add each call's entries to `found`, along with the holds near the call's time span."""
-    # Each actor's current batch. The actor's notes belong to that batch.
+    # The batch that each actor is handling, to which the actor's next notes belong.
     in_hand: dict[str, Entry] = {}
     for entry in entries:
         record = entry[RECORD]

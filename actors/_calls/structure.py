@@ -95,7 +95,7 @@ class CallStructure:
         holds: The periods in which nodes may have been unable to work.
         size_bytes: The size of the values in its requests or answers; 0 unless they were large.
         exchanges: The exchanges of all places.
-        decisions: The decisions that nodes made about the call, which did not wait for them.
+        decisions: The decisions that nodes made about the call. They did not delay it.
     """
 
     def __init__(self, chain: int, records: CallRecords) -> None:
@@ -277,7 +277,7 @@ def _reason_of(end: CallEvent | None, reasons: list[CallEvent]) -> str:
 
 
 def _sent_s(exchange: PeerExchange) -> float:
-    """Return the time of the first send that no fault dropped."""
+    """Return the time of the first send that no fault dropped, or else of the first send."""
     drops = [
         each.begin_s
         for each in exchange.faults
@@ -303,7 +303,10 @@ def _backdate_end(work: PlaceWork) -> None:
 
 
 def _times_at_peer(exchange: PeerExchange) -> tuple[float, float] | None:
-    """Return when a request arrived and the earliest time of its answer, on the peer's clock."""
+    """Return when a request arrived and the earliest time of its answer, on the peer's clock.
+
+    Return None if the peer recorded nothing about the request.
+    """
     faults = [each for each in exchange.faults if each.clock == exchange.peer]
     first_by_link = {fault.place: fault for fault in reversed(faults)}
     spans = [(fault.begin_s, fault.end_s) for fault in first_by_link.values()]

@@ -116,7 +116,7 @@ class Mailbox:
     def put_newest(self, envelope: Envelope) -> list[Envelope]:
         """Queue a user message, and return the oldest ones that were dropped to make room.
 
-        The mailbox must not be squeezed, because dropping messages would not help.
+        Do not call this on a squeezed mailbox, where dropping messages would not make room.
         """
         dropped: list[Envelope] = []
         while not self.put(envelope):

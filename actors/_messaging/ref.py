@@ -223,7 +223,7 @@ class Recipient(Waiter):
     def free(self) -> HandleNow | None:
         """Return `handle_now` if the actor is idle, else None.
 
-        A pending stop or suspension is queued on the control lane, so the actor is then not idle.
+        An actor with a pending stop or suspension is not idle, since its control lane has an item.
         """
         mailbox = self.mailbox
         if mailbox.waiting and not (mailbox.length or mailbox.control_length or mailbox.squeezed):
@@ -231,7 +231,7 @@ class Recipient(Waiter):
         return None
 
     def _not_accepted(self, envelope: Envelope) -> bool:
-        """Handle a message for a full or closed mailbox; return whether it was queued anyway."""
+        """Handle a message that the mailbox rejected; return whether it was queued after all."""
         if self.mailbox.closed:
             self.dead_letter(envelope, DeadReason.ENDED)
             return False

@@ -119,7 +119,7 @@ class Reply(Generic[R]):
         return True
 
     def _abandon(self) -> None:
-        """Close the slot so that later answers are discarded, like a process alias in Erlang."""
+        """Close the slot after a timeout or cancellation, so that later answers are discarded."""
         now = trio.current_time()
         self.open, self._error = False, AskTimeout(self._path, now - self.asked_at)
         self._tell(self, "expire", "timeout" if now >= self.deadline else "cancelled")

@@ -51,7 +51,7 @@ class RecordBlock:
         return found
 
     def ended(self) -> set[int]:
-        """Return the ids of the requests that have ended, or were answered."""
+        """Return the ids of the requests that have ended or were answered."""
         return set(map(self._causes.__getitem__, self._endings))
 
     def chains_in(self, rows: slice) -> list[int]:

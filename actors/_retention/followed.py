@@ -96,7 +96,7 @@ class FollowedRequests:
     def sweep(self, wanted: set[int], now: float) -> None:
         """Drop the records that belong neither to open requests nor to the trace ids in `wanted`.
 
-        A sweep runs only after enough growth, or `OPEN_S` after the previous sweep.
+        Do nothing unless the records have grown enough or `OPEN_S` has passed since the last sweep.
         """
         if self._count + len(self._records) < self._sweep_at and now < self._swept_s + OPEN_S:
             return

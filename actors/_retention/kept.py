@@ -44,7 +44,7 @@ PERIODS: Final = ((60.0, 11, 64 << 10), (3600.0, 24, 32 << 10))
 GROUPS: Final = ("call", "request", "wait", "hold")
 FAILED_BYTES: Final = 256 << 10
 LONG_STALL_S: Final = 0.1
-# The calls in this many records before and after a long stall are kept with the stall.
+# A long stall is kept with the calls that appear within this many records before or after it.
 STALL_CONTEXT: Final = 4
 
 

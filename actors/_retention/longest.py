@@ -25,7 +25,7 @@ class LongestEvents:
         return (data for heap in self._heaps for _, data in heap)
 
     def takes(self, at: float, took_s: float) -> bool:
-        """Whether an event is long enough to be added."""
+        """Whether to add an event, because it is long enough or begins a new period."""
         return took_s > self._floor_s or at >= self._until
 
     def add(self, at: float, took_s: float, data: bytes) -> None:

@@ -32,7 +32,7 @@ class WatchedTimes:
         return itertools.chain(self._older, self._exact)
 
     def add(self, note: Record) -> None:
-        """Add a note. If `_exact` is then over its limit, move its oldest note to `_older`."""
+        """Add a note. Beyond `EXACT_MAX` detailed notes, move the oldest to `_older`."""
         _append(self._exact, note, coarse_s=0.0)
         if len(self._exact) > EXACT_MAX:
             old = self._exact.popleft()
@@ -42,7 +42,10 @@ class WatchedTimes:
 
 
 def _append(notes: deque[Record], note: Record, coarse_s: float) -> None:
-    """Append a note, or merge it with the last one if they are contiguous and list no delay."""
+    """Append a note, or merge it with the last one if they are contiguous and list no delay.
+
+    Notes with different `bytes` are merged only up to a total of `coarse_s` seconds.
+    """
     last = notes[-1] if notes else None
     if last and not last[OUTCOME] and not note[OUTCOME]:
         added_s = note[AT] - last[AT]

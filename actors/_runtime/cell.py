@@ -35,7 +35,7 @@ class Cell(Recipient):
     """One actor, from its creation until it terminates.
 
     Attributes:
-        current: The running incarnation.
+        current: The running incarnation, or None.
         gate: The event that resumes the actor; None unless the actor is suspended.
         restart: Its restart type.
         slow_s: The duration in seconds beyond which a handler is reported as slow.
@@ -78,7 +78,7 @@ class Cell(Recipient):
     # Lifecycle, driven by the supervisor.
 
     async def incarnate(self, on_ready: Callable[[], None]) -> Exception | None:
-        """Run one incarnation; return the error that ended it if it crashed."""
+        """Run one incarnation. Return the error if it crashed, or else None."""
         self.step(LifecycleEvent.LAUNCH)
         self.incarnation += 1
         self.current = incarnation = Incarnation(self)

@@ -69,7 +69,7 @@ class Incarnation:
 
     @property
     def in_hand(self) -> Envelope | None:
-        """The message that is being handled."""
+        """The message that is being handled, or None."""
         return self._active.in_hand
 
     # Lifecycle.
@@ -170,7 +170,7 @@ class Incarnation:
             self._scope.deadline = min(self._scope.deadline, deadline)
 
     async def _stop_children(self) -> None:
-        """Stop the children. This actor's own grace period starts again once they have stopped."""
+        """Stop the children, then restart this actor's own grace period."""
         if self.group is not None:
             self._scope.deadline = self._cell.system.stop_deadline
             await self.group.shut_down()

@@ -2,7 +2,7 @@
 
 The strategies, restart types and the limit "more than `intensity` restarts within `period_s`" are
 those of Erlang/OTP's `supervisor`; the jittered backoff is not in OTP. A supervisor reports exits
-and carries the decisions out; it decides nothing itself.
+to the policy and performs the actions that the policy requests.
 
 Intensities multiply across levels: with 10 at each of two levels, about 100 restarts happen before
 the upper group gives up.
@@ -60,7 +60,7 @@ class Backoff:
 
     def delay_s(self, attempt: int, rng: random.Random) -> float:
         """Return the delay before `attempt`, counted from 0."""
-        # The exponent is bounded so that the power cannot overflow before min() sees it.
+        # Limit the exponent, so that the power cannot overflow.
         full = min(self.max_s, self.first_s * self.factor ** min(attempt, 64))
         return full * (1.0 - self.jitter * rng.random())
 

@@ -61,7 +61,7 @@ class Slot:
     leaving: bool = False
     """Whether `remove_child` is stopping the child permanently."""
     due: float = math.inf
-    """When the child's next incarnation starts."""
+    """When the child's next incarnation starts; infinite if none is scheduled."""
     failure: Exception | None = None
     begun: trio.Event = attrs.field(factory=trio.Event)
     """Set when the child is ready, or exits before becoming ready."""
@@ -132,7 +132,7 @@ class Supervisor:
         await trio.lowlevel.checkpoint()  # an earlier stop request cancels here
         self.running = True
         for slot in tuple(self._slots):
-            if slot.due == math.inf:  # `_serve` starts the children of `add_now`
+            if slot.due == math.inf:  # children from `add_now` are started by `_serve` instead
                 await self._start(slot)
                 if not slot.ready:
                     raise _start_failed(slot)
@@ -210,7 +210,7 @@ class Supervisor:
                 await self._plan_restart(decision, now)
 
     async def _plan_restart(self, decision: RestartChildren, now: float) -> None:
-        """Stop the other affected children now; start them again when the backoff has passed."""
+        """Stop the other affected children now, and schedule the restarts for after the backoff."""
         slots = list(self._slots)
         stopped = [slots[index] for index in decision.stop]
         again = [slots[index] for index in decision.start]
@@ -231,10 +231,9 @@ class Supervisor:
                 continue
             await self._start(slot)
             if not slot.ready:
-                return  # handle its exit first, which may affect the later children
+                return  # handle this child's exit first, as it may affect the later children
 
     def _remove(self, slot: Slot) -> None:
-        """Remove a child that has exited, and free its name."""
         if slot in self._slots:
             del self._slots[slot]
             self._policy.forget(slot.child.path)

@@ -184,7 +184,6 @@ class ActorSystem:
         self._root.request_stop(final=True)
 
     def _stop_begins(self) -> None:
-        """Set the deadline by which all grace periods end."""
         self.stop_deadline = trio.current_time() + self._stop_timeout_s
         for cell in self._cells.values():
             if cell.current is not None:

@@ -4,9 +4,8 @@ Setting a key again replaces its timer and invalidates any queued tick. Each tim
 which `claim` checks just before the tick is handled. Cancelling therefore always works, and each
 key has at most one valid tick.
 
-One heap serves all actors. Postponing a timer leaves its heap entry in place, to be pushed again
-when it becomes due. An actor that postpones its timer after every batch therefore does not grow the
-heap.
+One heap serves all actors. A postponed timer keeps its old heap entry until that entry is due. An
+actor that postpones its timer after every batch therefore does not grow the heap.
 
 The task waits for an alarm that is moved when an earlier timer is set, so a timer needs neither a
 task nor a scope. An idle `never_waits` actor handles its tick in this task; other actors get it on

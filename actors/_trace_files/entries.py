@@ -51,7 +51,7 @@ class Filter:
     def of_file(self, node: str, records: Iterable[Record]) -> Iterable[Record]:
         """Return the matching records from one node's file."""
         if self.node is not None and node != self.node:
-            deque(records, maxlen=0)  # still read it all, so that damage is reported
+            deque(records, maxlen=0)  # read the file anyway, so that damage is reported
             return ()
         hidden = set() if self.hops else set(HOP_KINDS)
         if not self.keys:

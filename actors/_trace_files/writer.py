@@ -219,7 +219,7 @@ class TraceWriter:
                 self._file.close()
 
     def _pack_slice(self) -> bytes:
-        """Take up to `SLICE` records and pack them. Drop them if the file has no room left."""
+        """Take and pack up to `SLICE` records. If the file is full, drop them and return `b""`."""
         count = min(SLICE, len(self._buffer))
         records = itertools.islice(iter(self._buffer.popleft, None), count)
         packed = b"".join(map(self._packer.pack, records))

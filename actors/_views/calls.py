@@ -48,7 +48,7 @@ def _in_order(groups: list[list[_ShownStep]]) -> list[_ShownStep]:
 
 
 def _of_work(work: PlaceWork, asker: str, depth: int, seen: set[PlaceWork]) -> list[_ShownStep]:
-    """Return the steps of one place, with the steps of the peers that it asks nested below."""
+    """Return the steps of one place, with its peers' steps nested below them."""
     if work in seen:
         return []
     seen.add(work)

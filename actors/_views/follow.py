@@ -81,8 +81,8 @@ class FollowedFile:
     def _was_replaced(self) -> bool:
         """Whether the file was replaced or overwritten.
 
-        The header has the boot id of the node, so even a new file that has already grown as long as
-        the old one differs in its first bytes.
+        Comparing the first bytes is enough, because the header contains the node's boot id and the
+        file's part number.
         """
         assert self._file is not None
         try:

@@ -40,7 +40,6 @@ def _files_named(parser: argparse.ArgumentParser, name: str) -> list[str]:
 
 
 def _check_view(parser: argparse.ArgumentParser, args: argparse.Namespace) -> None:
-    """Refuse options that do not fit the view."""
     for shape in ("tree", "sequence"):
         if getattr(args, shape) and args.chain is None:
             parser.error(f"--{shape} shows one request: select it with --chain ID")
@@ -59,7 +58,7 @@ def _check_view(parser: argparse.ArgumentParser, args: argparse.Namespace) -> No
 
 
 def _name_as_called() -> str:
-    """Return the program name for help texts. A wrapper puts its own name in `sys.argv[0]`."""
+    """Return the program name for help texts, or the name of a wrapper that runs the program."""
     return _PROGRAM if sys.argv[0].endswith((".py", ".pyc")) else sys.argv[0]
 
 

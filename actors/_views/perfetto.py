@@ -56,7 +56,7 @@ class Slice:
     """The time of the latest flow endpoint in this slice. The slice must end after that time."""
 
     def inside(self, at_ns: int) -> int:
-        """Return `at_ns`, or the nearest time inside the slice if that is outside of it."""
+        """Clamp `at_ns` to the inside of the slice, and raise `floor_ns` to at least the result."""
         if self.end_ns is not None:
             at_ns = min(at_ns, self.end_ns - EDGE_NS)
         at_ns = max(at_ns, self.begin_ns + EDGE_NS)
@@ -94,7 +94,7 @@ class Converter:
     _slices: dict[int, Slice] = attrs.field(factory=dict)
     """The slice in which each of the latest messages was handled or noted."""
     _older: dict[int, Slice] = attrs.field(factory=dict)
-    """The slices of the previous generation of messages."""
+    """The previous contents of `_slices`, from when it last became full."""
 
     def convert(self, entry: Entry) -> None:
         """Emit the events of one record."""
@@ -145,7 +145,7 @@ class Converter:
     def _handled(self, track: Track, at_ns: int, record: Record) -> None:
         self._close(track, at_ns)
         if record[MESSAGE_ID] != track.message_id:
-            self._emit_without_delivery(track, at_ns, record)  # it began before the trace did
+            self._emit_without_delivery(track, at_ns, record)  # delivered before the trace began
 
     def _happened(self, track: Track, at_ns: int, record: Record) -> None:
         self.emit(_instant(track, at_ns, record))
@@ -169,7 +169,6 @@ class Converter:
         return new
 
     def _close(self, track: Track, at_ns: int) -> None:
-        """Emit the slice of the message being handled, if there is one."""
         done = track.in_hand
         track.in_hand = None
         if done is not None:
@@ -184,7 +183,7 @@ class Converter:
         self.emit(_slice(track, begin_ns, end_ns, record[TYPE] or "-", args))
 
     def _noted(self, track: Track, at_ns: int, record: Record) -> None:
-        """Treat a note as a message handled in the slice in which it was made."""
+        """Treat a note as a message that is handled in the track's current slice."""
         here = track.in_hand
         message_id = record[MESSAGE_ID]
         cause_id = record[CAUSE_ID]
@@ -202,7 +201,7 @@ class Converter:
                 self._slices = {}
 
     def _flow(self, cause_id: int, sent_ns: int, end: Slice, at_ns: int) -> None:
-        """Emit a flow from the slice that handled `cause_id` to `end`, if they are different."""
+        """Emit a flow to `end` from the slice that handled `cause_id`, if known and different."""
         begin = self._slices.get(cause_id) or self._older.get(cause_id)
         if begin is None or begin is end:
             return

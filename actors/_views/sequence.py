@@ -21,7 +21,7 @@ from actors._views.lines import time_text
 from actors._views.mermaid import Diagram
 
 RECORDS_MAX: Final = 20_000  # records kept per trace id; the rest are only counted
-TICK_S: Final = 1e-6  # added when a clock that is behind is moved forward
+TICK_S: Final = 1e-6  # the margin by which a corrected clock puts an effect after its cause
 OUTSIDE: Final = ("", "outside")  # the sender of messages whose cause is not in the chain
 HANDLED: Final = "->>"
 LOST: Final = "-x"
@@ -36,7 +36,7 @@ def diagram(entries: Iterable[Entry], chain: int, nodes: set[str]) -> Iterator[s
     """Return the lines of one trace id's Mermaid diagram.
 
     Args:
-        entries: Its entries, and those of the batches that carried it.
+        entries: The entries with that trace id, and those of the batches that carried it.
         chain: The trace id.
         nodes: The nodes whose records are complete. A message to one of these nodes is drawn as
             lost if that node has no record of it.

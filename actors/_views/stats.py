@@ -38,7 +38,7 @@ class TimeHistogram:
     """Counts by bucket. Bucket n starts at LEAST_S * GROWTH ** n, and bucket -1 holds zeros."""
 
     def add(self, value_s: float) -> None:
-        """Count one value. A negative one, from a clock that went back, counts as zero."""
+        """Count a duration. A negative duration, from a clock that went back, counts as zero."""
         self.count += 1
         if value_s < LEAST_S:
             bucket = _ZERO

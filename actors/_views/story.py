@@ -31,7 +31,7 @@ _STALLED: Final = "stands still"
 
 @attrs.define(kw_only=True)
 class Episode:
-    """One line of a story. `nodes` is ordered by when each first made the decision."""
+    """One line of a story. `nodes` is in the order in which the nodes first made the decision."""
 
     since_s: float
     until_s: float
@@ -102,7 +102,7 @@ class _Lines:
     def _may_join(self, number: int, episode: Episode) -> bool:
         """Whether an episode is close to a line, and merging it would not reorder verdicts."""
         line = self.kept[number - self.forgotten]
-        if episode.what == _STALLED:  # a node may note one stall twice
+        if episode.what == _STALLED:  # merge only overlapping notes, which describe one stall
             return episode.since_s <= line.until_s
         is_node_event = not (episode.actor or episode.amount)
         if episode.since_s > self._open_at(line) + (NODES_GAP_S if is_node_event else STORY_GAP_S):

@@ -2,8 +2,8 @@
 
 trio asks its clock how long to sleep only when no task can run. This clock then fires the next
 timer or jumps to the next deadline, and returns 0. Timers are plain calls from a heap, so a
-simulated network needs no task per message. If there is neither a timer nor a deadline, that is a
-deadlock. It is reported at once, with the names of the tasks, instead of hanging.
+simulated network needs no task per message. With neither a timer nor a deadline, the run is
+deadlocked. The clock then reports the waiting tasks at once, instead of hanging.
 
 Do not wait for real threads, sockets or files, because the clock treats such a run as idle.
 `trio.testing.wait_all_tasks_blocked` does not work here. Sleep briefly instead, which takes no real
@@ -49,7 +49,7 @@ _MACHINE: Final[ContextVar[Machine | None]] = ContextVar("machine", default=None
 
 
 class InterruptWatch(trio.abc.Instrument):
-    """Reports Ctrl-C during the run, unless the program handles it itself.
+    """Reports Ctrl-C during the run, unless the program has its own SIGINT handler.
 
     Ctrl-C may arrive while trio starts a task. That task then never runs, and the resulting error
     would hide the fact that the run was interrupted.
@@ -312,7 +312,6 @@ def run_virtual(
 
 
 def _is_interrupt(error: BaseException) -> bool:
-    """Whether `error` is an exception group that contains a `KeyboardInterrupt`."""
     return isinstance(error, BaseExceptionGroup) and error.subgroup(KeyboardInterrupt) is not None
 
 
