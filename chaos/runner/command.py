@@ -43,7 +43,7 @@ EXIT_CODES: Final = (
 def bad_paths(arguments: argparse.Namespace) -> str:
     """Return why an output path is not writable, or "" if all of them are.
 
-    Checking before the run avoids losing the results of a long run.
+    Call this before the run, so that a bad path does not lose the results of a long run.
     """
     if arguments.trace is not None and (why := why_no_folder(arguments.trace)):
         return f"--trace: {why}"

@@ -45,7 +45,7 @@ def why_no_file(path: Path) -> str:
 def _why_not_writable(folder: Path, path: Path) -> str:
     """Return why no file can be created in `folder`, or "" if one can.
 
-    This creates a file, since permissions do not show that a file system is full or read-only.
+    The check creates a temporary file, because permissions do not reveal a full or read-only disk.
     """
     try:
         with tempfile.TemporaryFile(dir=folder):

@@ -43,7 +43,7 @@ def flows_of(
         frames: all frames, in chronological order.
         violations: the violations, with the operations that contradict each other.
         history: the history of the same run.
-        sessions: the upper half of the trace ids of each client.
+        sessions: maps each client to the upper half of its trace ids.
     """
     if not frames:
         return ()

@@ -118,7 +118,6 @@ class _ProcessStage(ScenarioStage):
             self.fail(*judged(error, self._scenario.path))
 
     async def _run(self, flags: list[str], folder: Path, horizon_s: float) -> None:
-        """Start the nodes, run the scenario, and stop the nodes."""
         if not 1 <= self._nodes <= NODES_MAX:
             raise ScenarioError(f"a run on processes needs 1 to {NODES_MAX} nodes: {self._nodes}")
         values = checked_options(self._nodes, by_field(self._options))
@@ -175,7 +174,7 @@ class _ProcessStage(ScenarioStage):
 
 @contextmanager
 def _folder(trace_dir: str | Path | None) -> Iterator[Path]:
-    """Create the folder that nodes write to: next to `trace_dir`, or else a temporary one."""
+    """Create a temporary folder for the nodes' files, next to `trace_dir` if that is given."""
     parent = None if trace_dir is None else Path(trace_dir).parent
     if parent is not None:
         parent.mkdir(parents=True, exist_ok=True)

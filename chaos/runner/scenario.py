@@ -190,7 +190,7 @@ def awaited(path: str) -> Iterator[None]:
     failure: Exception | None = None
     with warnings.catch_warnings(record=True) as caught:
         warnings.filterwarnings("always", message=r"(?s)coroutine .* was never awaited")
-        if file is not None:  # origin tracking slows down every coroutine
+        if file is not None:  # track origins only if needed, since it slows every coroutine
             sys.set_coroutine_origin_tracking_depth(1)
         try:
             yield
@@ -492,7 +492,7 @@ def _unwrapped(error: BaseException) -> BaseException:
 
 
 def _error_line(error: BaseException, path: str) -> str:
-    """Describe an error in one line, prefixed with its innermost location in the scenario."""
+    """Describe an error, usually prefixed with the innermost scenario line that led to it."""
     text = f"{type(error).__name__}: {error}".removesuffix(": ")
     if isinstance(error, SyntaxError):
         return text

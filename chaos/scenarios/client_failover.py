@@ -1,8 +1,8 @@
 """The nodes that clients are connected to become unreachable, one after the other.
 
 Clients fail over to another node. A write that may have been executed is not sent to a second
-coordinator, since it could take effect both before and after another write. Its outcome is reported
-as unknown.
+coordinator, since it could then take effect twice, before and after another write. Instead, the
+client reports an unknown outcome.
 """
 
 from chaos.world import World

@@ -1,7 +1,6 @@
 """Copies of all disks start on other hosts, and their clients delete keys.
 
-The original cluster loses no key, even while one of its nodes is down and its clone could take its
-place.
+The original cluster loses no key, even while one node is down and could be mistaken for its clone.
 """
 
 from chaos.world import World

@@ -1,8 +1,7 @@
 """A node is killed, and comes back without its records.
 
-Operations continue on the other two replicas. The node has lost writes that it acknowledged. Those
-writes must survive, so an empty node does not count towards quorums until it has recovered its
-replicas.
+Operations continue on the other two replicas. Writes that the node acknowledged before the crash
+must survive, so the empty node does not count towards quorums until it has recovered its replicas.
 """
 
 from chaos.world import World

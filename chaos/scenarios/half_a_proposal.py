@@ -1,8 +1,8 @@
 """Nodes are killed between the two rounds of a proposal, at level LINEARIZABLE.
 
 The proposer is killed after replicas have promised, or after a minority has accepted. The key's
-next proposer must continue from that state. Acknowledged operations survive, and the others take
-effect at most once.
+next proposer must continue from that state. Acknowledged operations must survive, and
+unacknowledged ones must take effect at most once.
 """
 
 from chaos.world import World

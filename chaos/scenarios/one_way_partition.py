@@ -1,7 +1,7 @@
 """A node can receive but not send, and then the reverse.
 
-This catches code that assumes that links work in both directions. A write counts only the answers
-that it receives, so unreached nodes never form a quorum.
+This catches code that assumes that links work in both directions. A replica counts towards a
+write's quorum only if its answer arrives.
 """
 
 from chaos.world import World

@@ -1,6 +1,6 @@
 """Clients use two ordered databases while one node after another is paused, cut off and restarted.
 
-Faults therefore hit leaders, which may later resume without knowing that they were replaced.
+Every node is hit, so leaders are too. A leader may resume without knowing that it was replaced.
 """
 
 from chaos.world import World

@@ -1,8 +1,8 @@
 """Reads and writes arrive at 2 and then 5 times the capacity of three slow nodes.
 
 Goodput must reach 80 % of the capacity during the overload, and calls must be back to normal 5 s
-later. Probes queue behind data, but no node may be declared dead. A rejected call must have no
-effect.
+later. No node may be declared dead, even though the failure detector's probes queue behind data. A
+rejected call must have no effect.
 """
 
 from chaos.world import World

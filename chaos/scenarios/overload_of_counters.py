@@ -1,6 +1,6 @@
 """Increments arrive at 2 and then at 5 times the capacity of three slow nodes.
 
-Each increment needs rounds between the nodes, which would starve unless work in progress had
+Each increment needs rounds between the nodes. The rounds would starve unless work in progress had
 priority over new calls. The checks of `overload` apply. An increment must count at most once, and
 not at all if it was rejected.
 """

@@ -1,7 +1,7 @@
 """The proposer of a ring change is killed just after all nodes accept it.
 
-The operator is told that the change has begun, but no other node knows that it was decided. The
-others discover the decision when one of them is asked for another change, or when a node starts.
+Only the proposer and the operator know that the change was decided and has begun. The other
+nodes discover the decision when one of them is asked for another change, or when a node starts.
 The change then waits for the dead node until the operator cancels it.
 """
 

@@ -1,7 +1,7 @@
 """A node is removed as dead, but it was only cut off, and clients still reach it.
 
-It must not acknowledge any write at QUORUM in the meantime. When it reconnects during the next
-change, it must drop its replicas.
+The node must not acknowledge any write at QUORUM while it is cut off. When it reconnects during the
+next change, it must drop its replicas.
 """
 
 from chaos.world import World

@@ -8,7 +8,7 @@ from chaos.world import World
 
 NODES = 4
 MOMENTS_S = (0.005, 0.02, 0.05, 0.1, 0.15)
-"""Seconds from the start of a change until n1 is cut off: before the change ends, or just after."""
+"""Seconds from the start of a change until n1 is cut off. By then, the change may have ended."""
 
 
 async def scenario(world: World) -> None:

@@ -1,7 +1,7 @@
 """Three nodes that are replacing the owners can pull replicas, but receive no writes.
 
 n6 gets its replicas last, so the change waits for it. A write that reaches only the old owners in
-that time must not be acknowledged, because readers are about to stop asking them.
+that time must not be acknowledged, because readers are about to switch to the new owners.
 """
 
 from chaos.world import World

@@ -160,7 +160,7 @@ class World(Application, OpenLoads, Changes, Settling):
         self.event("node", f"power cut of {', '.join(nodes) or 'all nodes'}", *nodes)
         ended = []
         for node in named:
-            with suppress(NotPossible):  # it is down
+            with suppress(NotPossible):  # the node is already down
                 await self.crash(node)
                 ended.append(node)
         return ended
@@ -188,7 +188,7 @@ class World(Application, OpenLoads, Changes, Settling):
         raise NotPossible(f"node {self.node(node)} has no simulated disk")
 
     async def disk_works(self, node: str) -> None:
-        """Wait until a node can start. With `--fsync-interval 0`, that takes a working disk."""
+        """Wait until a node can start, which requires a working disk if `--fsync-interval` is 0."""
         self.node(node)
         await self.confirmed()
 
@@ -211,7 +211,7 @@ class World(Application, OpenLoads, Changes, Settling):
         return node
 
     def _mark_up(self, node: str) -> None:
-        if self.states[node] == STARTING:  # it may have failed during its start
+        if self.states[node] == STARTING:  # the node may have failed while starting
             self._to_state(node, UP)
             if node in self._skews or self._skew_of(node):
                 self._set_skew(node, self._skew_of(node))

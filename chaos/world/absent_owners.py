@@ -23,8 +23,8 @@ NODES_MAX: Final = 3
 async def demand_commands_without(world: World, away: str) -> None:
     """Report a violation if a command fails or times out while the node `away` is unreachable.
 
-    Commands are sent to nodes that can reach every other member. No other fault may be active, and
-    the remaining nodes must include a quorum for every key.
+    Commands are sent to ready nodes that can reach every member except `away`. No other fault may
+    be active, and the remaining nodes must include a quorum for every key.
     """
     nodes = [node for node in world.up() if await _misses_only(world, node, away)]
     key = await _key_of(world, nodes[0], away) if nodes else None
@@ -40,14 +40,14 @@ async def demand_commands_without(world: World, away: str) -> None:
 
 
 async def _misses_only(world: World, node: str, away: str) -> bool:
-    """Whether a node is ready and sees every member except `away` as alive."""
+    """Whether a node is ready, and `away` is the only member that it does not see as alive."""
     members = (await world.ask(node, "members"))["members"]
     absent = [each["id"] for each in members if each["state"] != "alive"]
     return absent == [away] and bool((await world.ask(node, "status"))["ready"])
 
 
 async def _key_of(world: World, node: str, owner: str) -> str | None:
-    """Return an unused key whose primary is `owner`, according to the ring at `node`."""
+    """Return a key whose primary is `owner` in the ring at `node`, or None if none is found."""
     for number in range(KEYS_TRIED_MAX):
         key = f"absent-{number}"
         if (await world.ask(node, "ring", key=key))["owners"][0] == owner:

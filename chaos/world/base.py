@@ -167,7 +167,7 @@ class WorldBase(abc.ABC):
 
     @property
     def sessions(self) -> dict[str, int]:
-        """The upper half of the trace ids of each client that has sent something."""
+        """Maps each client that has sent a request to the upper half of its trace ids."""
         return self._recorder.sessions
 
     def up(self) -> list[str]:
@@ -299,7 +299,7 @@ class WorldBase(abc.ABC):
             host: the near cache that it shares with other clients; `near_s` is then its `age`.
 
         Raises:
-            Unavailable: it could not connect in that time.
+            Unavailable: the client could not connect within `patience_s`.
         """
         level_of(level)
         if not name:
@@ -353,7 +353,7 @@ class WorldBase(abc.ABC):
             yield cache
 
     def redis_link(self, name: str) -> AbstractAsyncContextManager[RedisLink]:
-        """Return the connection for a Redis client, if this world supports Redis clients."""
+        """Return the connection for a Redis client, or raise `NotPossible` without Redis ports."""
         raise NotPossible(f"Redis clients such as {name} need simulated nodes with the option resp")
 
     # ------------------------------------------------------------------ implementation hooks
@@ -379,7 +379,7 @@ class WorldBase(abc.ABC):
         """Send a control request to a node and return its answer.
 
         Raises:
-            ClusterError: it does not answer, or refuses.
+            ClusterError: the node does not answer, or refuses the request.
         """
 
     @abc.abstractmethod

@@ -92,9 +92,9 @@ class Bursts(Faults):
             self.found(progress.check(calls, self.now_s()))
 
     async def _owned_key(self, prefix: str, owner: str, asked: str) -> tuple[str, list[str]]:
-        """Return a key that `owner` holds, and all owners of that key.
+        """Return a key that `owner` holds (any key if `owner` is empty), and the key's owners.
 
-        If no such key is found, return the last key that was tried.
+        If no such key is found, use the last key that was tried.
         """
         for number in range(KEYS_TRIED):
             key = f"{prefix}-{number}"
@@ -104,10 +104,10 @@ class Bursts(Faults):
         return key, owners
 
     def _set_apart(self, owners: Sequence[str], ms: int, rng: random.Random) -> list[FaultHandle]:
-        """Make the second owner's stamps lower than those of writes that the first has completed.
+        """Inject faults that make the second owner's stamps lag behind the first owner's.
 
-        This sets the first owner's clock ahead. Every frame that a node receives advances its
-        hybrid clock, so the first owner's frames are also delayed, to reach the second owner last.
+        The first owner's clock is set ahead. Its frames are also delayed, longest to the second
+        owner, because receiving them would advance that owner's hybrid clock.
         """
         known = [node for node in owners if node in self.states]
         if not ms or len(known) <= 1:

@@ -1,7 +1,7 @@
 """Ring changes: add, remove, replace or reweight members of a running cluster.
 
-A change ends when every replica is in place, or when it is cancelled. The world requests it as an
-operator would, and polls the ring so that the timeline shows how long it took.
+A change ends when every replica is in place, or when it is cancelled. The world requests a change
+as an operator would, and polls the ring so that the timeline shows how long the change took.
 """
 
 from collections.abc import Mapping
@@ -90,7 +90,7 @@ class Changes(WorldBase):
         """Cancel the current ring change, keeping the previous members.
 
         Raises:
-            ClusterError: it was refused, or it is unknown whether the change was cancelled.
+            ClusterError: the request was refused, or its outcome is unknown.
         """
         await self.confirmed()
         asked = self.node(at) if at else self.someone()
@@ -102,9 +102,7 @@ class Changes(WorldBase):
         *nodes: str,
         timeout: float = CHANGED_S_DEFAULT,  # noqa: ASYNC109 - public argument; never raises
     ) -> float:
-        """Wait until nodes agree on one ring that is not changing.
-
-        Report a violation if they do not.
+        """Wait until nodes agree on one stable ring, or report a violation after `timeout`.
 
         Args:
             nodes: the nodes to wait for; by default, all running nodes.
@@ -130,7 +128,7 @@ class Changes(WorldBase):
         return self.now_s() - began_s
 
     async def rings_apart(self, *nodes: str) -> list[str]:
-        """Return why these nodes (default: all running) do not agree on one stable ring."""
+        """Return any reasons why these nodes (default: all running) do not share a stable ring."""
         seen: dict[str, SeenRing] = {}
         for node in nodes or self.living():
             try:
@@ -161,7 +159,7 @@ class Changes(WorldBase):
             previous_poll_s = poll_s
 
     async def _follow(self, event_number: int, epoch: int) -> None:
-        """Record when a ring change has ended, and how."""
+        """Poll until a node's ring is newer than `epoch`, then end the ring change's event."""
         while True:
             await trio.sleep(LOOK_S)
             for node in self.up():
@@ -197,7 +195,6 @@ def _arguments(kind: str, nodes: list[str], more: Mapping[str, Any]) -> dict[str
 
 
 def _weights(arguments: Mapping[str, Any]) -> dict[str, float]:
-    """Return the weights that a change gives to nodes."""
     pairs = (each.partition("=") for each in arguments.get("weights", "").split(",") if each)
     return {node: float(weight) for node, _, weight in pairs}
 

@@ -35,7 +35,7 @@ class FaultHandle:
     text: str
     """A human-readable description."""
     node: str = ""
-    """The affected node. It is empty for network faults and for faults that outlive a process."""
+    """The node whose exit ends this fault, or "" if the fault is not tied to one process."""
     _end: Stop | None = None
     _over: Callable[["FaultHandle"], None] | None = None
     _tally: FaultTally = attrs.field(factory=FaultTally)
@@ -48,7 +48,7 @@ class FaultHandle:
 
     @property
     def frames(self) -> int:
-        """The number of frames affected. Real nodes add theirs when they exit or the run ends."""
+        """The number of frames affected. Real nodes report it when they exit or the run ends."""
         return self._tally.frames
 
     @property
@@ -386,8 +386,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
     ) -> FaultHandle:
         """Record the event of a fault that has begun, and return its handle.
 
-        The fault ends when the process of `node` exits, unless `outlives` is set or `node` is
-        empty.
+        If `node` is given, the fault ends when that node exits, unless `outlives` is set.
         """
         handle = FaultHandle(text, "" if outlives else node, end, self._ended)
         subjects = (node,) if node else ()
@@ -404,7 +403,6 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
         self._network_faults.pop(handle, None)
 
     def _end_faults_of(self, node: str) -> None:
-        """End the faults of a node whose process has ended."""
         for handle in [each for each in self._handles if each.node == node]:
             handle.stop()
 

@@ -49,7 +49,7 @@ class MajorityCrash:
     def from_s(self, away: Collection[str]) -> float:
         """Return the time of the earliest writes that a majority may have lost.
 
-        The nodes in `away` count as having lost these writes.
+        The nodes in `away` count as having lost them too. If no writes qualify, return `at_s`.
         """
         starts = (start for spans in self.forgotten.values() for start, _ in spans)
         # A period that starts at -inf means a lost disk. A node that lost its disk does not help
@@ -82,7 +82,7 @@ class Forgetting:
         self.crashes: Final[list[MajorityCrash]] = []
 
     def stall(self, node: str, now_s: float) -> Stall:
-        """Record that a node cannot save from now on. To end the stall, set its `until_s`."""
+        """Record and return a stall that begins now. To end the stall, set its `until_s`."""
         stall = Stall(now_s)
         self._stalls.setdefault(node, []).append(stall)
         return stall

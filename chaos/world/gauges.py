@@ -98,9 +98,9 @@ def gauges_of(
 def work_of(counters: Mapping[str, float]) -> dict[str, float]:
     """Extract the repair, comparison and purge counts from a node's counters.
 
-    In a comparison, a node puts each question both to its peer and to its own replicator, so a
-    question produces two answered digests and two frames (request and reply). The final report adds
-    one frame per comparison.
+    `COMPARING` counts one frame per answered digest, plus one for each comparison's final report.
+    This works because each question takes two frames (request and reply) and is answered twice: by
+    the peer, and by the asking node's own replicator.
     """
     clean_comparisons = counters.get("hypercache_dist_repair_clean_total", 0.0)
     other_comparisons = counters.get("hypercache_dist_repair_sessions_total", 0.0)

@@ -69,7 +69,6 @@ def select(names: Names, known: Sequence[str]) -> Selection:
 
 
 def _patterns(names: Any) -> tuple[str, ...]:
-    """Return the names that a scenario gave as a sorted tuple."""
     if isinstance(names, str):
         return (names,)
     given = list(names) if isinstance(names, Iterable) else [names]

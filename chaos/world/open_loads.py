@@ -149,13 +149,13 @@ class OpenLoads(Bursts, Transacting):
 
     @asynccontextmanager
     async def _python_clients(self, count: int, timeout_s: float) -> AsyncIterator[list[Client]]:
-        """Connect clients. Any that take longer than `timeout_s` are added to the list later."""
+        """Yield a list of connected clients. Clients that are slow to connect are added later."""
         connected: list[Client] = []
         has_all = trio.Event()
 
         async def connect(name: str) -> None:
             async with self.client(name=name, timeout_s=timeout_s, patience_s=math.inf) as client:
-                with suppress(ClusterError):  # on failure, the client starts on coordinators
+                with suppress(ClusterError):  # without the warm-up, calls use coordinators
                     await client.cache.get_many(WARM_UP_KEYS)
                 connected.append(client)
                 if len(connected) == count:

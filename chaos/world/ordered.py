@@ -62,16 +62,16 @@ IN_ORDER: Final = 4
 HEARD_S: Final = 5.0
 """Seconds within which subscribers in a healthy cluster must see a new test key expire."""
 HEARD_ATTEMPTS: Final = 4
-"""Attempts at the keyspace event check. One may not be enough, because buggify sites can still
-close links and disconnect subscribers.
+"""Maximum number of attempts at the keyspace event check. An attempt can fail because buggify sites
+still close links and disconnect subscribers.
 """
 SWEPT_S: Final = 40.0
 """Seconds within which unreferenced pages must be removed."""
 SWEEP_S: Final = 3.0
 """Seconds that a sweep takes in a healthy cluster."""
 PUT_BACK_S: Final = 2 * queues.PUT_BACK_S + UNREACHABLE_AFTER_S
-"""Seconds within which pops must be undone, not counting clock errors. A node may need TCP
-keep-alive to detect that a worker has gone.
+"""Seconds within which pops must be undone, not counting clock errors. This includes the time that
+TCP keep-alive needs to detect that a worker has gone.
 """
 
 
@@ -81,7 +81,7 @@ class _Used:
 
     Attributes:
         keys: the keys that its clients use.
-        sleepers: maps the queue of each blocked client to an event that is set when it wakes.
+        sleepers: maps each blocked client's queue to an event that is set when the client wakes.
         stamps: the writes and received keyspace events, for the checker.
         has_events: set once CONFIG SET has enabled keyspace events.
         is_settled: set to make the database's subscribers disconnect.
@@ -202,13 +202,13 @@ class Transacting(Faults):
 
     @property
     def _clocks_s(self) -> float:
-        """How far wall clocks may have differed or jumped."""
+        """The most by which wall clocks may have differed or jumped, in seconds."""
         return 2 * self.clock_error_ms / 1000
 
     def _start_client(
         self, keys: OrderedKeys, timeout_s: float, work: Callable[[OrderedClient], Awaitable[None]]
     ) -> trio.Event:
-        """Run a new client in the background, and return an event that is set when it finishes."""
+        """Run `work` with a new client in the background; return an event that signals its end."""
         name = self.new_client()
         ended = trio.Event()
 
@@ -290,10 +290,10 @@ class Transacting(Faults):
         return [node for node in self.up() if node not in recovering]
 
     async def _refusal(self, client: OrderedClient, node: str, deadline_s: float) -> str:
-        """Retry a watched write through a node until the deadline; return the last error, or "".
+        """Retry a watched write through a node until it succeeds or the deadline passes.
 
-        Each attempt first deletes `BALLAST` to free memory. If commits may be lost, it flushes the
-        whole database instead.
+        Return "" on success, and otherwise the last error. Each attempt first deletes `BALLAST` to
+        free memory, or flushes the whole database if commits may be lost.
         """
         while True:
             try:

@@ -68,9 +68,9 @@ OPERATION_S: Final = 5.0
 CALM_S: Final = 2.0
 """Seconds that the messages caused by the last request take to die down."""
 REPAIR_S: Final = 5.0
-"""Seconds in which read repair completes."""
+"""Seconds allowed for read repair to complete."""
 PROBES_MAX: Final = 2_000
-"""Maximum number of keys to try when looking for one per set of owners. 100 cover most sets."""
+"""Maximum number of keys to try when looking for a probe key for each set of owners."""
 PURGED_S: Final = 600.0
 """Seconds within which an owner purges a marker that another owner lacks."""
 OWN_KEYS_MAX: Final = 100
@@ -143,7 +143,7 @@ class Settling(Transacting):
     # ------------------------------------------------------------------ recovery
 
     async def _await_recovery(self, own_keys: list[str], deadline_s: float) -> bool:
-        """Wait for the cluster to serve again, or report a violation; return whether it does."""
+        """Wait for the cluster to serve again. If it does not, report that and return False."""
         reasons = await self.why_unwell()
         while reasons and self.now_s() < deadline_s:
             await trio.sleep(POLL_S)
@@ -205,7 +205,7 @@ class Settling(Transacting):
             return [f"no client can work: {error}"]
 
     async def _probe_error(self, client: Client, key: str, deadline_s: float) -> str:
-        """Retry a write and a read until the deadline; return the last error, or "" on success."""
+        """Retry a write and a read. Return "" once both succeed, or the error at the deadline."""
         while True:
             try:
                 await client.set(key, client.new_value())
@@ -218,9 +218,9 @@ class Settling(Transacting):
             await trio.sleep(POLL_S)
 
     async def _probes(self, used: list[str]) -> dict[str, str]:
-        """Find an unused key for each set of owners that holds a key in `used`.
+        """Map a probe key to its owners, for each set of owners that holds a key in `used`.
 
-        The result maps each key to its owners. Sets without a running quorum are skipped.
+        A set is skipped if it has no running quorum, or if no probe key is found for it.
         """
         keys = await self._with_owners_up(used, _is_quorum)
         wanted = {await self._owners(key): None for key in keys}
@@ -244,7 +244,6 @@ class Settling(Transacting):
         return tuple(sorted(body["owners"]))
 
     async def _with_owners_up(self, keys: list[str], enough: Enough) -> list[str]:
-        """Return the keys that have enough running owners."""
         living = self.living()
         return [key for key in keys if enough(await self._owners(key), living)]
 
@@ -297,7 +296,7 @@ class Settling(Transacting):
     async def _check_agreement(self, own_keys: list[str], timeout_s: float) -> None:
         """Check that replicas converge, that keys are readable, and that replicas then still agree.
 
-        Application keys are not read, because no checker knows their values.
+        The application's keys (`own_keys`) are not read, because no checker knows their values.
         """
         keys = [*self.history.keys(), *own_keys]
         await self._check_convergence(keys, CONVERGENCE, timeout_s)
@@ -373,10 +372,7 @@ class Settling(Transacting):
         return apart
 
     async def _check_owners_only(self, keys: list[str], timeout_s: float) -> None:
-        """Check that only owners hold replicas of a key.
-
-        This is skipped if the ring has never changed.
-        """
+        """If the ring has ever changed, check that only a key's owners hold replicas of it."""
         try:
             ring = SeenRing.of(await self.ask(self.someone(), RING))
             if ring.epoch == FIRST_EPOCH:
@@ -423,7 +419,7 @@ class Settling(Transacting):
         )
 
     async def _check_final_reads(self, readable: list[str], complete: list[str]) -> bool:
-        """Read every key a final time with new clients: at QUORUM, then at ALL.
+        """Read `readable` at QUORUM, then `complete` at ALL; return whether all reads succeeded.
 
         Keys that were used at LINEARIZABLE are first read at that level, so that the read is part
         of their linearizability check.

@@ -77,7 +77,7 @@ class RunTraces:
             yield _own_call(number, client, call, self.start_s)
 
     def newest_keys(self, most: int) -> list[str]:
-        """Return up to `most` keys of the latest calls, taking the first key of a batch."""
+        """Return up to `most` distinct keys, newest first. A batch adds only its first key."""
         keys = dict.fromkeys(call.key for _, call in reversed(self._calls) if call.key)
         return [key.decode(errors="backslashreplace") for key in islice(keys, most)]
 
@@ -91,7 +91,7 @@ class RunTraces:
             yield FailedCall(call.started - self.start_s, text, call.chain)
 
     def logs(self, events: Sequence[RunEvent], duration_s: float) -> Iterator[TraceLog]:
-        """Yield a trace for each client that has made a call, and one for all faults."""
+        """Yield a trace for each client that has made a call, and one for the faults, if any."""
         for client in dict(self._calls):
             calls = (call for name, call in self._calls if name == client)
             yield trace_of_calls(client, calls, self.anchor_s)

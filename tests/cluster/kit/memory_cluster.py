@@ -43,7 +43,7 @@ class MemoryCluster(SimulatedCluster):
         self.log.append(f"{record['extra'].get('node', '')} {level} {record['message']}")
 
     def client(self, *names: str, host: str = "", **options: Any):
-        """Return a new client that connects to these nodes, or to all."""
+        """Return a new client that connects to the named nodes (default: all)."""
         self._clients += 1
         host = host or f"client-{self._clients}"
         return self.client_at(host, *names, **options)

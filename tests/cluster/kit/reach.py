@@ -4,8 +4,8 @@ The walk begins at each behaviour and at the variables of its tasks. It follows 
 containers, closures and bound methods. It ends at the runtimes (`actors`, trio's scheduler), at
 classes and at modules, so it does not see global variables.
 
-`Mail` also inspects each message, since an actor may use an object that it receives without keeping
-a reference to it.
+The walk misses objects that an actor receives in a message but does not keep, so `Mail` also
+inspects each message.
 """
 
 import enum

@@ -22,7 +22,7 @@ def page(number):
 
 
 def failure_of(reply):
-    """Return the `FailureCode` of a reply, or None."""
+    """Return a reply's first `FailureCode`, or None on success. A missing reply is a timeout."""
     if reply is None:
         return FailureCode.TIMEOUT
     return (
@@ -61,7 +61,7 @@ class ReservedSession:
         return failure_of(await self.ask(Write, Level.QUORUM, keys, bodies, ttl_ms))
 
     async def read(self, keys):
-        """Return the value of each key; empty if it has none."""
+        """Return the value of each key, or b"" for a key without a record."""
         reply = await self.ask(Read, Level.QUORUM, keys)
         assert failure_of(reply) is None, reply
         return [rec.value_of(each) if each else b"" for each in reply.records]

@@ -1,7 +1,7 @@
 """Forces ring changes step by step, to test replicas and requests during a change.
 
-No vote takes place. One node receives the next ring as if from a peer, and forwards it to every
-node that it can reach, as it would a decided ring.
+No vote takes place. One node receives the next ring as if a peer had announced the decision, and
+forwards the ring to all reachable nodes.
 """
 
 from collections.abc import Callable, Iterable
@@ -63,7 +63,7 @@ async def cancel(cluster: MemoryCluster, *, at: str = "") -> RingView:
 
 
 async def ring_of(cluster: MemoryCluster, name: str) -> RingView | None:
-    """Return the ring that a node uses."""
+    """Return the ring that a node uses, or None if the node has no ring yet."""
     keeper = cluster[name].node.system.ref("ring_keeper")
     return (await keeper.ask(GetRing(), timeout_s=ANSWER_S)).view
 
