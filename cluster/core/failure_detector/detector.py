@@ -60,7 +60,7 @@ SYNC_INTERVAL_S: Final = 30.0
 GOSSIP_INTERVAL_S: Final = 0.2
 EARLY: Final = 0.5
 """Fraction of a probe interval by which an incoming ping may bring the next probe forward. At 0.5,
-one of any two nodes can synchronize with the other. Above 0.5, they would trigger each other."""
+any two nodes can synchronize. Above 0.5, they would keep triggering each other's probes."""
 QUIET_INTERVALS: Final = 2.0
 """Number of intervals after a stall during which the node suspects no member."""
 
@@ -99,7 +99,7 @@ class SwimOutput:
 
 
 class Swim:
-    """One node's failure detector. The caller carries out each `SwimOutput` that it returns."""
+    """One node's failure detector. Each `SwimOutput` lists actions for the caller to perform."""
 
     def __init__(
         self,
@@ -304,7 +304,7 @@ class Swim:
     def _on_list(
         self, sender: KnownMember, message: StateList, own_now: float, wall_ms: int
     ) -> None:
-        """Merge a member's view. If it asks for an answer, send it the updates that it lacks."""
+        """Merge the sender's view and, if requested, reply with the updates that the view lacks."""
         if len(message.members) > self._settings.members_max + 1:  # plus one for the sender
             self.counters.news_refused += 1
             return
@@ -324,7 +324,7 @@ class Swim:
     # ------------------------------------------------------------------ timers
 
     def _time(self, now: float) -> float:
-        """Convert `now` to `OwnTime`. If the timer is late, worsen the health score."""
+        """Convert `now` to `OwnTime`. If this node woke up late, worsen its health score."""
         own_now, late_s = self._clock.read(now)
         if late_s >= LATE_S:
             self.members.health.worsen()
@@ -333,7 +333,6 @@ class Swim:
         return own_now
 
     def _run(self, own_now: float) -> None:
-        """Run the work that is due: probe, declare suspects dead, and gossip."""
         members = self.members
         quiet = own_now < self._quiet_until
         self._prober.run(own_now, quiet=quiet)

@@ -123,7 +123,7 @@ class Prober:
         return [dead[self._gone_index % len(dead)]]
 
     def on_request(self, member: KnownMember, own_now: float) -> None:
-        """Probe a member now, unless it has answered within `REPROBE_AFTER_S`."""
+        """Probe a member now, unless it answered less than `REPROBE_AFTER_S` ago."""
         if own_now - self._answered_at.get(member.node_id, -REPROBE_AFTER_S) >= REPROBE_AFTER_S:
             self.probe(member, own_now)
 
@@ -160,7 +160,10 @@ class Prober:
                 self.probe(self._members.known[node], own_now)
 
     def probe(self, member: KnownMember, own_now: float) -> None:
-        """Start a probe, unless one is already in progress for the member's current boot."""
+        """Start a probe, unless one is already in progress for the member's current boot.
+
+        A member that is dead or has left is probed only if there is a connection to it.
+        """
         under_way = self._probes.of(member.node_id)
         if under_way is not None and under_way.boot != member.boot:
             self._probes.end(under_way)

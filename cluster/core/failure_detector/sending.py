@@ -33,7 +33,7 @@ class Sender:
         return self._seq
 
     def send(self, node: NodeId, message: SwimMessage) -> None:
-        """Queue a message to a member. It is dropped later if there is no connection."""
+        """Queue a message. The actor drops the message if there is no connection to `node`."""
         counters = self._members.counters
         counters.messages_sent += 1
         counters.bytes_sent += size_of(message)

@@ -191,7 +191,7 @@ class HintedHandoff:
     def peer_up(self, node: NodeId, now: float, *, keeps_hints: bool = True) -> None:
         """Start replaying to a peer that has become reachable.
 
-        The hints remain valid if the peer has restarted.
+        The replay includes hints for the peer's earlier boots, because they remain valid.
 
         Args:
             node: the peer.
@@ -283,7 +283,7 @@ class HintedHandoff:
             now: the current time.
 
         Returns:
-            The peer, or None if the delivery has already timed out here.
+            The delivery's peer. None if the token is unknown, as after `tick` has timed it out.
         """
         node = next((each for each, batch in self._batches.items() if batch.token == token), None)
         if node is None:
@@ -329,7 +329,7 @@ class HintedHandoff:
 
     @property
     def wake_at(self) -> float | None:
-        """When `tick` is due; None if it is not due before the next event."""
+        """When `tick` is next due; None if no hints are held."""
         since = self._store.oldest_since
         if since is None:
             return None
@@ -369,7 +369,6 @@ class HintedHandoff:
             self._begin(node, now)
 
     def _begin(self, node: NodeId, now: float) -> None:
-        """Send the next batch to a peer."""
         taken = self._store.take(node, self._paces[node].window, BATCH_BYTES_MAX)
         token = self._ledger.new_token()
         timer = ResendTimer(now + DELIVERY_S + UNANSWERED_S)
@@ -444,7 +443,7 @@ class HintedHandoff:
         return 0.0 if since is None else max(0.0, now - since)
 
     def eta_s(self) -> float:
-        """Estimate the seconds needed to replay all hints to reachable peers; 0 if unknown."""
+        """Estimate the seconds to replay all hints to reachable peers; 0 if done or unknown."""
         return max(
             (pace.eta_s(self.count_of(node)) for node, pace in self._paces.items()), default=0.0
         )

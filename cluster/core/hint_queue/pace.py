@@ -32,8 +32,8 @@ REST_FACTOR: Final = 3.0
 unless `REST_MAX_S` shortens the pause."""
 
 DRAIN_S: Final = 8.0
-"""The period over which a replay may be spread. Anti-entropy waits only a limited time for a replay
-to finish. If the two overlapped, they would send the same records twice."""
+"""The period over which a replay may be spread. It is short because anti-entropy waits only a
+limited time for a replay to finish, and would then send the same records again."""
 
 REST_MAX_S: Final = 0.1
 """Upper limit for the pause derived from a batch's duration. A batch needs only a few milliseconds

@@ -281,7 +281,7 @@ class HintStore:
         return self._ledger.held
 
     def counts(self) -> dict[NodeId, int]:
-        """Return the number of hints for each peer."""
+        """Return the number of hints for each peer that has any."""
         return {node: target.count for node, target in self._targets.items()}
 
     def count_of(self, node: NodeId) -> int:

@@ -60,7 +60,7 @@ class LocalDigests:
             self.held.discard(partition)
 
     def to_look_up(self, now: float) -> list[int]:
-        """Return the next `held` partitions to look up, and set `look_up_at` to infinity."""
+        """Start a lookup and return its partitions; empty if `held` is empty or it is too early."""
         if not self.held or now < self.look_up_at:
             return []
         self.look_up_at = inf

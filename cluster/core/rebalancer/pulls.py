@@ -3,7 +3,7 @@
 `wanted` tracks the partitions and the sources' answers about them. Each other owner is a
 `remote_source` with a queue of partitions. This module distributes the work among the sources.
 
-Each source has at most one request in flight. Its page is merged into the local table before the
+Each source has at most one request in flight. Each page is merged into the local table before the
 next request is sent, which provides backpressure. Requests include the digests of the local
 replicas, as of the previous page, and a source skips data that matches them. Each source starts at
 a different position in its queue, so when a second source reaches a partition, the local replica
@@ -65,15 +65,16 @@ millisecond. Smaller pages would cost more in total. The byte limit is the large
 and the size of `GENTLE_KEYS` average records."""
 
 GENTLE_ASKED: Final = 16
-"""Maximum number of partitions per request for moves while clients are active. Each partition needs
-a digest lookup."""
+"""Maximum number of partitions per request for moves while clients are active. It is low because
+each partition needs a digest lookup."""
 
 BEGIN_S: Final = 0.1
 """The first requests after a new ring are spread over this period, because all nodes start pulling
 at that moment while clients are still switching routes."""
 
 LOOK_UP_REST_S: Final = 0.02
-"""Pause after a digest lookup while clients are active. Pulls rarely have to wait for lookups."""
+"""Pause after a digest lookup while clients are active. The pause costs little, because pulls
+rarely have to wait for lookups."""
 
 
 @attrs.define
@@ -273,13 +274,13 @@ class Pulls:
             source.queue.extend(self._wanted.void_answers(node, boot))
 
     def _source(self, node: NodeId) -> RemoteSource:
-        """Return the source for a node, creating it as unreachable if it is new."""
+        """Return the source for a node. A new source starts out as unreachable."""
         if node not in self._sources:
             self._sources[node] = RemoteSource(self._page_bytes, self._value_max)
         return self._sources[node]
 
     def _absent(self) -> AbstractSet[NodeId]:
-        """Return the disconnected or fenced sources, if recovery may finish without them."""
+        """Return the disconnected or fenced sources; empty if recovery cannot skip any source."""
         if not (self._has_journal or self._is_returning):
             return frozenset()
         return {
@@ -324,7 +325,6 @@ class Pulls:
         return min((each for each in times if each is not None), default=None)
 
     def _free_slots(self) -> int:
-        """Return how many more sources may be asked at the same time."""
         return self._sources_max - sum(each.is_busy for each in self._sources.values())
 
     def _may_be_asked(self, source: RemoteSource) -> bool:
@@ -411,7 +411,10 @@ class Pulls:
     # ------------------------------------------------------------------ replies
 
     def on_reply(self, node: NodeId, reply: TransferReply, now: float) -> TransferReply | None:
-        """Validate a reply, and return it if the caller should merge it and then call `merged`."""
+        """Return the reply for the caller to merge and then report with `merged`.
+
+        Returns None if the reply is outdated, a refusal or malformed.
+        """
         source = self._source(node)
         request = source.match_reply(reply)
         if request is None:

@@ -20,7 +20,7 @@ from cluster.core.rebalancer.source_queue import SourceQueue
 from cluster.core.values import VALUE_BYTES_MAX, BootId, NodeId
 
 ASKED_MAX: Final = 256
-"""Maximum number of partitions per request. If all digests match, one page completes them."""
+"""Maximum number of partitions per request. One page can complete them all if the digests match."""
 
 ASKED_PER_DONE: Final = 4
 """Number of partitions to request for each partition that the previous page completed."""
@@ -215,7 +215,7 @@ class RemoteSource:
         """Return the open request that a reply answers, and mark the source as responsive.
 
         Returns:
-            None if the reply is late, a duplicate or from an earlier boot.
+            The request, or None if the reply is late, a duplicate or from an earlier boot.
         """
         if not isinstance(self.state, AwaitingPage):
             return None

@@ -137,7 +137,7 @@ class ChangeDriver:
         return since is not None and now - max(since, self._began_at) >= AWAY_S
 
     def driver(self, now: float) -> NodeId:
-        """Return the change driver; empty if no change is in progress or no member is reachable."""
+        """Return the change driver; empty if there is no change, or no driver is known for it."""
         ring = self._ring
         if ring is None or not ring.is_changing:
             return ""

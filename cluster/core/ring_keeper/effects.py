@@ -1,4 +1,4 @@
-"""Effects returned by the ring keeper's core. The caller must carry them out in order."""
+"""Effects returned by the ring keeper's core. The caller must perform them in order."""
 
 from collections.abc import Sequence
 from typing import Any, TypeAlias
@@ -20,7 +20,7 @@ class RingNews:
         ring: the sender's ring.
         founding: the boot of each founder; empty if unknown.
         driver: the node that proposed the change in progress; empty if unknown or there is none.
-        skipped_epoch: the first epoch that the sender skipped as a founder.
+        skipped_epoch: the first epoch that the sender skipped as a founder; `NO_EPOCH` if none.
     """
 
     ring: RingSpec

@@ -85,14 +85,14 @@ class PeerVote:
 
 @attrs.frozen
 class _PendingChange:
-    """A change request that has not been answered yet, and its deadline."""
+    """An unanswered change request and its deadline."""
 
     wanted: RingSpec
     until: float
 
 
 def _was_decided(ring: RingSpec) -> bool:
-    """Return whether a ring was decided by consensus. A bootstrapped ring needs no propagation."""
+    """Return whether a ring was decided by consensus. Only such rings need to be propagated."""
     return bool(ring.founded)
 
 
@@ -188,7 +188,6 @@ class RingAgreement:
         nodes: Iterable[NodeId],
         message: RingNews | RingQuery | Question | Answer,
     ) -> None:
-        """Send a message to each of `nodes` that is reachable and supports ring changes."""
         for node in nodes:
             peer = self._peers.get(node)
             if peer is not None and peer.changes_ring:
@@ -264,8 +263,8 @@ class RingAgreement:
     def _may_adopt_decided(self) -> bool:
         """Return whether all reachable members have accepted the ring, or `READY_S` has passed.
 
-        The first call for a ring starts the wait. A member that has accepted the ring can switch to
-        it immediately. This matters because requests stall while only some owners have switched.
+        The first call for a ring starts the wait. Waiting helps because a member that has accepted
+        the ring can switch to it at once, and requests stall while only some owners have switched.
         """
         if self._decided_at is None:
             self._decided_at = self._now()
@@ -380,7 +379,7 @@ class RingAgreement:
         self._propose(begin(ring, target, removed=removed, loss=loss))
 
     def request_cancel(self, epoch: int = ANY_EPOCH) -> None:
-        """Propose to cancel the change of this epoch."""
+        """Propose to cancel the change in progress, if `epoch` is its epoch or `ANY_EPOCH`."""
         ring = self._ring_to_change()
         if epoch not in (ANY_EPOCH, ring.epoch):
             raise ChangeRefusedError(f"the change of epoch {epoch} has ended")
@@ -395,7 +394,7 @@ class RingAgreement:
 
     @property
     def epoch(self) -> int:
-        """The epoch of the current ring in `consensus`, or `NO_EPOCH`."""
+        """The epoch of the current ring in `consensus`; `NO_EPOCH` if there is no ring yet."""
         return NO_EPOCH if self.consensus.ring is None else self.consensus.ring.epoch
 
     def _propose(self, wanted: RingSpec) -> None:

@@ -88,11 +88,11 @@ class Vote:
     ring: RingSpec | None = None
 
     def promise(self, ballot: Ballot) -> "Vote":
-        """Promise to accept no lower ballot from now on."""
+        """Return this vote with a promise to accept no ballot lower than `ballot`."""
         return self if ballot <= self.promised else attrs.evolve(self, promised=ballot)
 
     def accept(self, ballot: Ballot, ring: RingSpec) -> "Vote":
-        """Accept a ring, unless a higher ballot was promised."""
+        """Return a vote that accepts `ring`, or this vote if it has promised a higher ballot."""
         return self if ballot < self.promised else Vote(ballot, ballot, ring)
 
 
@@ -243,7 +243,11 @@ class RingConsensus:
         return self._reported != self.vote
 
     def vote_row(self) -> Sequence[Any]:
-        """Return the ring and vote to save to the journal; empty if the vote may be incomplete."""
+        """Return the ring and vote to save to the journal.
+
+        The row is empty if this node has no journal or knows no ring. It is also empty if the node
+        is unconfirmed and loaded no vote from disk, because its vote may then be incomplete.
+        """
         known = self._loaded if self.ring is None else (self.ring, self.vote)
         if known is None or not self._saves_votes:
             return ()
@@ -286,7 +290,7 @@ class RingConsensus:
         )
 
     def note_boot(self, node: NodeId, boot: BootId) -> None:
-        """Record a member's boot, and discard the votes from its earlier boots."""
+        """Record a member's latest boot, and discard the votes from its earlier boots."""
         is_known = node in self.boots and boot <= self.boots[node]
         if is_known or node not in self._everyone():
             return
@@ -368,7 +372,7 @@ class RingConsensus:
 
     @property
     def is_preempted(self) -> bool:
-        """Whether a higher ballot has been seen. If so, the caller backs off and calls `retry`."""
+        """Whether a ballot above the proposal's was seen, so the caller must back off and retry."""
         return self.proposal is not None and self.highest > self.proposal.ballot
 
     def retry(self) -> None:

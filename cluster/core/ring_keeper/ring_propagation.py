@@ -16,7 +16,7 @@ from cluster.core.values import NodeId
 
 
 class RingPropagation:
-    """The epochs that other nodes have reported. A bootstrapped ring needs no propagation."""
+    """Tracks the ring epoch that each other node has reported."""
 
     def __init__(self, own: NodeId) -> None:
         """Start without a ring."""
@@ -38,7 +38,11 @@ class RingPropagation:
         self._epochs.pop(node, None)
 
     def lacking(self, reachable: Iterable[NodeId]) -> list[NodeId]:
-        """Return the reachable nodes that have not reported the current ring."""
+        """Return the reachable nodes that have not reported the current ring.
+
+        The list is empty if there is no ring, or the ring is the first one, which is not decided by
+        consensus and needs no propagation.
+        """
         ring = self._ring
         if ring is None or not ring.founded:
             return []

@@ -119,12 +119,12 @@ class RingTracker:
 
     @property
     def epoch(self) -> int:
-        """The epoch of the view, or `NO_EPOCH`."""
+        """The epoch of the view; `NO_EPOCH` if there is no view yet."""
         return NO_EPOCH if self.view is None else self.view.epoch
 
     @property
     def digest(self) -> int:
-        """The digest of the view, or 0."""
+        """The digest of the view; 0 if there is no view yet."""
         return 0 if self.view is None else self.view.digest
 
     @property
@@ -378,7 +378,7 @@ class RingTracker:
         return ""
 
     def _bootstrap_if_complete(self) -> RingView | None:
-        """Bootstrap a ring from the members met so far, once their number is as expected.
+        """Bootstrap and return a ring once the expected members have met and know no other node.
 
         Returns None if it is too early or this node already has a ring. Also returns None if
         another node has a ring, because this node will adopt that one.
@@ -393,13 +393,12 @@ class RingTracker:
         return self._begin(tuple(self._met.values()))
 
     def _begin(self, members: tuple[RingMember, ...]) -> RingView:
-        """Create the first ring from these members."""
         self.view = RingView(FIRST_EPOCH, members, self._virtual_nodes, self._replication_factor)
         self.founding = {member.id: self._boots[member.id] for member in members}
         return self.view
 
     def _update_addresses(self, before: RingView | None = None) -> RingView | None:
-        """Update the view with the addresses that members reported; return None if unchanged.
+        """Apply the addresses that members reported; return the new view, or None if none changed.
 
         Addresses that are still unknown are taken from the previous view, `before`.
         """
@@ -421,8 +420,8 @@ class RingTracker:
     def _config_mismatch(self, member: RingMember) -> str | None:
         """Describe how a node's configuration differs from the ring, which takes precedence.
 
-        Returns None if there is no difference. Also returns None after the first ring change,
-        because weights are then managed through ring changes and may differ on purpose.
+        Returns None if there is no ring or no difference. Also returns None after the first ring
+        change, because weights are then managed through ring changes and may differ on purpose.
         """
         view = self.view
         if view is None or view.founded:  # `founded` is set only on rings after the first

@@ -107,7 +107,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self.settled(ctx)
 
     def receive(self, ctx: _Context, message: FailureDetectorMessage) -> None:
-        """Pass a message to the core, and carry out its output."""
+        """Pass a message to the core, and perform the actions that the core requests."""
         match message:
             case SwimHeard():
                 self._on_heard(ctx, message)
@@ -142,13 +142,12 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
                 assert_never(message)
 
     def settled(self, ctx: _Context) -> None:
-        """Set the timer for the next probe or deadline."""
+        """Schedule a wake-up for the next probe or deadline."""
         self._timer.set(ctx, self._wake_at)
 
     # ------------------------------------------------------------------ incoming messages
 
     def _on_heard(self, ctx: _Context, heard: SwimHeard) -> None:
-        """Pass the messages of another detector to the core."""
         now = ctx.now()
         wall_ms = self._node.environment.wall_ms()
         for message in heard.messages:

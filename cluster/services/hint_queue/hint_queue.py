@@ -99,7 +99,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
         self.settled(ctx)
 
     def receive(self, ctx: _Context, message: HintQueueMessage) -> None:
-        """Pass a message to the core. `settled` carries out the resulting actions."""
+        """Pass a message to the core. `settled` performs the actions that the core requests."""
         match message:
             case Missed():
                 self._on_missed(ctx, message)
@@ -130,7 +130,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
                 assert_never(message)
 
     def settled(self, ctx: _Context) -> None:
-        """Run the work that is due, carry out the core's output and set the timer."""
+        """Run due work, perform the actions that the core requests, and schedule the next tick."""
         self._hints.tick(ctx.now())
         output = self._hints.take_output()
         self._send_hints(ctx, output)
@@ -167,7 +167,6 @@ class HintQueue(Behaviour[HintQueueMessage]):
                 self._hints.refuse(rest.node_id, rest.keys)
 
     def _on_delivered(self, ctx: _Context, end: Delivered) -> None:
-        """Pass the outcome of a delivery to the core, and emit its span."""
         failure = NOT_REFUSED if end.ok else end.code
         now = ctx.now()
         node = self._hints.on_delivered(
@@ -185,7 +184,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
         return HintStatus(hints.count, hints.size_bytes, age_s, targets)
 
     def _on_wait(self, ctx: _Context, message: WaitDrained) -> None:
-        """Answer once a peer has no hints left. Also discard callers that have stopped waiting."""
+        """Answer once no hints are left for the given peer, or for any peer if none is given."""
         if self._hints.is_drained(message.node_id):
             ctx.answer(message, None)
             return
@@ -229,7 +228,6 @@ class HintQueue(Behaviour[HintQueueMessage]):
             refs.anti_entropy.tell_control(held)
 
     def _record(self, ctx: _Context, output: HintOutput) -> None:
-        """Record the output's counts in the log, metrics and trace."""
         for reason in output.counts.dropped:
             text = f"hints are dropped ({reason}): see `hints_dropped`"
             self._node.log("warning", f"{text}; comparisons of replicas will repair the difference")
@@ -255,7 +253,6 @@ class HintQueue(Behaviour[HintQueueMessage]):
                 anti_entropy.tell_control(MarkDirty(node, tuple(partitions)))
 
     def _answer_drained(self) -> None:
-        """Answer the callers whose peers have no hints left, and keep the others waiting."""
         waiting = self._waiting
         self._waiting = []
         for node, reply in waiting:

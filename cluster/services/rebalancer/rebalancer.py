@@ -164,7 +164,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
                 assert_never(message)
 
     def settled(self, ctx: _Context) -> None:
-        """Send the requests that are due now, and set the timer for the next ones."""
+        """Send the requests that are due now, and schedule a wake-up for the next ones."""
         now = ctx.now()
         for node, request in self._pulls.requests(now):
             self._send_request(node, request)
@@ -181,7 +181,6 @@ class Rebalancer(Behaviour[RebalancerMessage]):
     # ------------------------------------------------------------------ partitions to pull
 
     def _on_pull_partitions(self, ctx: _Context, message: PullPartitions) -> None:
-        """Replace the set of partitions to pull."""
         view = message.view
         was_idle = not self._pulls.unpulled_count
         is_new_attempt = message.attempt != self._attempt
@@ -247,7 +246,6 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             self._report_complete(ctx)
 
     def _report_complete(self, ctx: _Context) -> None:
-        """Record in the metrics, log, trace and spans that this node has all its replicas."""
         took_s = ctx.now() - self._began_at
         self._metrics.seconds.observe(took_s)
         keys = self._pulls.counters.keys - self._keys_before
@@ -276,7 +274,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         self._node.announce(ctx, "error", text, kind="loss")
 
     def _left_s(self) -> float:
-        """Estimate the seconds left. Computed on demand, so the estimate grows if pulls stall."""
+        """Estimate the seconds left from the average pace so far; 0 until a partition completes."""
         left = self._pulls.unpulled_count
         done = self._total - left
         took_s = self._node.environment.now() - self._began_at
@@ -285,7 +283,6 @@ class Rebalancer(Behaviour[RebalancerMessage]):
     # ------------------------------------------------------------------ pages
 
     def _send_request(self, source: str, request: TransferRead) -> None:
-        """Send a page request to its source, directly or through the source's relay."""
         header = self._ring.header
         relay = self._pulls.relay_of(source)
         if relay is None:
@@ -330,7 +327,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             self._pulls.learn_roots(message.roots, message.sums)
 
     def _on_merged(self, ctx: _Context, message: PageMerged) -> None:
-        """Tell the core whether a page was merged, and submit the partitions that it completes."""
+        """Tell the core whether a page was merged, and submit partitions that may be complete."""
         node = self._merging.pop(message.token, None)
         if node is None:
             return  # the merge was requested before pulling started over or this actor crashed

@@ -39,7 +39,7 @@ class IdleWarning:
         self._has_warned = False
 
     def follow(self, view: RingView, address: str, *, is_confirmed: bool) -> None:
-        """Warn if this ring leaves the node without keys.
+        """Warn once if the node is outside this ring, unless it is about to join.
 
         Args:
             view: the node's current ring.

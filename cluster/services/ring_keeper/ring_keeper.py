@@ -128,11 +128,11 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._exit_waiters: Final[list[Reply[None]]] = []
 
     async def started(self, ctx: _Context) -> None:
-        """Ask for the address, the ring and the peers that were published before."""
+        """Ask other actors to republish the node's address, ring, peers and saved state."""
         self._request_state(ctx)
 
     def receive(self, ctx: _Context, message: RingKeeperMessage) -> None:
-        """Pass a message to the core, and carry out its output."""
+        """Pass a message to the core, and perform the actions that the core requests."""
         core = self._core
         match message:
             case Bound():
@@ -190,7 +190,6 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
     # ------------------------------------------------------------------ startup
 
     def _request_state(self, ctx: _Context) -> None:
-        """Request the address, the ring in use, the peers and the saved state."""
         refs = self._node.refs
         refs.front_door.tell_control(Republish(ctx.ref))
         refs.replicator.tell_control(Republish(ctx.ref))
@@ -213,7 +212,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
     def _log_waiting(self, ctx: _Context) -> None:
         """Log why the node still has no ring or is not confirmed.
 
-        The node cannot name founders that it has not met, so the warning lists the known ones.
+        Without a ring, the warning lists the nodes met so far, as the missing founders are unknown.
         """
         consensus, tracker = self._core.consensus, self._tracker
         if consensus.confirmed:
@@ -320,7 +319,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._node.log("warning", text)
 
     def _on_met(self, message: MemberMet) -> None:
-        """Pass a member's introduction to the core, which may then bootstrap the ring."""
+        """Validate a member's introduction and pass it to the core, which may bootstrap a ring."""
         entry = message.entry
         try:
             member = RingMember(entry.id, entry.address, entry.weight, entry.zone)
@@ -374,7 +373,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._peers.send(send.node, Outgoing(header_of(send.ring), [message], urgent=True))
 
     async def _place(self, ctx: _Context, ring: RingSpec) -> None:
-        """Compute a ring's owners in slices; `placement` caches the result."""
+        """Compute a ring's owners in slices, so that they are cached when the ring is adopted."""
         await run_in_slices(RingView.making(ring))
         ctx.ref.tell_control(_Placed(ring.digest))
 
@@ -419,7 +418,6 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             self._warn_of_size_mismatch(view)
 
     def _describe(self, view: RingView) -> str:
-        """Return the log line for a new ring."""
         members = ", ".join(member.id for member in view.members)
         text = f"ring of epoch {view.epoch}, digest {view.digest:016x}: {members}"
         if view.is_changing:
@@ -443,7 +441,6 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             )
 
     def _report_void(self, ctx: _Context, view: RingView) -> None:
-        """Count, log and trace each member that has become void, or has returned."""
         for member in sorted(view.void - self._void):
             self._metrics.voided.value += 1
             text = void_text(member)
