@@ -14,7 +14,6 @@ from chaos.history.violation import (
     BOUNDED_QUEUES,
     FENCING,
     LIVENESS,
-    NO_INVENTED_VALUE,
     PLANNED_SHARES,
     REGULAR_READS,
 )
@@ -81,14 +80,14 @@ async def only_n3_saves(world):
         await world.sleep(SAVED_S)
 
 
-@shows_on_disks({bugs.late_disks_keep_their_writes: NO_INVENTED_VALUE})
+@shows_on_disks({bugs.late_disks_keep_their_writes: REGULAR_READS})
 async def test_the_only_disk_with_a_write_returns_late(world):
     await only_n3_saves(world)
     await outage(world, victim="n3", fate=LATE)
     await world.settle(timeout=20, idle_s=0)
 
 
-@shows_on_disks({bugs.loaded_replicas_are_given_at_once: NO_INVENTED_VALUE})
+@shows_on_disks({bugs.loaded_replicas_are_given_at_once: REGULAR_READS})
 async def test_the_late_disk_meets_an_empty_node_first(world):
     await only_n3_saves(world)
     await outage(world, victim="n3", fate=LATE, emptied="n2")
