@@ -181,7 +181,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
             now = ctx.now()
             self._time.now = now
             self._time.wall_ms = self._node.environment.wall_ms(now)
-        # A `ClientBatch` may consist only of direct reads, which change nothing. `clients.serve`
+        # A `ClientBatch` may consist only of direct reads, which change nothing. `serve`
         # therefore calls `_before_change` itself when needed.
         if type(message) is not ClientBatch:
             self._before_change()

@@ -11,7 +11,6 @@ from chaos.history.violation import (
     DURABILITY,
     FENCING,
     LIVENESS,
-    NO_INVENTED_VALUE,
     PLANNED_SHARES,
     REGULAR_READS,
 )
@@ -47,7 +46,7 @@ def words_of(plan):
         (disk_bugs.one_clock_expires_values, {"ahead"}, DURABILITY),
         (disk_bugs.late_disks_keep_their_writes, {"late"}, DURABILITY),
         (disk_bugs.nothing_is_synced, {"outage"}, DURABILITY),
-        (disk_bugs.loaded_replicas_are_given_at_once, {"emptied"}, NO_INVENTED_VALUE),
+        (disk_bugs.loaded_replicas_are_given_at_once, {"emptied"}, REGULAR_READS),
         (disk_bugs.failed_writes_keep_their_room, {"full_disk"}, BOUNDED_QUEUES),
         (disk_bugs.copies_trust_their_disks, {"clone"}, REGULAR_READS),
     ],
