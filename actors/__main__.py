@@ -186,7 +186,7 @@ def _show(args: argparse.Namespace) -> int:
 
 
 def _show_handlers(args: argparse.Namespace) -> int:
-    """Show the handlers for `--chain`. Without it, list the background work that has an id."""
+    """Show the handlers for `--chain`, or list recent background work and its trace ids."""
     errors: list[str] = []
     warnings: list[str] = []
     with ExitStack() as stack:

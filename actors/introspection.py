@@ -37,7 +37,8 @@ class ActorTree:
     None if the actor is idle, working, asking another actor, or suspended only by `suspend_all`.
     """
     recent_delays: int = 0
-    """Stalls of at least 0.25 s in the last 30 s. Slow handlers count if `on_slow` is set."""
+    """The number of stalls of at least 0.25 s in the last 30 s. It includes slow handlers if
+    `on_slow` is set."""
     handled: int
     refused: int
     """Messages rejected by the full mailbox."""

@@ -149,7 +149,7 @@ class _Crossings:
         self._arrived: Final[dict[tuple[int, str, str], tuple[float, str]]] = {}
 
     def add(self, entry: Entry, place: str) -> None:
-        """Keep the earliest time at which a message was sent, or arrived, between two places."""
+        """Record a send or an arrival, keeping the earliest per subject, sender and receiver."""
         record = entry[RECORD]
         kind = record[KIND]
         here = place if kind in HOP_KINDS or record[ACTOR].startswith("/") else _CLIENT

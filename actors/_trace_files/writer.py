@@ -70,8 +70,8 @@ class TraceWriter:
         Args:
             path: The file, which `run` overwrites.
             trace: The log to copy.
-            sample: The fraction of trace ids and other messages to write. Slow and failed calls are
-                always written.
+            sample: The fraction of trace ids to write. Messages without one are sampled at the same
+                rate. Slow and failed calls are always written.
             buffer_max: Maximum buffered records.
             file_bytes_max: Maximum file size.
             threads: Write in a thread, so that a slow disk cannot block actors. Pass False in

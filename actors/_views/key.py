@@ -162,7 +162,7 @@ class _LinkedCalls:
 
     def join(self, events: Sequence[KeyHistoryRow], chains: set[int]) -> list[KeyHistoryRow]:
         """Add call details to a key's events, and return new rows for calls without an event."""
-        # A port sends requests under its node's name, so only call records identify the client.
+        # A Redis port uses its node's name in requests, so only call records identify the client.
         clients: dict[int, set[str]] = {}
         for event in events:
             end = self._ends.get(event.chain)

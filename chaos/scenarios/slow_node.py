@@ -10,7 +10,7 @@ NODES = 3
 
 
 async def scenario(world: World) -> None:
-    """Make n2 lag by 0.3 s for 12 s, then also n1 by 0.8 s."""
+    """Make n2 lag by 0.3 s. After 12 s, make n1 lag by 0.8 s as well."""
     async with world.workload(clients=5, keys=20, rate=80):
         await world.sleep(2)
         first = world.lag("n2", ms=300)

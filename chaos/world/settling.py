@@ -66,7 +66,7 @@ POLL_S: Final = 0.5
 OPERATION_S: Final = 5.0
 """Seconds that an operation may take in a healthy cluster."""
 CALM_S: Final = 2.0
-"""Seconds that the messages caused by the last request take to die down."""
+"""Seconds to wait after the last request for the resulting traffic to stop."""
 REPAIR_S: Final = 5.0
 """Seconds allowed for read repair to complete."""
 PROBES_MAX: Final = 2_000

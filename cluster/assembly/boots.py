@@ -347,7 +347,7 @@ def _certificates(config: Config) -> Certificates | None:
 
 
 def _read_certificates(certificates: Certificates) -> Callable[[], None]:
-    """Reload the certificate files; see `Certificates.read`."""
+    """Reread the certificate files, and return a function that applies them."""
     activate = certificates.read()
     _warn_if_exposed(certificates.files)
     return activate

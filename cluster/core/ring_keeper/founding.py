@@ -41,7 +41,7 @@ class FoundingOptions:
 
     @property
     def founders(self) -> int:
-        """The number of members that found the cluster together, or `NO_FOUNDERS`."""
+        """The number of members needed to bootstrap the cluster, or `NO_FOUNDERS`."""
         if self.bootstrap_expect is not None:
             return self.bootstrap_expect
         return NO_FOUNDERS if self.has_seeds else 1
