@@ -109,8 +109,8 @@ def headlines():
     return {
         "times the throughput of Redis": ratios["calls per second, saturated"],
         "calls per second when": ours["calls per second, saturated"],
-        "times Redis' throughput": round(near["shared, one host"], 1),
-        "on two.": round(near["shared, two hosts"], 1),
+        "times Redis' throughput": near["shared, one host"],
+        "on two.": near["shared, two hosts"],
         "times as long": round(ratios["read, median latency in ms"]),
         "times as much server CPU": round(ratios["server CPU per call, in µs"]),
         "times as many Celery tasks": jobs["Celery tasks"],
