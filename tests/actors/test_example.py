@@ -1,6 +1,7 @@
 """The example in the package's docstring works as described."""
 
 import inspect
+import re
 import subprocess
 import sys
 
@@ -12,7 +13,7 @@ from actors.__main__ import main
 
 @pytest.mark.slow
 def test_the_first_example_runs_and_leaves_a_trace(tmp_path, capsys):
-    source = inspect.getdoc(actors).partition("::\n")[2].partition("\n\nInside,")[0]
+    source = re.search(r"::\n((?:    .*\n|\n)+)", inspect.getdoc(actors))[1]
     script = tmp_path / "shop.py"
     script.write_text(inspect.cleandoc(source))
     done = subprocess.run(
