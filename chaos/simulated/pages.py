@@ -9,6 +9,7 @@ from chaos.simulated.watch import behaviour_of
 from chaos.world.base import HeldPages
 from cluster.core.storage import record as records
 from cluster.errors import InternalError
+from cluster.redis.core.ordered.leading.leader import _Term
 from cluster.redis.core.ordered.storing import page_prefix
 from cluster.redis.core.ordered.tree import EMPTY, PageCache
 from cluster.redis.messages import ReadHead, ReadPages
@@ -70,22 +71,21 @@ async def held_pages(lives: list[Life], database: int) -> HeldPages:
         for key in _page_keys(life, prefix)
         if key.removeprefix(prefix)[:page_id_bytes] not in used
     ]
-    return HeldPages(missing, unused, any(_has_checkpoint_ahead(each, database) for each in lives))
+    terms = [term for life in lives if (term := _term_of(life, database))]
+    # Changes that the tree still lacks do not imply a checkpoint. They stay indefinitely if they
+    # are only answers to polls, or if the database has no leader.
+    trees = [term._tree for term in terms]  # noqa: SLF001
+    has_checkpoint_ahead = any(x.is_running or x._changed_at < inf for x in trees)  # noqa: SLF001
+    upkeep_at_s = min((term._upkeep_at for term in terms), default=inf)  # noqa: SLF001
+    return HeldPages(missing, unused, has_checkpoint_ahead, upkeep_at_s)
 
 
-def _has_checkpoint_ahead(life: Life, database: int) -> bool:
-    """Whether this node leads the database, and has begun or planned a checkpoint.
-
-    Changes that the tree still lacks are no sign of that. They stay for good if they are only
-    answers to polls, or if the database has no leader.
-    """
+def _term_of(life: Life, database: int) -> _Term | None:
+    """Return the node's current term as the leader of a database, or None if it does not lead."""
     actor = behaviour_of(life, "ordered", OrderedActor)
     sender = None if actor is None else actor._used.get(database)  # noqa: SLF001
     leader = None if sender is None else sender.leader
-    if leader is None or leader.has_ended or leader._term is None:  # noqa: SLF001
-        return False
-    tree = leader._term._tree  # noqa: SLF001
-    return tree.is_running or tree._changed_at < inf  # noqa: SLF001
+    return None if leader is None or leader.has_ended else leader._term  # noqa: SLF001
 
 
 async def _ask(life: Life, request: ReadHead | ReadPages) -> Any:

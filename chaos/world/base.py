@@ -79,11 +79,13 @@ class HeldPages:
         missing: pages that the commit references but that cannot be read.
         unused: replicas of pages that the commit does not reference.
         has_checkpoint_ahead: whether the leader still has to write a checkpoint.
+        upkeep_at_s: when the leader next looks for expired keys; infinite if it has no such plan.
     """
 
     missing: list[str]
     unused: list[str]
     has_checkpoint_ahead: bool
+    upkeep_at_s: float
 
 
 @attrs.frozen(order=True)

@@ -16,6 +16,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from functools import partial
 from itertools import cycle, product
+from math import inf
 from typing import Any, Final
 
 import attrs
@@ -44,7 +45,7 @@ from chaos.history.violation import (
     QUEUES,
     Violation,
 )
-from chaos.world.base import CRASHED
+from chaos.world.base import CRASHED, HeldPages
 from chaos.world.faults import Faults
 from cluster.core.reserved_keys import DATABASES
 from cluster.environment import random_stream
@@ -69,6 +70,10 @@ SWEPT_S: Final = 40.0
 """Seconds within which unreferenced pages must be removed."""
 SWEEP_S: Final = 3.0
 """Seconds that a sweep takes in a healthy cluster."""
+IDLE_BEGINS_S: Final = 5.0
+"""Upper bound on the seconds between the check of pages and the start of the idle check."""
+EXPIRY_WAITS: Final = 2
+"""Maximum number of waits for expiring keys, so that endless upkeep still fails the idle check."""
 PUT_BACK_S: Final = 2 * queues.PUT_BACK_S + UNREACHABLE_AFTER_S
 """Seconds within which pops must be undone, not counting clock errors. This includes the time that
 TCP keep-alive needs to detect that a worker has gone.
@@ -312,10 +317,11 @@ class Transacting(Faults):
         text = f"database {used.keys.database} does not work {why}"
         self.found([Violation(LIVENESS, text, at_s=self.now_s())])
 
-    async def _ordered_settle(self, timeout_s: float, *, until_idle: bool) -> None:
+    async def _ordered_settle(self, timeout_s: float, idle_s: float) -> None:
         """Run the checks that the module docstring lists.
 
-        With `until_idle`, also wait for the leader to write its last checkpoint.
+        If an idle check of `idle_s` follows, also wait for the leaders' last checkpoints, and for
+        keys that would expire during that check. They expire late if clocks were set back.
         """
         if not self._used or not await self.demand_transactions(within_s=timeout_s):
             return
@@ -329,11 +335,24 @@ class Transacting(Faults):
             except ClusterError as error:
                 self._report_broken(used, f"at rest: {error}")
         self._healthy_span = began_s, self.now_s()
+        known = len(self.violations)
+        for _ in range(EXPIRY_WAITS):
+            wait_s = await self._check_all_pages(until_idle=bool(idle_s)) - self.now_s()
+            if not idle_s or wait_s > IDLE_BEGINS_S + idle_s or len(self.violations) > known:
+                return
+            await trio.sleep(max(0.0, wait_s) + SWEEP_S)
+        await self._check_all_pages(until_idle=True)
+
+    async def _check_all_pages(self, *, until_idle: bool) -> float:
+        """Check the pages of each database, and return the earliest `HeldPages.upkeep_at_s`."""
+        upkeep_at_s = inf
         for database, used in self._used.items():
             try:
-                await self._check_pages(database, until_idle=until_idle)
+                held = await self._check_pages(database, until_idle=until_idle)
+                upkeep_at_s = min(upkeep_at_s, held.upkeep_at_s)
             except ClusterError as error:
                 self._report_broken(used, f"for a reader of its pages: {error}")
+        return upkeep_at_s
 
     async def _check_at_rest(self, used: _Used) -> None:
         """Wake the blocked clients, check the order in which pops are served, and read all keys."""
@@ -431,7 +450,7 @@ class Transacting(Faults):
             text = f"the client that blocks on {queue} did not get the element that was pushed."
             self.found([Violation(QUEUES, text, at_s=self.now_s())])
 
-    async def _check_pages(self, database: int, *, until_idle: bool) -> None:
+    async def _check_pages(self, database: int, *, until_idle: bool) -> HeldPages:
         """Sweep until no unused page is left, and report pages that are missing or stay unused."""
         deadline_s = self.now_s() + SWEPT_S
         while True:
@@ -450,6 +469,7 @@ class Transacting(Faults):
             unused = counted(len(held.unused), "page")
             text = f"{text} does not need {unused}, such as {held.unused[0]}."
             self.found([Violation(PAGES_REMOVED, text, at_s=self.now_s())])
+        return held
 
     def _check_transactions(self, *, is_undisturbed: bool = False) -> None:
         transactions = self.recorded

@@ -115,7 +115,7 @@ class Settling(Transacting):
             await self.hints_drained(timeout)
             await self._check_agreement(own_keys, timeout)
             await self._record_shares()
-            await self._ordered_settle(timeout, until_idle=bool(idle_s))
+            await self._ordered_settle(timeout, idle_s)
             await self._check_redis_ports()
             if idle_s:
                 await self._check_idle_silence(idle_s)

@@ -11,6 +11,7 @@ from chaos.simulated import watch
 from chaos.world.ordered import SWEPT_S
 from chaos.world.settling import skipped_checks
 from cluster.errors import ClusterError
+from tests.cli.backups.test_ordered import call
 
 CALLS_GO_ON = "idle silence: clients were still making calls"
 REDIS = {"resp": "0.0.0.0:6379"}
@@ -169,6 +170,18 @@ def test_an_assertion_beside_the_scenario_fails_the_run(place):
 
     run = play(scenario, nodes=1)
     assert (run.verdict, "the sum is wrong" in run.error) == (Verdict.FAILED, True)
+
+
+@pytest.mark.slow
+def test_settle_waits_for_an_ordered_key_that_would_expire_during_the_idle_check():
+    async def scenario(world):
+        async with world.transactions(rate=10, clients=1):
+            await world.sleep(1)
+        await call(world.cluster, ["set", "brief", 1, "ex", 30])
+        await world.settle(idle_s=20)
+
+    run = play(scenario, **REDIS)
+    assert run.verdict is Verdict.HELD, (run.error, run.violations)
 
 
 @pytest.mark.slow
