@@ -5,7 +5,8 @@ writes, the digests are not updated. They become *stale* and are rebuilt later.
 
 None of this runs on the request path. Queries are queued, and the stale digests that they need are
 rebuilt in slices of about 1 ms, between other messages. Deleted and expired records are checked for
-purging periodically. No timer runs as long as few records change and there is nothing to purge.
+purging periodically. While few records change, no timer runs unless there are tombstones, expiring
+records or retired registers.
 """
 
 from collections import deque
@@ -220,7 +221,6 @@ class DigestAnswers:
     # ------------------------------------------------------------------ rebuilding and purging
 
     def _note_new_markers(self) -> None:
-        """Register new tombstones and expiring records for purging."""
         self.purge.note_new_markers(self._time.wall_ms)
 
     def check_burst(self, ctx: Context[DigestTimer]) -> None:
@@ -257,9 +257,9 @@ class DigestAnswers:
             self._purge_timer.set_after(ctx, self._purge_interval_s())
 
     def _is_disk_behind(self) -> bool:
-        """Whether the journal is so far behind that a crash could bring back deleted keys.
+        """Whether the journal is too far behind for any owner to purge tombstones.
 
-        While it is, no owner may purge tombstones.
+        If a tombstone were purged now, a crash of this node could bring back the deleted key.
         """
         return self._journal is not None and self._journal.is_behind(self._node.environment.now())
 
@@ -358,7 +358,7 @@ class DigestAnswers:
         return self._table.digests.refresh(asked.partitions, work_max)
 
     def _validate(self, asked: _QueuedQuery) -> Iterator[int]:
-        """Validate a query against the ring. Return the partitions it needs, or none if refused."""
+        """Validate a query, and return the partitions that it needs. A refused query needs none."""
         view = self._responder.view
         asked.view = view
         question = asked.question
@@ -373,7 +373,7 @@ class DigestAnswers:
         return iter(self._responder.needs(asked.asker, question))
 
     def _answer_to(self, asked: _QueuedQuery) -> DigestReply | RecordsReply | list[int]:
-        """Build the answer to a query. `GetDigests` gets all roots, or one partition's leaves."""
+        """Build a query's answer. For `GetDigests`, return all roots or one partition's leaves."""
         question = asked.question
         if not isinstance(question, GetDigests):
             return self._responder.answer(asked.asker, question, asked.refused)

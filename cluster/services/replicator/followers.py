@@ -28,8 +28,8 @@ FOLLOWERS_PER_SLICE: Final = 20
 PAUSE_S: Final = 0.01
 """Minimum pause between slices."""
 PAUSE_PER_FOLLOWER_S: Final = 0.001
-"""Pause for each invalidation sent in a slice. Even under heavy load, the pause is at least seven
-times as long as the sending."""
+"""Pause for each invalidation sent in a slice. This is about seven times as long as it takes to
+send an invalidation under a heavy write load."""
 IDLE_PAUSE_S: Final = 0.05
 """Polling interval while there are no changes."""
 

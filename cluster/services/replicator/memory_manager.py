@@ -101,7 +101,7 @@ class MemoryManager:
         ).labels()
 
     def _register_metrics(self, registry: Registry, table: RecordTable) -> None:
-        """Register the memory and eviction metrics, which exist even without a limit."""
+        """Register the memory and eviction metrics, even on a node without a memory limit."""
         memory_limit = self._memory_limit
         evictor = self.evictor
         registry.gauge(

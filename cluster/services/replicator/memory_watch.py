@@ -130,7 +130,7 @@ class MemoryWatch:
             self._warn(text, "finds its memory running out")
 
     def _charge_overhead(self, limit: MemoryLimit, resident_bytes: int) -> None:
-        """Count the process's unplanned memory overhead against the limit, and warn once."""
+        """Leave less room for records as the process nears its planned memory, and warn once."""
         limit.count_waste(resident_bytes)
         if limit.wasted and not self._has_warned:
             self._has_warned = True

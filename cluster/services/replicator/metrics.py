@@ -131,7 +131,7 @@ class ReplicatorMetrics:
         self._misses.value += len(records) - hits
 
     def finished(self, done: PendingRequest, outcome: str, wall_ms: int) -> None:
-        """Count one answered request, and add it to the slow list if it qualifies."""
+        """Count one answered request, and add it to the slow list if it is among the slowest."""
         if done.op == GET and not done.keys[0].startswith(RESERVED_PREFIX):
             records = done.records
             if done.failures:  # a key that failed is neither a hit nor a miss

@@ -532,7 +532,7 @@ class ReplicaRecovery:
             )
 
     def _report_superseded(self, ctx: Context[RecoveryTimer], peer: str) -> None:
-        """Log that local replicas were discarded in favour of a peer's."""
+        """Log that local replicas were discarded because a peer has superseded them."""
         text = (
             f"{peer} has continued without the last writes of this node: its replicas of these "
             "partitions are pulled again, so that those writes do not come back"
@@ -554,7 +554,7 @@ class ReplicaRecovery:
         self._plan_freeing(ctx)
 
     def settled(self, ctx: Context[RecoveryTimer]) -> None:
-        """Send or schedule the reports to peers, after a batch that has left reports pending."""
+        """At the end of a batch, send or schedule any pending reports to peers."""
         announcer = self.recovery.announcer
         announcer.refresh()
         self._save_soon()

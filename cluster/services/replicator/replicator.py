@@ -93,7 +93,7 @@ from cluster.services.replicator.replica_recovery import ReplicaRecovery
 
 
 class _Phase(Enum):
-    """The phase of the current batch of messages. It only moves forward until `settled` runs."""
+    """The phase of the current batch. It moves only forward, and `settled` resets it to IDLE."""
 
     IDLE = auto()
     """No message has been handled yet, so `BatchTime` still refers to the previous batch."""
@@ -143,10 +143,10 @@ class Replicator(Behaviour[ReplicatorMessage]):
     batch_s = FINISHING_S / IDLE_WAITS
     """The time limit for one batch of messages.
 
-    The ports start a new cycle of client work after at most `IDLE_WAITS` passes of the event loop.
-    With this limit, the replicator has by then either finished the previous cycle, or taken so long
-    that the ports make the next cycle smaller. With shorter batches, a flood of client requests
-    would pile up in the replicator's mailbox, ahead of peer messages."""
+    A busy node admits client requests in cycles (`core.identity.fair_line`), about `IDLE_WAITS`
+    event loop passes apart. With this limit, the replicator either finishes a cycle in that many
+    batches, or takes so long that the next cycle is made smaller. With shorter batches, a flood of
+    client requests would pile up in the replicator's mailbox, ahead of peer messages."""
 
     def __init__(self, node: NodeContext, coordinator: Coordinator, parts: ReplicatorParts) -> None:
         self._node: Final = node
@@ -162,7 +162,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
         self._known_boots: Final = self._routes.known_boots
         self._sent_boots = self._known_boots.as_rows()
         self._sent_positions = self._known_boots.journals.as_rows()
-        """The peer boots and journal positions that the front door has been sent."""
+        """The peer boots and journal positions that were last sent to the front door."""
         self._idle_waiters: list[Reply[None]] = []
         """Pending `WaitIdle` requests. A clean shutdown uses them to wait for all replies."""
 
@@ -325,7 +325,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
         self._phase = _Phase.IDLE
         if reached is not _Phase.CHANGING:
             self._parts.outbox.flush(ctx)
-            if self._parts.journal is not None:  # a read may wait for changes of an earlier batch
+            if self._parts.journal is not None:
+                # The reply to a read may be waiting for an earlier batch's changes to be saved.
                 self._parts.journal.answer_question(ctx)
             return
         while self._coordinator.flush():
@@ -356,7 +357,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
         journal.allow_flushes()
 
     def _before_change(self) -> None:
-        """Enter the CHANGING phase, and run the memory checks that are due before any change."""
+        """Before a batch's first change, enter the CHANGING phase and run any due memory checks."""
         if self._phase is _Phase.CHANGING:
             return
         self._phase = _Phase.CHANGING

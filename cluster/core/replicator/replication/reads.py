@@ -240,7 +240,10 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         self._fail_if_quorum_impossible(round_)
 
     def on_answer(self, round_: ReadRound, sender: NodeId, reply: NodeReply) -> bool:
-        """Count an answer, and finish the round if complete. Return whether the answer is valid."""
+        """Count an answer, and finish the round if it is complete.
+
+        Return False if the answer does not match what the sender was asked.
+        """
         if not isinstance(reply, ReplicaReadReply) or sender not in round_.asked:
             return False
         if not round_.awaits(sender) or reply.after != round_.covered(sender):
@@ -309,7 +312,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         for push in write_backs(round_, outcome, self._settings.round_bytes_max):
             self._counters.write_backs += len(push.keys)
             left_out = round_.left_out
-            # Owners are left out only while release 0.2.0 is in the cluster.
+            # `left_out` is needed only for clusters that include nodes on release 0.2.0.
             self._agenda.append(PushLeavingOut(push, left_out) if left_out else push)
         for behind, positions in outcome.repair.items():
             for position in positions:
@@ -339,7 +342,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         ]
 
     def _note_unanswered(self, round_: ReadRound) -> None:
-        """Record the time spent waiting for owners that have not answered.
+        """Remember which owners have not answered, so that their late answers can be timed.
 
         Also count the hedge as won if an owner that was asked as a hedge has answered.
         """
@@ -388,7 +391,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         self._settle(round_)
 
     def repeat(self, round_: ReadRound) -> None:
-        """Resend to owners whose answers are overdue, and ask another owner if needed."""
+        """Resend to overdue owners. Ask another owner if an answer is late or none is pending."""
         # If this node itself was busy, the delay is not the fault of its peers.
         if self._time.now <= round_.repeat_at + self._hedging.delay_s:
             self._note_missed(round_)

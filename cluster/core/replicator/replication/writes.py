@@ -13,8 +13,8 @@ stamp, which never changes. `verdict` makes these decisions, and this module exe
 * If an owner holds a LINEARIZABLE record or a promise for a key, the key leaves its round and
   continues as a register. The local replica is checked before sending, except in large rounds.
 * An ordered database writes *room keys* (`reserved_keys`) to check that the owners have memory
-  left. Such a write fails if any owner is full, because that owner would otherwise accept unlimited
-  pages. The write therefore waits for all reachable owners, until its first resend.
+  left, because owners accept the database's pages even when they are full. A write of room keys
+  fails if any owner is full, so it waits for all reachable owners, until its first resend.
 * In a stream of small writes, only the `quickest` owners get each round immediately.
 * A *delivery* sends existing records to one peer in the background.
 """
@@ -119,8 +119,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     ) -> None:
         """Add a request's records to rounds, which start with the next `flush`.
 
-        Keys fail if too few of their owners are reachable. In a set, they also fail if too few
-        owners have room.
+        Keys fail if too few of their owners are reachable. The keys of a `set` can also fail for
+        lack of memory.
 
         Args:
             request: gets one part for each round that it joins.
@@ -128,7 +128,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             records: the records by key index; not None for any index in `groups`.
             kind: whether the stamps are guessed or final; see `WriteKind`.
             origin: the reason for the write, as an `Origin`.
-            is_admitted: if true, no key fails here; for example, if an owner may have the record.
+            is_admitted: skip these checks, for example because an owner may already have a record.
             may_mix: whether keys with different owners may share a round.
         """
         if not request.size_bytes:
@@ -273,7 +273,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         indices: Sequence[int],
         records: Sequence[bytes | None],
     ) -> Sequence[int]:
-        """Return the keys that fit into the local replica, and seek room elsewhere for the rest."""
+        """Return the keys that fit into the local replica. Pass the rest to `RoomElsewhere`."""
         memory_limit = self._replicas.memory_limit
         assert memory_limit is not None, "without a limit all keys fit"
         fitting = with_room(memory_limit, request, indices, records)
@@ -562,7 +562,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._output.answer(request.session_id, early)
 
     def _is_skewed(self, stamps: Sequence[bytes]) -> bool:
-        """Advance the clock past these stamps. Return True if a stamp is too far ahead."""
+        """Return True if a stamp is too far ahead. Otherwise, advance the clock past the stamps."""
         if self._clock.observe(highest_reading(stamps), self._time.wall_ms) is None:
             return False
         self._counters.stamps_skewed += 1
@@ -721,8 +721,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     def restart(self, round_: WriteRound) -> None:
         """Send unfinished writes to the owners in the new ring, with the same stamps.
 
-        A delivery fails instead, so that its requester can retry it. A round for which no request
-        is waiting ends, and the owners that may have missed the write are reported.
+        A delivery fails instead, so that its requester can retry it. If no request is waiting for
+        the round, end the round and report the owners that may have missed the write.
         """
         if _is_delivery(round_):
             text = "may no longer own it, as the ring has changed: deliver again"

@@ -10,7 +10,7 @@ Any node can coordinate any key. The sections of `Coordinator` follow the path o
 4. `_follow_agenda` executes the follow-ups.
 5. When the last part closes, `_end_stage` answers the request or starts its next stage.
 
-    set, delete       WRITING, or ASKING_FIRST if an owner is not healthy     `writes`
+    set, delete       WRITING, or ASKING_FIRST if an owner is not healthy  `writes`
     get               READING                                              `reads`
     touch, expire     READING_VALUES, then WRITING_EXPIRIES                `reads`, `expiries`
     add at QUORUM     READING_GAPS, then FILLING                           `reads`, `fills`
@@ -339,10 +339,11 @@ class Coordinator:
         parts.writes.submit(pending, groups, records, WriteKind.GUESS)
 
     def _can_stamp_locally(self, reading: int, groups: Iterable[int]) -> bool:
-        """Whether this node is a voting owner of all keys, and `reading` is high enough.
+        """Whether `reading` can be the final stamp of a write at ONE, without asking any peer.
 
-        No owner may be recovering or changing. The reading must exceed the stamps of all writes
-        taken over from the direct path, which may be ahead of the local clock.
+        This node must be a voting owner of every key, and no owner may be recovering or changing.
+        `reading` must also exceed the stamps of all writes taken over from the direct path, which
+        may be ahead of the local clock.
         """
         routes = map(self.routes.route, groups)
         return reading > self._taken_over and all(each.local and each.is_stable for each in routes)
@@ -351,7 +352,7 @@ class Coordinator:
         """Whether a write must ask a group's owners for their stamps instead of guessing.
 
         The write must ask if an owner is unreachable, recovering or being replaced, or has
-        recently refused a message, unless too few owners are available for it to succeed.
+        recently refused a message. If too few owners are available, the write fails without asking.
         """
         route = self.routes.route(group)
         if self.replicas.is_disk_stuck:  # the local replica must not vote on reserved keys
@@ -661,8 +662,8 @@ class Coordinator:
         if request.failures:
             self._count_failure(request.outcome)
         is_get = request.op == GET
-        # A get checks expiry against its start time, because a TTL may have been extended since the
-        # records were read.
+        # For a get, check expiry against the time when the request started, because a TTL may have
+        # been extended since the records were read.
         wall_ms = self.time.wall_ms_at(request.started) if is_get else self.time.wall_ms
         reply = request.reply(wall_ms, self.settings.client_reply_bytes_max)
         self.output.answer(request.session_id, reply)

@@ -97,7 +97,7 @@ class JournalExchange:
         self._open_question = _OpenQuestion(question, ctx.message_id)
 
     def answer_question(self, ctx: Context[JournalAnswerDue]) -> None:
-        """Answer the journal's pending request, if any, or schedule the answer if not yet due."""
+        """Answer the journal's pending request, if any. If the answer is not due, set a timer."""
         asked = self._open_question
         if asked is None:
             return

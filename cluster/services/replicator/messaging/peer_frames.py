@@ -82,7 +82,7 @@ class PeerFrames:
             observed = FrameObserved(sender, header.epoch, header.digest)
             self._node.refs.ring_keeper.tell(observed)
         if not does_count:
-            return  # the sender is fenced, because the other owners continued without its writes
+            return  # the sender is fenced, and may have writes that the other owners lack
         for message in batch.messages:
             if isinstance(message, _REPLIES):
                 ctx.note(type(message).__name__, cause=message.round_id, outcome=sender)
