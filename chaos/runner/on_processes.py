@@ -99,8 +99,6 @@ def _flag(option: Option, value: Any) -> list[str]:
 
 
 class _ProcessStage(ScenarioStage):
-    """One run on real processes."""
-
     world: ProcessWorld | None = None
     _counters: Mapping[str, float] = {}
 

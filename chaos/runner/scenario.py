@@ -190,7 +190,7 @@ def awaited(path: str) -> Iterator[None]:
     failure: Exception | None = None
     with warnings.catch_warnings(record=True) as caught:
         warnings.filterwarnings("always", message=r"(?s)coroutine .* was never awaited")
-        if file is not None:  # track origins only if needed, since it slows every coroutine
+        if file is not None:  # origin tracking slows every coroutine, so avoid it if possible
             sys.set_coroutine_origin_tracking_depth(1)
         try:
             yield
@@ -236,10 +236,7 @@ class ScenarioStage:
         self._error = error
 
     def is_worth_keeping(self, run: Run) -> bool:
-        """Whether the run failed in a way that makes its files useful.
-
-        After a usage error, the files are useful only if the nodes had started.
-        """
+        """Whether the run failed. A usage error counts only if the nodes had started."""
         begun = self.world is not None
         return begun if run.verdict is Verdict.USAGE else run.verdict is not Verdict.HELD
 
@@ -280,8 +277,6 @@ class ScenarioStage:
 
 
 class _SimulatedStage(ScenarioStage):
-    """One run in virtual time."""
-
     def __init__(
         self,
         scenario: Scenario,
@@ -492,9 +487,12 @@ def _unwrapped(error: BaseException) -> BaseException:
 
 
 def _error_line(error: BaseException, path: str) -> str:
-    """Describe an error, usually prefixed with the innermost scenario line that led to it."""
+    """Describe an error, prefixed with the innermost scenario line in its traceback.
+
+    If there is no such line, use the last frame instead, except for a `ScenarioError`.
+    """
     text = f"{type(error).__name__}: {error}".removesuffix(": ")
-    if isinstance(error, SyntaxError):
+    if isinstance(error, SyntaxError):  # its message already has the file and line
         return text
     file = str(Path(path).resolve()) if path else ""
     frames = traceback.extract_tb(error.__traceback__)

@@ -79,7 +79,7 @@ class HeldPages:
         missing: pages that the commit references but that cannot be read.
         unused: replicas of pages that the commit does not reference.
         has_checkpoint_ahead: whether the leader still has to write a checkpoint.
-        upkeep_at_s: when the leader next looks for expired keys; infinite if it has no such plan.
+        upkeep_at_s: when the leader next looks for expired keys; infinite if that is not scheduled.
     """
 
     missing: list[str]
@@ -355,7 +355,7 @@ class WorldBase(abc.ABC):
             yield cache
 
     def redis_link(self, name: str) -> AbstractAsyncContextManager[RedisLink]:
-        """Return the connection for a Redis client, or raise `NotPossible` without Redis ports."""
+        """Return a Redis client's connection. This requires simulated nodes with `resp` set."""
         raise NotPossible(f"Redis clients such as {name} need simulated nodes with the option resp")
 
     # ------------------------------------------------------------------ implementation hooks

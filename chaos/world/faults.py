@@ -280,7 +280,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
         return handle
 
     def _stalling(self, text: str, end: Stop, node: str, *, outlives: bool = False) -> FaultHandle:
-        """Return the handle of a fault that keeps a node from writing to its disk."""
+        """Return the handle of a fault that delays or blocks a node's disk writes."""
         end_stall = self._note_stall(node)
 
         def both() -> None:

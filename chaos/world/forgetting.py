@@ -37,7 +37,7 @@ class MajorityCrash:
         majority: how many nodes make a majority.
         forgotten: for each node, the periods whose writes it has lost.
         recovering: the nodes in `forgotten` that are still recovering.
-        over_s: when fewer than a majority were still recovering. A loss is reported before then.
+        over_s: when `recovering` fell below a majority. Later boots cannot report this loss.
     """
 
     at_s: float
@@ -131,8 +131,8 @@ class Forgetting:
     def _forget(self, node: str, from_s: float, now_s: float, majority: int) -> None:
         """Record that a node lost the writes made between `from_s` and `now_s`.
 
-        If a majority of nodes is now affected, also record a `MajorityCrash`. A node stops counting
-        once it has recovered its replicas and saved them.
+        Also record a `MajorityCrash` if at least `majority` nodes are now affected and any of them
+        lost writes. A node stays affected until it has recovered its replicas and saved them.
         """
         for each, recovered_s in self._recovered_s.items():
             if self._saved_s(each, now_s) > recovered_s:

@@ -70,7 +70,7 @@ PURGED: Final = "markers purged"
 FRAMES_OF_COMPARISON: Final = 3
 """The frames of a comparison that finds no difference: request, reply and report."""
 SOONER: Final = 6
-"""Extra comparisons after the last difference, while their interval grows back to its maximum."""
+"""Extra comparisons allowed per pair of nodes, since they compare sooner after a difference."""
 
 
 def gauges_of(
@@ -98,9 +98,9 @@ def gauges_of(
 def work_of(counters: Mapping[str, float]) -> dict[str, float]:
     """Extract the repair, comparison and purge counts from a node's counters.
 
-    `COMPARING` counts one frame per answered digest, plus one for each comparison's final report.
-    This works because each question takes two frames (request and reply) and is answered twice: by
-    the peer, and by the asking node's own replicator.
+    A digest request costs two frames (request and reply) and is answered twice: by the peer, and by
+    the sender's own replicator. `COMPARING` therefore counts one frame per answer, plus one for
+    each comparison's final report.
     """
     clean_comparisons = counters.get("hypercache_dist_repair_clean_total", 0.0)
     other_comparisons = counters.get("hypercache_dist_repair_sessions_total", 0.0)

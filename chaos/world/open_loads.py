@@ -45,16 +45,17 @@ FINISH_S: Final = 10.0
 """Seconds that calls in flight get to finish when a load ends."""
 
 MULTIPLES: Final = (2, 5)
+"""The overloads in `demand_recovery`, as multiples of the capacity."""
 BURST_S: Final = 4.0
-"""The overloads in `demand_recovery`, as multiples of the capacity, and their duration. Only the
-second half of each is measured, because by then the first excess calls have timed out.
+"""Seconds that each overload lasts. Only the second half is measured, because by then the first
+excess calls have timed out.
 """
 CALM_SHARE: Final = 0.7
+"""The load after the overloads, as a share of the capacity."""
 RECOVERY_S: Final = 5.0
+"""Seconds allowed for recovery after the overloads."""
 RECOVERED_S: Final = 1.5
-"""The load after an overload as a share of the capacity, the seconds allowed for recovery, and the
-seconds of calls that are then checked.
-"""
+"""Seconds for which calls are checked after the recovery."""
 TRANSITIONS: Final = "hypercache_dist_member_transitions_total"
 
 
@@ -155,7 +156,7 @@ class OpenLoads(Bursts, Transacting):
 
         async def connect(name: str) -> None:
             async with self.client(name=name, timeout_s=timeout_s, patience_s=math.inf) as client:
-                with suppress(ClusterError):  # without the warm-up, calls use coordinators
+                with suppress(ClusterError):  # if this fails, the first calls use coordinators
                     await client.cache.get_many(WARM_UP_KEYS)
                 connected.append(client)
                 if len(connected) == count:
@@ -207,7 +208,7 @@ class OpenLoads(Bursts, Transacting):
         self.found(saturation.check_normal(period.success_share, median_s, when, period.end_s))
 
     async def demand_none_dead(self) -> None:
-        """In a run without partitions, report a violation if a running node was declared dead."""
+        """Report a violation if a running node was declared dead. Do not use with partitions."""
         ended = sum(state in (CRASHED, STOPPED, FAILED) for _, _, state in self.members)
         declared = {}
         for node in self.up():

@@ -59,7 +59,7 @@ AGAIN_S: Final = 0.2
 APART: Final = 3
 """Maximum number of nodes that `demand_one_leader` cuts off from each other."""
 IN_ORDER: Final = 4
-"""Clients that test the order of blocking pops: one disconnects, two wait, and one pushes."""
+"""The number of clients in the check of pop order: one disconnects, two wait, and one pushes."""
 HEARD_S: Final = 5.0
 """Seconds within which subscribers in a healthy cluster must see a new test key expire."""
 HEARD_ATTEMPTS: Final = 4
@@ -71,9 +71,9 @@ SWEPT_S: Final = 40.0
 SWEEP_S: Final = 3.0
 """Seconds that a sweep takes in a healthy cluster."""
 IDLE_BEGINS_S: Final = 5.0
-"""Upper bound on the seconds between the check of pages and the start of the idle check."""
+"""The longest expected delay between the page check and the idle check, in seconds."""
 EXPIRY_WAITS: Final = 2
-"""Maximum number of waits for expiring keys, so that endless upkeep still fails the idle check."""
+"""Maximum number of waits for keys to expire. A leader that stays busy fails the idle check."""
 PUT_BACK_S: Final = 2 * queues.PUT_BACK_S + UNREACHABLE_AFTER_S
 """Seconds within which pops must be undone, not counting clock errors. This includes the time that
 TCP keep-alive needs to detect that a worker has gone.
@@ -320,8 +320,8 @@ class Transacting(Faults):
     async def _ordered_settle(self, timeout_s: float, idle_s: float) -> None:
         """Run the checks that the module docstring lists.
 
-        If an idle check of `idle_s` follows, also wait for the leaders' last checkpoints, and for
-        keys that would expire during that check. They expire late if clocks were set back.
+        Unless `idle_s` is 0, an idle check follows. In that case, also wait for the leaders' last
+        checkpoints, and for keys that would expire during the check (as after clocks are set back).
         """
         if not self._used or not await self.demand_transactions(within_s=timeout_s):
             return
@@ -368,7 +368,7 @@ class Transacting(Faults):
             await at_rest.read_everything(clients[-1])
 
     async def _check_events(self, used: _Used) -> None:
-        """Check keyspace events at each node if they are enabled, then stop the subscribers."""
+        """Check keyspace events if enabled and no commit may be lost, then stop the subscribers."""
         try:
             if used.has_events.is_set() and not self.may_lose_commits:
                 async with self._ordered_client(used.keys) as client:
@@ -405,7 +405,7 @@ class Transacting(Faults):
         await trio.sleep(AGAIN_S)
         try:
             stamp = await writer.stamp()
-        except ClusterError:  # a node may still be full
+        except ClusterError:  # a node may still be out of memory
             await trio.sleep(HEARD_S)
             return subscribers
         until_s = self.now_s() + HEARD_S
@@ -451,7 +451,10 @@ class Transacting(Faults):
             self.found([Violation(QUEUES, text, at_s=self.now_s())])
 
     async def _check_pages(self, database: int, *, until_idle: bool) -> HeldPages:
-        """Sweep until no unused page is left, and report pages that are missing or stay unused."""
+        """Sweep until no unused page is left, and report pages that are missing or stay unused.
+
+        With `until_idle`, also wait until the leader has written its last checkpoint.
+        """
         deadline_s = self.now_s() + SWEPT_S
         while True:
             self.hasten_sweeps(ends_waits=True)

@@ -13,7 +13,7 @@
 6. Ordered databases work, and keep no unreferenced pages; see `ordered`.
 7. Each Redis port serves transactions, scripts, pipelines and channels, and reports itself as
    master.
-8. In an idle cluster, nothing is repaired, and only anti-entropy sends frames: "idle silence".
+8. An idle cluster repairs nothing, and sends only heartbeats and comparisons: "idle silence".
 
 A failed check becomes a violation, never an exception. Keys that have lost too many owners have no
 guarantees, so they are skipped, and an event records that. If no key is left to check, that is a
@@ -70,7 +70,7 @@ CALM_S: Final = 2.0
 REPAIR_S: Final = 5.0
 """Seconds allowed for read repair to complete."""
 PROBES_MAX: Final = 2_000
-"""Maximum number of keys to try when looking for a probe key for each set of owners."""
+"""Maximum total number of keys to try when looking for one test key per set of owners."""
 PURGED_S: Final = 600.0
 """Seconds within which an owner purges a marker that another owner lacks."""
 OWN_KEYS_MAX: Final = 100
@@ -505,8 +505,8 @@ class Settling(Transacting):
         moved = self._moved(before, after, frames_max)
         if not moved or self._moved(before, after, frames_max + _rise(COMPARING, before, after)):
             return moved
-        # Only anti-entropy sent too many frames. That is expected while owners differ, because
-        # comparisons then descend to keys. For example, one owner may purge a marker first.
+        # Anti-entropy explains the extra frames. Its comparisons descend to keys while owners
+        # differ, for example when one owner has purged a marker and the others have not yet.
         try:
             leaves = self.differing_leaves()
         except NotPossible as error:

@@ -39,11 +39,11 @@ class RunTraces:
     """Collects client calls and the frames hit by faults, timed by trio's clock.
 
     Attributes:
-        anchor_s: the wall clock minus trio's.
+        anchor_s: the offset of the wall clock from trio's clock.
         start_s: the start of the run.
         outcomes: the number of calls with each outcome.
         tallies: the frame counts of network faults, by event number.
-        effects: the affected node or actor and a verb for each other fault, by event number.
+        effects: the target (a node or actor) and a verb for non-network faults, by event number.
     """
 
     def __init__(self) -> None:
@@ -77,7 +77,7 @@ class RunTraces:
             yield _own_call(number, client, call, self.start_s)
 
     def newest_keys(self, most: int) -> list[str]:
-        """Return up to `most` distinct keys, newest first. A batch adds only its first key."""
+        """Return up to `most` distinct keys of the latest calls, using each call's first key."""
         keys = dict.fromkeys(call.key for _, call in reversed(self._calls) if call.key)
         return [key.decode(errors="backslashreplace") for key in islice(keys, most)]
 
