@@ -76,7 +76,7 @@ def _of_failed_calls(
 def _of_calls(
     source: Source, wanted: Filter, args: argparse.Namespace, warnings: list[str]
 ) -> list[str]:
-    """Return the lines of a view of calls; empty if there is no such view to show."""
+    """Return the lines of a view of calls; empty if none was requested or no call matches."""
     if args.failed:
         return _of_failed_calls(source, wanted, args, warnings)
     if args.slow and args.actor is None:
@@ -186,7 +186,7 @@ def _show(args: argparse.Namespace) -> int:
 
 
 def _show_handlers(args: argparse.Namespace) -> int:
-    """Show the handlers for `--chain`, or list recent background work and its trace ids."""
+    """Show the handlers for `--chain`. Without that option, list recent background work."""
     errors: list[str] = []
     warnings: list[str] = []
     with ExitStack() as stack:
@@ -256,7 +256,7 @@ def _non_empty(streams: list[Iterator[Entry]]) -> list[Iterator[Entry]]:
 
 
 def _filters(args: argparse.Namespace) -> str:
-    """Return the filter options as typed, except `--since` and `--until`; empty without any."""
+    """Return the filter options that the user typed, except `--since` and `--until`."""
     given = [(name, getattr(args, name)) for name in ("chain", "actor", "type", "node")]
     given += [("key", key) for key in args.key or ()]
     return " ".join(f"--{name} {value}" for name, value in given if value is not None)
@@ -286,7 +286,7 @@ def _filter(args: argparse.Namespace, chain: int | None) -> Filter:
 
 
 def _follow(args: argparse.Namespace) -> int:
-    # The ids cannot be tried in turn on a live stream, so use the likeliest interpretation.
+    # A live stream is read only once, so use the likeliest interpretation of `--chain`.
     wanted = _filter(args, next(iter(args.chains), None))
     show = lines_view.as_json if args.json else lines_view.text
     for entries in follow_view.follow(args.files, wanted, time.sleep, _tell):

@@ -85,7 +85,7 @@ class NameTaken(ActorError):
 
 
 class StartFailed(ActorError):
-    """An actor's `started` timed out, or raised the exception in `__cause__`."""
+    """An actor's start timed out, or raised the exception in `__cause__`."""
 
 
 class RestartLimit(ActorError):

@@ -33,7 +33,7 @@ LEAVES_OUT: Final = "leaves out failed calls, as there are too many"
 """The type of a decision that counts the failed calls that were not recorded individually."""
 STORY_KINDS: Final = frozenset({"decision", "fault", "restart"})
 STORY_STALL_S: Final = 0.5
-"""Shorter stalls are omitted from the story: they delay calls but trigger no decision."""
+"""Shorter stalls are omitted from the story, because they trigger no decision."""
 STORY_GAP_S: Final = 5.0
 """A decision that repeats after a longer gap starts a new line in the story."""
 _MASK: Final = (1 << 64) - 1

@@ -46,7 +46,7 @@ class KeyEffect(enum.IntEnum):
 
 
 def key_text(key: bytes) -> str:
-    """Return a key as escaped text without spaces, truncating it at `TRACED_KEY_BYTES_MAX`."""
+    """Return a key's first `TRACED_KEY_BYTES_MAX` bytes as unambiguous text without spaces."""
     escaped = key[:TRACED_KEY_BYTES_MAX].replace(b"\\", rb"\x5c").replace(b" ", rb"\x20")
     return escaped.decode(errors="backslashreplace")
 

@@ -233,7 +233,7 @@ class TraceLog:
         self.append(record)
         fresh = self.kept.fresh
         fresh += record
-        # Prefer to sift at a call's end, so that its steps, added just before, share its block.
+        # A call's steps are added just before its end. Wait for the end to sift them together.
         if len(fresh) >= (self.kept.due_at if kind == "call" else 2 * BLOCK_FIELDS):
             self.kept.on_due()
 

@@ -58,7 +58,10 @@ class PlaceConditions:
         return "it was busy" if has_worked else "it waited for a core"
 
     def stalled(self, stall: CallEvent) -> str:
-        """Say that the node was busy, or else give the longest of the stall's measurements."""
+        """Describe a stall by its duration, or as load if the node was busy for most of it.
+
+        Several timers may have measured the same stall, so the longest measurement is used.
+        """
         span = stall.place, stall.begin_s, stall.end_s
         notes = [stall, *self._during(stall.place, "Stall", stall.begin_s, stall.end_s)]
         took_s = max(each.record.took for each in notes)

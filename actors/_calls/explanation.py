@@ -235,7 +235,7 @@ def _begins_round(exchange: PeerExchange, trips: list[_Leg], at_s: float) -> boo
 
 
 def _is_failed_hedge(later: PeerExchange, earlier: PeerExchange) -> bool:
-    """Whether a second coordinator refused a read, so that the client still needs the first."""
+    """Whether a hedged read failed, so that the client still needs the first coordinator."""
     are_reads = later.sends[0].record.type == earlier.sends[0].record.type == "Read"
     return are_reads and any(each.record.type != "ok" for each in later.answers)
 
@@ -281,7 +281,7 @@ class _CriticalPath:
         self.moments = {at_s for each in call.events for at_s in (each.begin_s, each.end_s)}
 
     def at_work(self, work: PlaceWork, at_s: float, seen: set[PlaceWork]) -> list[_Blame]:
-        """Return what a place was waiting for at `at_s`, and why. `seen` prevents repeats."""
+        """Return what a place was waiting for at `at_s`, and why. Work in `seen` is skipped."""
         leg = next((each for each in self._legs[work] if _covers(each, at_s)), None)
         if leg is None or work in seen:
             return []
@@ -415,7 +415,7 @@ class _CriticalPath:
     def _silent(self, exchange: PeerExchange, at_s: float, until_s: float) -> str:
         """Describe a gap in the peer's trace at `at_s`; empty if there is none.
 
-        If the gap ends in a stall, describe that instead: timers detect only the end of a stall.
+        A gap that ends in a stall counts as that stall, since timers detect only a stall's end.
         """
         place, sender = exchange.peer, exchange.sends[0].place
         for hold in self._holds_at(place, at_s, until_s):
@@ -429,7 +429,10 @@ class _CriticalPath:
 
 
 def _contended_until(work: PlaceWork) -> float:
-    """Return the time before which attempts lost to competing writes, or minus infinity."""
+    """Return when the last contention wait ended; minus infinity if there was none.
+
+    All attempts before that time lost to competing writes.
+    """
     waits = (each.end_s for each in work.events if each.record.type == "contention")
     return max(waits, default=-math.inf)
 

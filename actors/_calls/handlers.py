@@ -88,7 +88,7 @@ class HandlerSteps:
 def handlers_of(source: Source, chain: int) -> HandlerSteps:
     """Return the steps for a trace id. The source must include hops."""
     subjects = _Subjects(chain)
-    for _ in range(PASSES_MAX):  # repeat, as a link may follow the records that it leads to
+    for _ in range(PASSES_MAX):  # a link may be recorded later than its target, so reread
         known = subjects.count
         search = _Search(subjects)
         search.read(source())
@@ -142,7 +142,7 @@ class _Subjects:
 
 
 class _Crossings:
-    """When each subject first left one place for another, and when it first arrived there."""
+    """When each request or round was first sent between two places, and when it first arrived."""
 
     def __init__(self) -> None:
         self._sent: Final[dict[tuple[int, str, str], tuple[float, str]]] = {}
@@ -271,7 +271,7 @@ class _Search:
         self._add(HandlerStep(end_s, place, actor, record[TYPE], about=about))
 
     def _on_message(self, entry: Entry) -> None:
-        """Track each actor's current message. Add or update a step if the call is involved."""
+        """Track each actor's current message, and update the steps of this call's messages."""
         _, node, record = entry
         kind = record[KIND]
         if kind == "send" and self._reading:
@@ -289,13 +289,12 @@ class _Search:
             self._hops = []
         if step := self._messages.get(record[MESSAGE_ID]):
             _update(step, entry)
-            if kind == "deliver":  # steps of the same moment keep the order of their handlers
+            if kind == "deliver":  # list steps with equal times in the order of delivery
                 self.steps.move_to_end(step)
         elif record[CHAIN_ID] == self._subjects.chain and len(self.steps) < RECORDS_MAX:
             self._step_of(entry)
 
     def _step_of(self, entry: Entry) -> HandlerStep:
-        """Return the step for a record's message, adding the step if it is new."""
         wall_s, node, record = entry
         step = self._messages.get(record[MESSAGE_ID])
         if step is None:

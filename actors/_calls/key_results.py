@@ -62,7 +62,7 @@ class KeyHistoryRow:
         return any(each.effect in _WRITES for each in self.answers)
 
     def conclude(self) -> None:
-        """Derive the result from the answers. For a read, a majority of the answers must agree."""
+        """Derive the result from the nodes' answers. A read takes the answer of the majority."""
         if not self.answers:
             return
         if self.is_write:

@@ -95,7 +95,7 @@ class CallStructure:
         holds: The periods in which nodes may have been unable to work.
         size_bytes: The size of the values in its requests or answers; 0 unless they were large.
         exchanges: The exchanges of all places.
-        decisions: The decisions that nodes made about the call. They did not delay it.
+        decisions: The decisions that nodes made about the call, which did not wait for them.
     """
 
     def __init__(self, chain: int, records: CallRecords) -> None:
@@ -256,7 +256,7 @@ class CallStructure:
         """Return when a request entered a place's mailbox or, if unknown, when the work began."""
         begin_s = work.begin_s
         first_seq = min((each.record.seq for each in work.events), default=math.inf)
-        # A backlog is delivered in quick succession, so only the order identifies the batch.
+        # A backlog is delivered in quick succession, so find the batch by sequence number.
         for hold in sorted(self.holds, key=lambda each: -each.record.seq):
             is_there = hold.record.kind == "deliver" and hold.place == work.place
             if is_there and hold.record.seq < first_seq and 0 <= begin_s - hold.end_s < STEP_S:
@@ -322,6 +322,6 @@ def _done_s(work: PlaceWork) -> float:
     first = {(each.record.kind, each.record.type): each for each in reversed(work.events)}
     done_s = work.begin_s
     for event in sorted(first.values(), key=lambda each: each.begin_s):
-        if event.begin_s < done_s + STEP_S:  # later ones may belong to a resent request
+        if event.begin_s < done_s + STEP_S:  # later events may belong to a resent request
             done_s = max(done_s, event.end_s)
     return done_s

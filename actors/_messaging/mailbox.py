@@ -214,7 +214,7 @@ class Mailbox:
             self._held = item
 
     async def wait_for_room(self) -> None:
-        """Wait until a message was taken or the mailbox was closed. For `Ref.offer` only."""
+        """Wait until the mailbox may have room, or is closed. Only `Ref.offer` uses this."""
         self._offers += 1
         try:
             await self._room.park()

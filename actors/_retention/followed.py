@@ -61,7 +61,6 @@ class FollowedRequests:
                     self._open.pop(each[MESSAGE_ID], None)
 
     def _has_arrived(self, request: int) -> bool:
-        """Whether the request has arrived at this node, which is then its coordinator."""
         records = self._records.get(request, ())
         return any(each[KIND] == "note" and each[MESSAGE_ID] == request for each in records)
 

@@ -1,4 +1,4 @@
-"""Keeps the longest events per period, so that one bad minute cannot displace older events."""
+"""Keeps the longest events per period, so that one bad minute cannot fill the whole store."""
 
 import heapq
 import math

@@ -32,7 +32,7 @@ class WatchedTimes:
         return itertools.chain(self._older, self._exact)
 
     def add(self, note: Record) -> None:
-        """Add a note. Beyond `EXACT_MAX` detailed notes, move the oldest to `_older`."""
+        """Add a note. If there are too many detailed notes, move the oldest one to `_older`."""
         _append(self._exact, note, coarse_s=0.0)
         if len(self._exact) > EXACT_MAX:
             old = self._exact.popleft()

@@ -92,7 +92,7 @@ class Supervisor:
         self._over = trio.Event()
 
     def add(self, child: Child) -> None:
-        """Add a child of the static tree, which starts together with the group."""
+        """Add a child that is declared in the group's spec, and starts with the group."""
         self._slots[Slot(child)] = None
 
     def add_now(self, child: Child) -> None:

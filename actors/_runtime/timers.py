@@ -168,7 +168,7 @@ class Timers(TimerTable):
         """Fire timers until cancelled."""
         self._alarm = alarm = new_alarm()
         while True:
-            # next_due() is a lower bound: a postponed timer may cause a needless wake-up.
+            # next_due() is only a lower bound, so a postponed timer may cause a needless wake-up.
             await alarm.wait(self.next_due())
             now = trio.current_time()
             self._report_lag(now - alarm.due)

@@ -260,7 +260,7 @@ class TraceWriter:
     def _write_behind_header(self, packed: bytes) -> None:
         """Write records. If another program has truncated the file, rewrite the header first.
 
-        The size is checked afterwards, since the file may be emptied at any moment.
+        The size is checked after writing, since the file may be emptied at any moment.
         """
         self._write(self._file, packed)
         if os.fstat(self._file.fileno()).st_size < self._size + len(packed):
@@ -296,7 +296,6 @@ class TraceWriter:
             rest = rest[file.write(rest) :]
 
     def _note_of_dropped(self) -> Record:
-        """Return a note with the number of records that were dropped since the last such note."""
         trace = self._trace
         count = self.dropped - self._dropped_noted
         self._dropped_noted = self.dropped

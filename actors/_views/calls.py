@@ -42,7 +42,6 @@ def _steps(call: CallStructure) -> list[_ShownStep]:
 
 
 def _in_order(groups: list[list[_ShownStep]]) -> list[_ShownStep]:
-    """Sort groups of steps by their first step's time, and flatten them."""
     groups = sorted(filter(None, groups), key=lambda group: round(group[0].at_s, 5))
     return [step for group in groups for step in group]
 

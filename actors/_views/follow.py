@@ -116,7 +116,6 @@ class FollowedFile:
         return entries
 
     def _decoded(self) -> Iterator[Entry]:
-        """Yield the matching entries that have been fully read."""
         records: Iterable[Record] = self._decoder.records()
         header = self._decoder.header
         if header is not None:

@@ -162,7 +162,8 @@ class _LinkedCalls:
 
     def join(self, events: Sequence[KeyHistoryRow], chains: set[int]) -> list[KeyHistoryRow]:
         """Add call details to a key's events, and return new rows for calls without an event."""
-        # A Redis port uses its node's name in requests, so only call records identify the client.
+        # A node that runs a call for a client, as the Redis port does, sends the requests under its
+        # own name. Copy the client's name to them from the call's event.
         clients: dict[int, set[str]] = {}
         for event in events:
             end = self._ends.get(event.chain)

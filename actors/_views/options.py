@@ -58,7 +58,7 @@ def _check_view(parser: argparse.ArgumentParser, args: argparse.Namespace) -> No
 
 
 def _name_as_called() -> str:
-    """Return the program name for help texts, or the name of a wrapper that runs the program."""
+    """Return the program name for help texts. A wrapper command supplies its own in `sys.argv`."""
     return _PROGRAM if sys.argv[0].endswith((".py", ".pyc")) else sys.argv[0]
 
 

@@ -201,7 +201,7 @@ class Converter:
                 self._slices = {}
 
     def _flow(self, cause_id: int, sent_ns: int, end: Slice, at_ns: int) -> None:
-        """Emit a flow to `end` from the slice that handled `cause_id`, if known and different."""
+        """Emit a flow from the slice that handled `cause_id` to `end`."""
         begin = self._slices.get(cause_id) or self._older.get(cause_id)
         if begin is None or begin is end:
             return

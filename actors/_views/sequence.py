@@ -198,7 +198,6 @@ def _on_node(actor: str, node: str, other: str) -> str:
 
 
 def _describe(record: Record, what: str = "") -> str:
-    """Describe a record: type, event, times of waiting and handling, and outcome."""
     _, _, _, _, _, _, _, _, type_name, _, waited, took, outcome, _ = record
     parts = [type_name, what]
     if waited:

@@ -81,7 +81,7 @@ def sum_up(entries: Iterable[Entry]) -> dict[str, ActorSums]:
         _, _, kind, path, _, _, _, _, _, queue_len, waited, took, _, _ = record
         sums = actors.get(path)
         if sums is None:
-            # A file may contain an unbounded number of short-lived sessions.
+            # Limit the rows, because a file may contain any number of short-lived actors.
             name = path if len(actors) < ACTORS_MAX else FURTHER
             sums = actors.setdefault(name, ActorSums())
         sums.kinds[kind] = sums.kinds.get(kind, 0) + 1

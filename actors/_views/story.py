@@ -164,7 +164,7 @@ def gather_kept(entries: Iterable[Entry], count: int) -> Story:
 
 
 def _key_of_peers(episode: Episode) -> Hashable:
-    if episode.what == _STALLED:  # each node keeps the length of its own stall
+    if episode.what == _STALLED:  # keep nodes apart, because their stalls differ in length
         return _key_of_nodes(episode)
     return episode.actor, episode.what, tuple(episode.peers)
 
@@ -174,7 +174,6 @@ def _key_of_nodes(episode: Episode) -> Hashable:
 
 
 def _episode_of(entry: Entry) -> Episode | None:
-    """Convert a record to an episode; None if it does not belong in the story."""
     wall_s, node, raw = entry
     if not is_in_story(raw):
         return None

@@ -2,8 +2,8 @@
 
 trio shuffles each batch of runnable tasks, on purpose. With its generator seeded, and the batch
 sorted before it is shuffled, a run is the same in every process. trio has no public API for this;
-its own Hypothesis support sets the same two private names. A trio release that has moved them is
-refused, since runs that only look repeatable would mislead developers who replay a seed.
+its own Hypothesis support sets the same two private names. If a trio release moves them, seeding
+raises an error, since runs that only look repeatable would mislead developers who replay a seed.
 """
 
 import contextlib
