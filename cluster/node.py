@@ -17,7 +17,7 @@ if __name__ == "__main__":
     # handler. Nothing needs a clean shutdown yet, so exit immediately.
     for _number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(_number, lambda *_: os._exit(0))
-    # Imports create no garbage, yet collections would take a seventh of the import time.
+    # Imports create no garbage, but the collector would still take a seventh of their time.
     gc.disable()
 
 import contextlib
@@ -115,10 +115,10 @@ def _configure(arguments: Sequence[str]) -> Config:
 async def serve(config: Config) -> int:
     """Run one node in this process until a signal stops it. Returns the exit code."""
     threading.Thread(target=use_huge_pages, name="huge pages", daemon=True).start()
-    # Start `receive_signals` last, so that a signal during a slow DNS lookup ends the process.
     memory = SystemMemory()
     budget = make_budget(has_transport=config.transport is not None)
     boots = await Boots.open(config, budget, memory.for_node(config.memory_max_in))
+    # Take over signals only now, so that they can end the process during a slow DNS lookup above.
     with contextlib.closing(boots), receive_signals() as signals:
         node = await boots.run(partial(_process_tasks, boots, signals, memory))
     if node.unsaved:

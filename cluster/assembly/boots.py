@@ -163,8 +163,8 @@ class Boots:
 
         If the wall clock was ahead in an earlier run, peers may know a higher boot id for this
         node. The node then restarts with an even higher id. If the node was already serving, it
-        fails instead, because its records are lost and its supervisor should notice. A node that
-        was fenced, or whose journal was rolled back, always restarts and keeps its journal.
+        fails instead, because its records are lost and the service manager should notice. A node
+        that was fenced, or whose journal was rolled back, always restarts and keeps its journal.
 
         Raises:
             NodeFailed: see `Node.run`.
@@ -334,7 +334,6 @@ def _check_compression(config: Config) -> None:
 
 
 def _certificates(config: Config) -> Certificates | None:
-    """Load the node's TLS certificates. Returns None if TLS is off."""
     if config.tls_cert is None:
         return None
     files = TlsFiles(cert=config.tls_cert, key=config.tls_key or "", ca=config.tls_ca or "")
@@ -347,7 +346,7 @@ def _certificates(config: Config) -> Certificates | None:
 
 
 def _read_certificates(certificates: Certificates) -> Callable[[], None]:
-    """Reread the certificate files, and return a function that applies them."""
+    """Reread the certificate files, and return a function that activates the new certificates."""
     activate = certificates.read()
     _warn_if_exposed(certificates.files)
     return activate

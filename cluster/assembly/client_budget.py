@@ -46,10 +46,10 @@ class ClientBudget:
         self._measure_at = -inf
 
     def size_bytes(self) -> int:
-        """Return the current budget: `--client-memory-max`, or else what the records leave free.
+        """Return `--client-memory-max` if it is set, and otherwise a default budget.
 
-        The default budget never exceeds `BUDGET_BYTES_MAX`. If the node has its own process and no
-        `--memory-max`, the default is also limited by the measured free memory.
+        The default is the planned memory that records leave free, up to `BUDGET_BYTES_MAX`. If the
+        node has its own process and no `--memory-max`, the measured free memory also limits it.
         """
         config, machine = self._config, self._machine
         if config.client_memory_max_bytes:

@@ -204,7 +204,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, channels: Channels) -> RedisAct
     local = LocalRequests(
         replicator,
         environment.now,
-        # The session id does not come from `rng`, which repeats when this actor restarts.
+        # The session id must change when this actor restarts, so it cannot come from `rng`.
         int.from_bytes(environment.entropy(SESSION_ID_BITS // 8)),
         config.request_timeout_s,
         wiring.node.refs.front_door,
@@ -213,8 +213,8 @@ def _resp(wiring: Wiring, gateway: GatewayParts, channels: Channels) -> RedisAct
         registry=wiring.registry,
     )
     # A read at ONE that the local replica cannot answer goes through `client`, and must see earlier
-    # writes. That client's session only knows of writes at ONE, because writes at other levels
-    # bypass the client. So if writes use another level, such a read needs a quorum.
+    # writes. That client's session knows of writes at ONE, but writes at QUORUM and ALL normally
+    # bypass the client. So unless writes use ONE, such a read is made at QUORUM.
     reads_own = config.read_consistency is Level.ONE
     needs_quorum = reads_own and config.write_consistency is not Level.ONE
     store = RecordStore(

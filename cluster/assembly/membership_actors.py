@@ -57,7 +57,8 @@ def members_spec(
     )
     plan = _start_plan(wiring.config, consensus, journal)
     if plan.saved_ring is not None and "failure_detector" not in wiring.absent:
-        # Set the members before any client connects, so the node knows it must compare clocks.
+        # Set the members before any client connects. Otherwise, early requests could use the clock
+        # before it has been compared with another clock.
         wiring.environment.set_members(each.id for each in plan.saved_ring.members)
     names = [seed for seed in wiring.config.seeds if is_name(seed)]
     finders = []
@@ -90,7 +91,7 @@ def detector_spec(wiring: Wiring) -> ChildSpec:
 
 
 def _place(config: Config) -> NodePlace:
-    """Return the address and seeds that a node compares to detect that its disk has moved.
+    """Return the address and seeds by which a node detects that its disk has been moved.
 
     The seeds are omitted if another host could reach different machines through the same seeds.
     That applies to host names, to plug-ins, and to loopback seeds if the node's own address is not
@@ -104,7 +105,7 @@ def _place(config: Config) -> NodePlace:
 
 
 def _saved_cluster_ids(wiring: Wiring, journal: FoundJournal) -> ClusterIds:
-    """Return the saved cluster ids, after discarding them if the node has moved."""
+    """Return the saved cluster ids, or an empty tuple if the node has moved."""
     config = wiring.config
     has_moved = journal.start_at(config.node_id, _place(config))
     ring = journal.ring

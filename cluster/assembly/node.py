@@ -75,7 +75,7 @@ M = TypeVar("M")
 
 DRAIN_TIMEOUT_S: Final = 3.0
 REDIS_TIMEOUT_S: Final = 5.0
-"""Timeout for draining the Redis port, longer than the port's own grace period for commands."""
+"""Timeout for draining the Redis port. It must exceed the port's own grace period for commands."""
 DISCONNECT_TIMEOUT_S: Final = 4.0
 LEAVE_TIMEOUT_S: Final = 1.0
 HINTS_TIMEOUT_S: Final = 1.0
@@ -117,7 +117,7 @@ class Node:
             environment: clocks, randomness and network.
             http_listeners: listening sockets for HTTP; empty if HTTP is off.
             resp_ports: the Redis ports, if any.
-            threads: whether to use threads for file writes and DNS. False under virtual time.
+            threads: whether to use threads for file writes and DNS. Must be False in simulation.
             above: a boot id that peers know for this node. The new id will be higher.
             faults: fault injection controls, or None to disable fault injection.
             identities: the known identities. By default, they are loaded according to `config`.
@@ -438,11 +438,11 @@ class Node:
         self.bound.set()
 
     def _on_outdated(self, known: BootId, reason: str) -> None:
-        """Stop this boot, usually because peers have rejected it but may accept a later boot.
+        """Stop this boot, usually because a peer has rejected it.
 
         Args:
-            known: see `Reject.known_boot`. 0 if a restart would not help, because another node has
-                the same id or the journal has failed.
+            known: the boot id that the peer reported; see `Reject.known_boot`. It is 0 if a restart
+                would not help, because another node has the same id or the journal has failed.
             reason: the error message for the operator.
         """
         if known:
@@ -456,8 +456,8 @@ class Node:
         """Restart with a boot id above `known`, which `peer` has reported for this node.
 
         `known` is either a fence or a higher boot id that peers have learned indirectly. In the
-        second case, peers accept this node's connections but ignore its replies. A node that is
-        already serving then keeps running, since `known` is probably another node with the same id.
+        second case, peers accept this node's connections but ignore its replies. If the node is
+        already serving, it ignores such an id, which probably belongs to a node with the same name.
         """
         if is_fence(known):
             self._on_outdated(

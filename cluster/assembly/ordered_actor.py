@@ -46,7 +46,7 @@ def lua_refusals(wiring: Wiring) -> Callable[[], None]:
 
 
 def _script_runner(wiring: Wiring, limits: OrderedLimits) -> ScriptRunner:
-    """Return the function that a leader uses to run Lua scripts."""
+    """Return the function that an ordered database's leader uses to run Lua scripts."""
     script_limits = ScriptLimits(
         steps=limits.steps_max,
         steps_cause=ErrorCause.ORDERED_STEPS_MAX,
@@ -91,7 +91,7 @@ def ordered_spec(
     )
 
     async def list_keys(node: NodeContext, prefix: bytes) -> list[bytes]:
-        """List the keys with a prefix. Sweeps are rare, so each uses a temporary client."""
+        """List the keys with a prefix. This is rarely needed, so it uses a temporary client."""
         timeout_s = limits.timeout_s
         client = OwnDriver(bind, timeout_s, node.token, environment=client_environment)
         keyspace = StoredKeys(

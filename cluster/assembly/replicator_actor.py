@@ -102,7 +102,7 @@ def make_replicator(
     on_serving: Callable[[], None],
     on_fenced: Callable[[str, int], None],
 ) -> BuiltReplicator:
-    """Build the replicator with the records loaded from disk; see `ReplicatorOptions`."""
+    """Build the replicator with any loaded records. `ReplicatorOptions` describes the callbacks."""
     config = wiring.config
     clock = HybridClock(config.clock_offset_max_ms)
     journal = None

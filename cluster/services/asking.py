@@ -17,10 +17,10 @@ async def ask(actor: Ref[M], request: Askable[M, R], timeout_s: float) -> R:
 
     Raises:
         Timeout: the actor did not answer in time.
-        Overloaded: its mailbox is full.
-        InvalidValue: it rejected the request as invalid.
-        InternalError: it failed or has stopped.
-        ClusterError: it raised this error itself.
+        Overloaded: the actor's mailbox is full.
+        InvalidValue: the actor rejected the request as invalid.
+        InternalError: the actor failed or has stopped.
+        ClusterError: the actor raised this error, which is passed on unchanged.
     """
     try:
         answer = await actor.ask(request, timeout_s=timeout_s)

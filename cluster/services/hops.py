@@ -1,4 +1,4 @@
-"""Traces which work each actor message carries, for `python -m actors --handlers`.
+"""Traces which request or other job each message serves, for `python -m actors --handlers`.
 
 These records, called hops, are written only to a full trace, without sampling. Requests, rounds,
 deliveries and comparisons already have ids. A write is identified by its stamp. Hints and repairs
@@ -33,7 +33,7 @@ HINT_REPLAY: Final = "hint replay"
 REPAIR: Final = "repair"
 
 NO_SUBJECT: Final = 0
-"""The parent of work that the node starts on its own initiative."""
+"""Stands in for the cause of background work, which no request has triggered."""
 
 _BACKGROUND: Final = (Origin.HINT, Origin.REPAIR)
 

@@ -47,7 +47,7 @@ class _Result(NamedTuple):
 
 
 def verb_of(request: Any) -> str:
-    """Return the key operation of a possibly malformed client message, or "" if it has none."""
+    """Return the operation name of a possibly malformed request, or "" if it is not traced."""
     if type(request) is op.DirectWrite:
         is_delete = request.records and request.records[0].startswith(_TOMBSTONE, rec.FLAGS_AT)
         return DELETE if is_delete else SET
@@ -95,7 +95,7 @@ def trace_changes(log: KeyLog, expiries: Mapping[bytes, int | None], wall_ms: in
 def trace_delivery(
     log: KeyLog, sender: str, write: op.ReplicaWrite, reply: NodeReply | None
 ) -> None:
-    """Record a peer's hint, repair or write-back. The coordinator records client writes."""
+    """Record a peer's hint, repair or write-back, but not client writes; see `trace_effects`."""
     if event := _DELIVERIES.get(write.origin):
         outcomes = _outcomes(reply, len(write.keys))
         chain = write.chains[0] if len(write.chains) == 1 else 0
@@ -147,7 +147,6 @@ def _stamp(record: bytes) -> bytes:
 
 
 def _outcomes(reply: NodeReply | None, key_count: int) -> list[str]:
-    """Return the replica's outcome for each key."""
     if reply is None or reply.refused:
         return ["expired" if reply is None else op.answer_name(reply)] * key_count
     newer = dict(reply.higher) if isinstance(reply, op.ReplicaWriteReply) else {}

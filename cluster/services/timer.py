@@ -15,7 +15,7 @@ class Timer(Generic[M]):
     """Sends a message to its actor when it is due. Use one timer per message type.
 
     Times are in seconds on the actor's clock. The message handler must call `fired`, because `set`,
-    `set_by` and `set_after` rely on `due`. That call is optional if only `restart` is used.
+    `set_by` and `set_after` rely on `due`. A timer that only uses `restart` needs no such call.
 
     Attributes:
         due: when the message is due, or None if the timer is not set.

@@ -70,7 +70,7 @@ DIGESTS_AT_ONCE: Final = 4
 """Maximum number of concurrent digest requests. Their replies hold up to 8,192 sums in total, which
 take 0.5 ms to compare."""
 PAIRS_AT_ONCE: Final = 250
-"""(key hash, version) pairs to compare per slice. A differing pair takes 2 to 3 microseconds."""
+"""Number of (key hash, version) pairs per slice. A differing pair takes 2 to 3 microseconds."""
 _END_OF_SLICE: Final = 0.0
 """A pause of 0 s, which only ends the slice."""
 
@@ -97,10 +97,10 @@ class SessionResult:
     """The result of a session.
 
     Attributes:
-        outcome: `clean` (no differences), `settled` (they disappeared or were writes in flight),
-            `repaired` (all were repaired), `partial` (some remain for the next session) or `full`
-            (a node has no memory for its missing records). A session that ends early is `refused`,
-            `invalid`, `timeout`, `lost`, `restarted` or `stopped`.
+        outcome: `clean` (no differences), `settled` (the differences needed no repair), `repaired`
+            (all were repaired), `partial` (some remain for the next session) or `full` (a node has
+            no memory for its missing records). A session that ends early is `refused`, `invalid`,
+            `timeout`, `lost`, `restarted` or `stopped`.
         reason: a message that explains an early end or a failed repair.
         at_ms: wall clock before the comparison began.
         equal: partitions whose replicas are equal outside the leaves in `except_leaves`.
@@ -259,7 +259,7 @@ class Comparison:
         Returns:
             The items of the next level that differ, and the items skipped because of the limit.
         """
-        most = self._limits.leaves  # applies to every level, since each item found implies a leaf
+        most = self._limits.leaves  # at any level, as each differing item has a differing leaf
         found: list[int] = []
         todo = deque(chunks_of(level, items))
         while todo and len(found) < most:
@@ -310,7 +310,6 @@ class Comparison:
         return True
 
     def _digest_queries(self, level: int, todo: deque[list[int]]) -> list[DigestQuery]:
-        """Take the next chunks from `todo`, and return their digest queries."""
         some = [todo.popleft() for _ in range(min(DIGESTS_AT_ONCE, len(todo)))]
         return [self._query(DigestRequest(self._new_id(), level, items)) for items in some]
 
@@ -337,7 +336,8 @@ class Comparison:
         before = self._result.bytes_in
         chunks = hash_chunks(key_hashes, apart)
         todo: deque[list[int]] = deque()
-        # On a slow link, concurrent large replies could outlast the session before one is merged.
+        # Request one reply at a time unless replies are small. On a slow link, the session could
+        # otherwise time out before any of them is merged.
         at_once = 1
         while not self.full_here and (some := self._next_chunks(todo, chunks, at_once)):
             if self._result.bytes_in - before > self._limits.bytes:
@@ -354,7 +354,6 @@ class Comparison:
                     yield [DigestQuery(repair.exchange_id, repair=repair)]
 
     def _push(self, key_hashes: Sequence[int], apart: dict[int, DifferingKey]) -> _Flow:
-        """Push the records that are newer here."""
         before = self._result.bytes_out
         chunks = hash_chunks(key_hashes, apart)
         todo: deque[list[int]] = deque()
@@ -371,7 +370,7 @@ class Comparison:
     def _next_chunks(
         self, todo: deque[list[int]], chunks: Iterable[list[int]], count: int
     ) -> list[list[int]]:
-        """Return up to `count` chunks. Key hashes omitted by earlier replies go first."""
+        """Return up to `count` chunks, taking the requeued ones in `todo` before any new ones."""
         todo.extend(islice(chunks, max(0, count - len(todo))))
         return [todo.popleft() for _ in range(min(count, len(todo)))]
 

@@ -12,7 +12,7 @@ differences need no repair:
   reported, because a retired register is removed only when no owner holds its record (see
   `retired_register_gc`).
 
-A comparison only adds missing records. It never removes any.
+A comparison only copies records to the node that lacks them. It never purges any.
 """
 
 from array import array

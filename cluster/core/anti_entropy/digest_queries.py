@@ -30,7 +30,7 @@ from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, LEAF_BITS, LEAVES
 from cluster.core.values import CoreError, bytes_for_bits, hash_of
 
 LEAF_PARTITIONS_MAX: Final = 8
-"""Maximum partitions in one request for pairs or records, since each is scanned in full."""
+"""Maximum partitions per request for pairs or records. The responder scans each one in full."""
 
 
 class InvalidAnswerError(CoreError):
@@ -77,7 +77,7 @@ Action: TypeAlias = AskOwn | AskPeer | MergeHere | PushThere
 
 @attrs.define
 class DigestQuery:
-    """Either a request to the peer, the local replicator or both, or a `repair` action."""
+    """A `repair` action, or a `request` that goes to the peer, the local replicator or both."""
 
     exchange_id: int
     request: Question | None = None

@@ -46,9 +46,9 @@ WINDOW: Final = 4
 """Maximum number of queries in flight."""
 DIGESTS_BYTES: Final = 2 << 20
 RECORDS_BYTES: Final = 7_000_000
-"""Assumed sizes of replies. While a large message is in transit, a session postpones a resend or
-its second pass for about as long as this size takes on the slowest supported link. The real size of
-records is unknown, so `RECORDS_BYTES` is chosen to take about half of `SESSION_S`."""
+"""Assumed reply sizes. Their transfer time on the slowest supported link limits how long
+`progressed` can postpone a resend or the second pass. The real size of records is unknown, so
+`RECORDS_BYTES` is chosen to give about half of `SESSION_S`."""
 
 
 class RepairSession:
@@ -89,7 +89,7 @@ class RepairSession:
         self.result: Final = SessionResult(wall_ms)
         self.own_flushes: int | None = None
         self.their_flushes: int | None = None
-        """The highest `DigestReply.flushes` of each side."""
+        """The highest `DigestReply.flushes` reported by this node and by the peer."""
         self.ring: Final = geometry.ring
         self._geometry: Final = geometry
         self._began: Final = now

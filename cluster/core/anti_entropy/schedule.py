@@ -8,7 +8,8 @@ The gap shrinks, to as little as a sixteenth of the interval, when a session rep
 work unfinished or fails. It also shrinks when partitions are *marked* because the peer may have
 missed a write and, if hints are disabled, when a peer becomes reachable. The gap doubles with each
 comparison that repairs nothing. It also doubles if a node has no memory for the missing records,
-since comparing sooner would not help. A mark stays until this node completes its own comparison.
+since comparing sooner would not help. A mark is cleared only when this node starts a comparison
+after the mark was set, and completes it.
 
 Unless it is forced, a due comparison is postponed in three cases:
 
@@ -48,9 +49,9 @@ SHORTEST: Final = 1 / 16
 LOWER_STARTS: Final = 0.75
 """The fraction of the interval after which the node with the lower id starts a comparison."""
 HIGHER_STARTS: Final = 0.85
-"""The fraction of the interval after which the node with the higher id starts a comparison, if the
-roots were last equal. It cannot wait for its peer, whose checks miss changes on this node. The
-value lets a session of the peer finish first, but leaves time to repair within the interval."""
+"""Like `LOWER_STARTS`, for the node with the higher id, if all roots were last found equal.
+That node cannot wait for its peer, because the peer's checks only detect the peer's own changes.
+The value lets the peer's session finish first, but leaves time to repair within the interval."""
 CHECK_EVERY: Final = 0.5
 """Time between two checks of the local root sums, as a fraction of the interval."""
 CHECK_PEERS_MIN: Final = 3
@@ -118,7 +119,7 @@ class RepairSchedule:
         self._paused_at = -math.inf
         """When this node last noticed that it had been paused."""
         self._was_at_limit = False
-        """Whether the last `begin` reached `SESSIONS_MAX`, which explains overdue comparisons."""
+        """Whether the last `begin` hit `SESSIONS_MAX`, so that delays do not imply a pause."""
         self._checked_at = -math.inf
         self._peers: dict[NodeId, _ComparedPeer] = {}
         self._marks_of_unreachable: dict[NodeId, dict[int, None]] = {}
@@ -252,7 +253,7 @@ class RepairSchedule:
 
     @property
     def wake_at(self) -> float | None:
-        """When to call `begin` next; None at `SESSIONS_MAX` or if all peers are in sessions."""
+        """When to call `begin` next; None if `SESSIONS_MAX` is reached or no peer is waiting."""
         waiting = [peer.due_at for peer in self._peers.values() if not peer.in_session]
         if not waiting or len(self._peers) - len(waiting) >= SESSIONS_MAX:
             return None
@@ -266,7 +267,7 @@ class RepairSchedule:
 
     @property
     def check_at(self) -> float | None:
-        """When to call `begin_check` next; None with too few peers or no root sum to check."""
+        """When to call `begin_check` next; None if there are too few peers or no root sums."""
         times = [peer.compared_at for peer in self._peers.values() if peer.root is not None]
         if len(self._peers) < CHECK_PEERS_MIN or not times:
             return None

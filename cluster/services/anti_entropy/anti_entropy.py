@@ -88,7 +88,7 @@ class _RunningSession:
     syncs: list[ForcedSync]
     """The sync requests that arrived before the session began, and so get its result."""
     their_ms: int = 0
-    """The peer's latest known clock reading when its last reply arrived."""
+    """The latest known reading of the peer's clock, updated with each of its replies."""
 
 
 AntiEntropyMessage: TypeAlias = ToAntiEntropy | _Wake | SumsDue
@@ -203,7 +203,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
                 await self._carry_out(ctx, node, running.session.tick(now))
 
     async def _root_sums(self, nodes: Sequence[str]) -> dict[str, int]:
-        """Return the local sum of the roots shared with each peer. Omitted peers get a session."""
+        """Return the local root sum for each peer, omitting peers that need a full comparison."""
         shared = {node: each.shared for node in nodes if (each := self._geometry(node))}
         try:
             replicator = self._node.refs.replicator
@@ -212,7 +212,6 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             return {}  # these peers get full sessions instead, which report the problem
 
     def _wake_at(self) -> float | None:
-        """Return when a session, the schedule or a sync request is next due, if ever."""
         times = [each.session.wake_at for each in self._running.values()]
         others = self._syncs.wake_at, self._schedule.wake_at, self._schedule.check_at
         times += [each for each in others if each]
@@ -376,7 +375,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
     def _tell_equal(
         self, node: str, boot: int, report: Compared, *, at_ms: int, their_ms: int
     ) -> None:
-        """Tell the replicator which replicas were equal to those of a peer, so that it may purge.
+        """Tell the replicator which replicas matched a peer's, so that it may purge tombstones.
 
         `at_ms` is a time before the comparison began, and `their_ms` the latest known reading of
         the peer's clock.
@@ -458,7 +457,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
                 self._mark(ctx, member.id, message.partitions)
 
     def _mark(self, ctx: _Context, node: str, partitions: Sequence[int]) -> None:
-        """Mark the partitions shared with `node`, and leave the rest to their own owners."""
+        """Mark those of the partitions that this node shares with `node`, and ignore the rest."""
         geometry = self._geometry(node)
         if geometry is not None:
             shared = frozenset(geometry.shared)
@@ -472,7 +471,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
     # ------------------------------------------------------------------ forced comparisons
 
     def _on_sync(self, ctx: _Context, message: SyncNow) -> None:
-        """Force a comparison with every reachable member. Reply when all end, or after `wait_s`."""
+        """Force comparisons with all reachable peers, and reply when they end or after `wait_s`."""
         now = ctx.now()
         view = self._ring.view
         members = [] if view is None else [each.id for each in view.everyone()]

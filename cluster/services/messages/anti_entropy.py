@@ -32,7 +32,7 @@ class Burst:
 class MarkDirty:
     """Tells `anti_entropy` that a peer may lack writes that no hint covers.
 
-    `partitions` locates those writes. Partitions that the two nodes do not share are ignored.
+    The writes belong to `partitions`. Partitions that the two nodes do not share are ignored.
     """
 
     node_id: str

@@ -14,8 +14,8 @@ class JournalStatus:
         bytes: size of the journal.
         failure: the current disk error; empty if there is none.
         set_aside_bytes: size of the quarantined files.
-        history_cut_to_s: the retention time of the last history segment that was deleted early.
-            None if no segment was deleted early in the last day.
+        history_cut_to_s: if history segments were deleted early in the last day, how long the last
+            of them had been kept. Otherwise None.
     """
 
     behind_s: float

@@ -23,7 +23,8 @@ class Outgoing:
     heartbeat: bool = False
     """Whether the messages come from the failure detector, which sends even in an idle cluster."""
     has_parts: bool = False
-    """Whether these are parts of a split message. The link drops a part that is already queued."""
+    """Whether these are parts of split messages. If an earlier copy of such a message is still
+    queued, the link drops all parts of the new copy."""
 
 
 @attrs.frozen

@@ -25,7 +25,7 @@ class PullPartitions:
         moves: partitions to pull for the target ring.
         held: the partitions in either list for which this node already has most of the records.
         attempt: incremented when replicas are discarded, which invalidates earlier pulls.
-        is_returning: whether this node was void, so that a pull may need only one voting owner.
+        is_returning: whether this node was void. If so, pulling from one voting owner may suffice.
     """
 
     view: RingView

@@ -242,14 +242,14 @@ class ComparedEqual:
         partitions: partitions that were fully compared, except those that either node excludes from
             purging (`DigestReply.hinted`).
         except_leaves: the leaves that differed, each as `partition * 256 + leaf`. A leaf counts as
-            equal if the only differences are missing tombstones or expired records (see
-            `core.replicator.purging.tombstone_gc`).
+            equal if it differs only in tombstones or expired records that one node may already have
+            purged (see `core.replicator.purging.tombstone_gc`).
         boot: the other owner's boot, or 0 if unknown.
         told_ms: the latest known reading of the other owner's clock, or 0.
         lacking_leaves: the equal leaves in which either node lacks a deleted or expired register,
             or None if this was not checked.
         purges_early: whether both nodes purge tombstones early.
-        flushes: the other owner's last `DigestReply.flushes`.
+        flushes: the highest `DigestReply.flushes` that the other owner reported.
     """
 
     node_id: str
@@ -352,7 +352,7 @@ class EvictionPage:
 
 @attrs.frozen
 class GetEvictions(Request[EvictionPage]):
-    """Asks `replicator` for the evictions that it still remembers, with numbers above `after`."""
+    """Asks `replicator` for its recent evictions with a sequence number above `after`."""
 
     after: int = 0
 
@@ -406,7 +406,7 @@ class RecoveryStatus:
         loss: writes that may be lost, or None if there are none or the loss was acknowledged.
         without_room: the undersized peers that have no room for new keys.
         is_too_small: whether this node is undersized and has recently rejected records.
-        needing_void: the peers that have asked the void members to return.
+        needing_void: the peers that need the void members back in order to form quorums.
     """
 
     recovering: int

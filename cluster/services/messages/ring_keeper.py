@@ -85,9 +85,9 @@ class RingChanged:
     is False, the node coordinates requests and accepts writes, but does not pull, and its replicas
     do not vote. The message is sent again when this changes."""
     has_bootstrapped_again: bool = False
-    """Whether there is proof that this node bootstrapped a cluster that already existed. If so, its
-    records from that period are stray writes. The replicator is notified again when this
-    changes."""
+    """Whether there is proof that this node bootstrapped a cluster that already existed. If so, the
+    records that it stored meanwhile are forwarded to their owners (see `stray_writes`). The
+    replicator is notified again when this changes."""
 
 
 @attrs.frozen
@@ -184,5 +184,5 @@ class WaitRingHeard(Request[None]):
     """Asks `ring_keeper` to answer once this node can exit without losing a ring decision.
 
     It answers immediately unless this node has left the ring. In that case it waits until a
-    majority of the members know that it has left, because it may be the only node that knows.
+    majority of the ring members have the new ring, because this node may hold the only copy.
     """
