@@ -194,7 +194,7 @@ class Swim:
     def leave(self, now: float) -> SwimOutput:
         """Tell the connected members that this node is leaving.
 
-        `has_left` is set once each member has acknowledged the departure or timed out.
+        `has_left` is set once each of these members has acknowledged the departure or timed out.
         """
         own_now = self._time(now)
         if self._leave_pings is None:
@@ -208,7 +208,7 @@ class Swim:
         return self._output(own_now)
 
     def wake(self, now: float) -> SwimOutput:
-        """Run the work that is due. Call this at the `wake_at` of the last output."""
+        """Handle the deadlines that have passed. Call this at the `wake_at` of the last output."""
         own_now = self._time(now)
         for indirect in self._indirect_probes.due_nacks(own_now):
             self._sender.send(indirect.requester, Nack(indirect.their_seq))
@@ -295,7 +295,8 @@ class Swim:
     def _on_digest(
         self, sender: KnownMember, message: StateDigest, own_now: float, _wall_ms: int
     ) -> None:
-        if not (sender.answers or self.members.leaving):  # a digest is sent on each reconnect
+        # Each new connection triggers a digest, so an unresponsive sender may have reconnected.
+        if not (sender.answers or self.members.leaving):
             self._prober.reconnected(sender, own_now)
         if message.digest != self.members.digest():
             states = StateList(self.members.all_news(), answer=True)

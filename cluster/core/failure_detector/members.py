@@ -386,7 +386,7 @@ class Members:
             self.gossip_queue.add(member.news())
 
     def _set(self, member: KnownMember, boot: BootId, counter: int, state: MemberState) -> None:
-        """Set and report a member's state, ending any suspicion. Gossip the state if `ALIVE`."""
+        """Set and report a member's state, and end any suspicion. Only `ALIVE` is gossiped here."""
         if boot != member.boot:
             member.answers = True
         member.boot, member.counter, member.state = boot, counter, state

@@ -30,8 +30,8 @@ REPROBE_AFTER_S: Final = 0.2
 DEGRADED_S: Final = 30.0
 """How long a late answer counts as evidence that this node is degraded."""
 WITNESSES_MIN: Final = 2
-"""How many members must answer late, at least, before this node counts as degraded. Late answers
-from a single member do not show which end is at fault."""
+"""Minimum number of members that must answer late before this node counts as degraded. Late
+answers from a single member do not show which end is at fault."""
 
 
 class Prober:
@@ -242,7 +242,7 @@ class Prober:
     # ------------------------------------------------------------------ answers
 
     def on_ack(self, member: KnownMember, ack: Ack, own_now: float) -> None:
-        """End the probe that a member has answered. Late and repeated answers have no effect."""
+        """End the probe that a member has answered, if the probe is still in progress."""
         probe = self._probes.get(ack.seq)
         if probe is None or probe.target != member.node_id:
             return

@@ -283,7 +283,7 @@ class HintedHandoff:
             now: the current time.
 
         Returns:
-            The delivery's peer. None if the token is unknown, as after `tick` has timed it out.
+            The delivery's peer, or None if the delivery is no longer pending, as after a timeout.
         """
         node = next((each for each, batch in self._batches.items() if batch.token == token), None)
         if node is None:

@@ -30,7 +30,7 @@ NODE_BYTES: Final = "node_bytes"
 WITHIN_LIMITS: Final = ""
 
 _SIZE_BYTES: Final = 4
-"""Length of a hint's size field. It follows the stamp and holds the wire size of key and record."""
+"""Length of a hint's second field, which holds the wire size of the key and the record."""
 
 
 @attrs.frozen

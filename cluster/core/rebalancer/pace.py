@@ -1,8 +1,8 @@
 """Throttles the pulls of a ring change according to the client load at both ends.
 
 No request waits for these replicas, because other owners answer until they are complete. Under
-heavy load, each page is therefore followed by a pause of several times its duration. All sources
-share one schedule. This limits pulls to a small share of the time at both ends. Pages wait in the
+heavy load, each page is therefore followed by a pause of several times its duration. The pauses of
+all sources add up, so pulls take only a small share of the time at both ends. Pages wait in the
 same queues as client requests, so busier nodes get longer pauses. Pauses are capped, because the
 time that a page spends on the network does not slow down clients.
 

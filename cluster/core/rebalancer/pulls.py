@@ -1,7 +1,7 @@
 """Decides which partitions to pull from which owner next, until each replica is complete.
 
 `wanted` tracks the partitions and the sources' answers about them. Each other owner is a
-`remote_source` with a queue of partitions. This module distributes the work among the sources.
+`remote_source` with a queue of partitions. This module decides what to ask each source for.
 
 Each source has at most one request in flight. Each page is merged into the local table before the
 next request is sent, which provides backpressure. Requests include the digests of the local
@@ -280,7 +280,10 @@ class Pulls:
         return self._sources[node]
 
     def _absent(self) -> AbstractSet[NodeId]:
-        """Return the disconnected or fenced sources; empty if recovery cannot skip any source."""
+        """Return the disconnected or fenced sources, which recovery may be able to do without.
+
+        The set is empty unless this node has a journal or was void.
+        """
         if not (self._has_journal or self._is_returning):
             return frozenset()
         return {
@@ -395,10 +398,10 @@ class Pulls:
             source.queue.ask_again_later(unsettled, now)
 
     def _retry_candidates(self, source: RemoteSource) -> Iterable[int]:
-        """Return the partitions for which a retry would not delay the source's other work.
+        """Return the partitions for which a retry would not delay other pulls from the source.
 
-        A move waits until the source has no other work. An urgent partition waits only for other
-        urgent partitions, because moves are throttled and last as long as the ring change.
+        A move waits until the source is idle. An urgent partition waits only for other urgent
+        partitions, because moves are throttled and last as long as the ring change.
         """
         if not source.is_up:
             return ()
@@ -411,7 +414,7 @@ class Pulls:
     # ------------------------------------------------------------------ replies
 
     def on_reply(self, node: NodeId, reply: TransferReply, now: float) -> TransferReply | None:
-        """Return the reply for the caller to merge and then report with `merged`.
+        """Validate and return a reply. The caller must merge its page and then call `merged`.
 
         Returns None if the reply is outdated, a refusal or malformed.
         """

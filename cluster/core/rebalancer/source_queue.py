@@ -10,8 +10,8 @@ from cluster.core.messages.transfer import TransferRead, TransferReply, is_set
 from cluster.core.owners.voting_replicas import PulledFrom
 
 ASK_AGAIN_S: Final = 1.0
-"""How long to wait before asking a source again if its answer did not complete a replica. By then
-the source may have recovered its own replica or saved a fence."""
+"""How long to wait before asking a source again for a partition that it withheld, or for which its
+answer may change. By then the source may have recovered its own replica or saved a fence."""
 
 
 @attrs.frozen

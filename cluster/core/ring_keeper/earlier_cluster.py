@@ -4,8 +4,8 @@ Invariant: a founder forwards the records of its dropped replicas only if the cl
 be older than its current boot. Otherwise the founder may merely have been disconnected, and
 forwarding its records could resurrect deleted keys.
 
-Example: n1 founds a cluster in boot 7, and n2 and n3 join. During a network partition, n1 restarts
-empty in boot 9, computes the same first ring and accepts writes. When the partition heals, it
+Example: n1 bootstraps a cluster in boot 7, and n2 and n3 join. During a network partition, n1
+restarts empty in boot 9, computes the same first ring and accepts writes. Once reconnected, it
 adopts the cluster's later ring, which names boot 7 for n1. The records on n1 must therefore be new
 writes, so n1 forwards them. If the ring named boot 9, n1 would merely have missed some changes.
 

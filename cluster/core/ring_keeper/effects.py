@@ -39,7 +39,7 @@ class SendToPeer:
     """Send a message to a peer immediately, if it is reachable, with `ring` in the frame header.
 
     Sending immediately ensures that the peer receives a ring decided by this node before any
-    request that is routed by that ring.
+    request that this node routes by that ring.
     """
 
     node: NodeId

@@ -1,8 +1,8 @@
 """Decides how a starting node gets its first ring.
 
-A node with a saved ring uses it regardless of its flags, because it could otherwise found a second
-cluster. Any other node either founds a cluster or waits to receive a ring. `ring_tracker` detects
-when all founders have met.
+A node with a saved ring uses it regardless of its flags, because it could otherwise bootstrap a
+second cluster. Any other node either waits to receive a ring or is a *founder*, which bootstraps a
+cluster. `ring_tracker` detects when all founders have met.
 """
 
 from collections.abc import Iterable
@@ -27,7 +27,7 @@ blocked meanwhile, and most time out after 2 s."""
 
 @attrs.frozen(kw_only=True)
 class FoundingOptions:
-    """The options of a node that decide whether it founds a cluster.
+    """The options of a node that decide whether it bootstraps a cluster.
 
     Attributes:
         bootstrap_expect: the value of `--bootstrap-expect`; None if it is not set.
@@ -41,7 +41,7 @@ class FoundingOptions:
 
     @property
     def founders(self) -> int:
-        """The number of members needed to bootstrap the cluster, or `NO_FOUNDERS`."""
+        """The number of members needed to bootstrap; `NO_FOUNDERS` if this node only joins."""
         if self.bootstrap_expect is not None:
             return self.bootstrap_expect
         return NO_FOUNDERS if self.has_seeds else 1
@@ -57,8 +57,8 @@ class StartPlan:
     """How one boot of a node gets its first ring.
 
     Attributes:
-        founders: how many members, including this node, must meet to found a cluster.
-        founds_after_wait: whether to found a one-node cluster if no node with a ring connects
+        founders: how many members, including this node, must meet to bootstrap a cluster.
+        founds_after_wait: whether to bootstrap a one-node cluster if no node with a ring connects
             within `wait_s`.
         saved_ring: the latest ring on the node's disk, if any.
         saved_founding: the boot of each founder of that ring; empty if unknown.
@@ -86,7 +86,7 @@ def plan_start(
     Args:
         options: the node's options.
         used_ring: the ring to which the node's saved records belong, if any.
-        voted_ring: the ring that was current when the node last voted, if a vote is saved.
+        voted_ring: the ring that was saved together with the node's vote, if any.
         founding: the saved boots of the founders.
     """
     saved = [ring for ring in (used_ring, voted_ring) if ring is not None]

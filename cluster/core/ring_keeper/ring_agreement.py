@@ -208,7 +208,7 @@ class RingAgreement:
             if answer is not None and consensus.ring is not None:
                 self._send(consensus.ring, [message.sender], answer)
             if consensus.is_saving:
-                self._unanswered[message.sender] = message  # answered once the vote is saved
+                self._unanswered[message.sender] = message  # `on_saved` handles the question again
         else:
             consensus.on_answer(message.sender, said)
         self._advance()
@@ -364,7 +364,7 @@ class RingAgreement:
         removed: Sequence[NodeId] = (),
         loss: bool = False,
     ) -> None:
-        """Propose to `begin` a change that was planned for this epoch.
+        """Propose to `begin` a change that was planned for the ring with this `epoch`.
 
         Each `request_*` method either raises `CoreError` or leads to exactly one `AnswerChange`.
         """

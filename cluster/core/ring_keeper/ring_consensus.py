@@ -372,7 +372,7 @@ class RingConsensus:
 
     @property
     def is_preempted(self) -> bool:
-        """Whether a ballot above the proposal's was seen, so the caller must back off and retry."""
+        """Whether a higher ballot has overtaken the proposal, so that it must be retried."""
         return self.proposal is not None and self.highest > self.proposal.ballot
 
     def retry(self) -> None:
@@ -490,8 +490,8 @@ class RingConsensus:
     def _read(self) -> None:
         """Restore this node's vote from the votes of other nodes, once enough have reported.
 
-        If too many members have forgotten their votes, the remaining votes must suffice, provided
-        that all other current and target members have answered. However, they may all have
+        If too many members have forgotten their votes, this node settles for the remaining votes
+        once all other current and target members have answered. However, those nodes may all have
         restarted and received an outdated ring, so this node first waits until a later ring would
         have arrived (`has_waited`). It also waits that long before counting its own saved vote,
         because its disk may be a stale copy that no other node has rejected yet.

@@ -1,8 +1,8 @@
 """The ring keeper's state machine: determines which ring a node uses, from startup onwards.
 
 It combines `founding`, `ring_tracker` and `ring_agreement`. The ring keeper and the explorer
-(`chaos.explore`) both drive it by passing in an event and carrying out the result of
-`take_effects`.
+(`chaos.explore`) both drive it by passing in an event and then performing the effects that
+`take_effects` returns.
 
 A cluster's first ring is *bootstrapped* by its *founders*; all later rings are decided by
 consensus. To *place* a ring is to compute the owners of its partitions. A node is *confirmed* once
@@ -40,7 +40,8 @@ AT_ONCE_MAX: Final = 2_000
 Such a step takes a few milliseconds."""
 
 PLACED_MAX: Final = 8
-"""How many large rings are remembered as placed. The `placement` cache holds more than this."""
+"""Maximum number of large rings whose owners are assumed to be in the `placement` cache.
+That cache holds more rings than this."""
 
 STARTUP_WAIT: Final = (
     f"this node has no --seed, and waits {FIRST_STARTUP_WAIT_S:g} s for former peers to connect; "
@@ -97,10 +98,10 @@ class RingMachine:
         self.agreement: Final = RingAgreement(consensus, now, rng, self._emit, self._adopt_decided)
         self.conflicts: Final[dict[NodeId, str]] = {}
         self._placing: Final[dict[int, dict[tuple[type, NodeId], PeerVote | RingNews]]] = {}
-        """Messages deferred until a large ring is placed, by ring digest. Only the last message of
-        each type from each sender is kept."""
+        """Messages deferred until a large ring's owners are computed, by ring digest. Only the last
+        message of each type from each sender is kept."""
         self._placed: Final[deque[int]] = deque(maxlen=PLACED_MAX)
-        """Digests of the large rings that have been placed."""
+        """Digests of the large rings whose owners have been computed."""
         self._has_waited = False
         """Whether other nodes have had time to send their ring."""
 
@@ -113,7 +114,7 @@ class RingMachine:
     # ------------------------------------------------------------------ startup
 
     def start(self, address: str) -> None:
-        """Adopt the saved ring or found a one-node cluster, if the plan says so.
+        """Adopt the saved ring or bootstrap a one-node cluster, if the plan says so.
 
         Call this before passing in any ring or member. After `StartPlan.wait_s`, call
         `end_startup_wait`.
@@ -128,7 +129,7 @@ class RingMachine:
         self._apply(self.tracker.start(), self._own)
 
     def end_startup_wait(self) -> None:
-        """Stop waiting for a ring from other nodes, and found a cluster if the plan says so."""
+        """End the startup wait. If the plan says so and no ring is known, bootstrap a cluster."""
         self._has_waited = True
         if self.plan.founds_after_wait:
             self._apply(self.tracker.bootstrap_alone(), self._own)
@@ -162,7 +163,7 @@ class RingMachine:
         known_there: Iterable[NodeId],
         known_here: Iterable[NodeId],
     ) -> None:
-        """Handle a node's introduction, which may found the cluster (`RingTracker.introduced`)."""
+        """Pass a node's introduction to `RingTracker.introduced`, which may bootstrap a ring."""
         met = self.tracker.introduced(member, epoch, digest, boot, known_there, known_here)
         self._apply(met, member.id)
 
@@ -250,11 +251,12 @@ class RingMachine:
 
     def _adopt_decided(self, ring: RingSpec) -> None:
         """Adopt a ring decided here. If it begins a change, this node becomes the driver."""
-        if self.is_started:  # a decision may be left over from before a crash
+        # Before `start`, ignore any decision that is left over from a crash of the ring keeper.
+        if self.is_started:
             self._learn(self._own, RingNews(ring, driver=self._own))
 
     def _learn(self, sender: NodeId, news: RingNews) -> None:
-        """Pass a ring to the tracker, which may adopt it as this node's first or next ring."""
+        """Pass a ring to the tracker, which may adopt it as this node's current ring."""
         if self.tracker.would_adopt(sender, news.ring) and not self._is_placed(news.ring):
             self._keep_until_placed(news.ring, sender, news)
             return
@@ -299,9 +301,9 @@ class RingMachine:
             self.tell_ring(source)
 
     def _enter(self, view: RingView, source: NodeId, driver: NodeId) -> None:
-        """Pass a new ring to `agreement`, and then publish it to the rest of the node."""
         self._emit(ReportRing(view))
         self.agreement.change_driver.enter(view, driver, self._now())
         to_spread = self.news() if source == self._own else None
         self.agreement.enter(view.spec, to_spread, founded=self.tracker.is_founder)
-        self._emit(self.publication())  # `agreement` may have adopted the next ring already
+        # Publish the latest ring instead of `view`, as `agreement` may have adopted the next one.
+        self._emit(self.publication())

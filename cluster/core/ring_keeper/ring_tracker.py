@@ -113,7 +113,7 @@ class RingTracker:
         """The boot of each founder at the bootstrap; empty if unknown."""
         self.skipped_epoch = NO_EPOCH
         """The first epoch that this founder skipped by adopting a ring that may come from an
-        earlier cluster."""
+        earlier cluster; `NO_EPOCH` if it skipped none."""
         self.earlier_cluster: EarlierClusterProof | None = None
         """Evidence that the cluster is older than this boot; None if that is not suspected."""
 
@@ -181,7 +181,7 @@ class RingTracker:
         self._met[self._own.id] = self._own = attrs.evolve(self._own, address=address)
 
     def start(self) -> RingOutput:
-        """Bootstrap a one-node cluster if this node expects no other members."""
+        """Bootstrap a one-node cluster if `bootstrap_expect` is 1 and no ring is known."""
         return RingOutput(changed=self._bootstrap_if_complete())
 
     def bootstrap_alone(self) -> RingOutput:
@@ -276,7 +276,8 @@ class RingTracker:
     ) -> RingOutput:
         """Adopt the ring of another node, if it is a successor of this node's ring.
 
-        If this node has no ring yet, it adopts a ring that includes the sender or this node.
+        If this node has no ring yet, it adopts a ring that includes the sender or this node,
+        provided that the partition count and replication factor match its own.
 
         Args:
             sender: The node that sent the ring, or this node for a ring that it decided or

@@ -184,7 +184,6 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
     # ------------------------------------------------------------------ output
 
     def _carry_out(self, ctx: _Context, output: SwimOutput) -> None:
-        """Send the core's messages, report its verdicts, and answer `Leave` if the node left."""
         self._send(output.sends)
         for verdict in output.verdicts:
             self._report_verdict(ctx, verdict)

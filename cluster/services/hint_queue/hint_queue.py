@@ -130,7 +130,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
                 assert_never(message)
 
     def settled(self, ctx: _Context) -> None:
-        """Run due work, perform the actions that the core requests, and schedule the next tick."""
+        """Call the core's `tick`, perform the actions that it requests, and set the timer."""
         self._hints.tick(ctx.now())
         output = self._hints.take_output()
         self._send_hints(ctx, output)
@@ -184,7 +184,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
         return HintStatus(hints.count, hints.size_bytes, age_s, targets)
 
     def _on_wait(self, ctx: _Context, message: WaitDrained) -> None:
-        """Answer once no hints are left for the given peer, or for any peer if none is given."""
+        """Answer once no hints are left. If the message names a peer, only its hints count."""
         if self._hints.is_drained(message.node_id):
             ctx.answer(message, None)
             return

@@ -228,8 +228,8 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         """Handle the replicator's verdict on pulled partitions.
 
         Partitions in `whole` are complete, those in `lost` may have lost writes, and those in
-        `put_off` must be reported again later. If `boots` shows that a source has restarted, its
-        incomplete partitions are pulled again.
+        `put_off` must be reported again later. If `boots` shows that a source has restarted, the
+        partitions that are still incomplete are pulled from it again.
         """
         self._pulls.stop_pulling(message.whole)
         self._pulls.put_off(message.put_off, ctx.now())
@@ -270,7 +270,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             f"possible loss of data in {len(lost)} partitions ({some}): too many of their "
             "owners restarted at the same time; this node has merged what the others had left"
         )
-        # No decision is traced here: the replicator recorded one with its verdict.
+        # No decision is traced here, because the replicator recorded one with its verdict.
         self._node.announce(ctx, "error", text, kind="loss")
 
     def _left_s(self) -> float:
@@ -301,7 +301,6 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             self._peers.send(relay, Outgoing(header, [read]))
 
     def _on_heard(self, ctx: _Context, message: TransferHeard) -> None:
-        """Handle a source's reply, and ask the replicator to merge its page if it is valid."""
         page = self._pulls.on_reply(message.sender, message.reply, ctx.now())
         if page is None:
             return

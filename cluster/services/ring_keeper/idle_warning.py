@@ -29,7 +29,7 @@ class IdleWarning:
     Args:
         node: this node.
         access: what the suggested command needs to connect.
-        joins: whether the node automatically asks to join the ring. It asks once per boot.
+        joins: whether the node joins the ring automatically, which it does at most once per boot.
     """
 
     def __init__(self, node: NodeContext, access: CommandAccess, *, joins: bool) -> None:

@@ -154,7 +154,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
                 self._timer.fired()
                 self._agreement.tick()
             case _ if not core.is_started:
-                # Drop the message until the address is known. `_on_bound` requests the state again.
+                # The address is not known yet, so drop this. `_on_bound` requests the state again.
                 pass
             case MemberMet():
                 self._on_met(message)
@@ -378,7 +378,6 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         ctx.ref.tell_control(_Placed(ring.digest))
 
     def _publish(self, ring: PublishRing) -> None:
-        """Send the ring and its `confirmed` flag to this node's other actors."""
         changed = _ring_changed(ring)
         self._confirmed = changed.confirmed
         self._idle_warning.follow(ring.view, self._address, is_confirmed=changed.confirmed)
@@ -414,7 +413,8 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         text = self._describe(view)
         self._node.announce(ctx, "info", text, *_decisions_of(view), kind="ring", subject="")
         self._report_void(ctx, view)
-        if self._tracker.is_founder:  # a node that joins later may expect a larger cluster
+        # Only founders warn, because a node that joins later may expect a larger cluster.
+        if self._tracker.is_founder:
             self._warn_of_size_mismatch(view)
 
     def _describe(self, view: RingView) -> str:
