@@ -43,7 +43,7 @@ def changed_files(since: str) -> set[Path]:
 
 
 def import_graph() -> dict[Path, set[Path]]:
-    """Map each module to the modules that it imports or names in a string, such as for `-m`."""
+    """Map each module to its imports. A module name in a string also counts as an import."""
     options = "--quiet", "--detect-string-imports", "--min-dots=1"
     graph = json.loads(output_of(TOOLS / "ruff", "analyze", "graph", *options))
     return {Path(module): set(map(Path, imported)) for module, imported in graph.items()}

@@ -89,7 +89,7 @@ def pytest_ignore_collect(collection_path, config):
 def pytest_configure():
     """Collect garbage less often.
 
-    By default, collection takes a third of the import time and a fifth of the time of model checks.
+    By default, collection takes a third of the import time and a fifth of protocol model run time.
     """
     gc.set_threshold(50_000)
 

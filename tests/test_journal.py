@@ -1,4 +1,4 @@
-"""`python -m cluster.journal` reads journal segments and exports in format 1."""
+"""`python -m cluster.journal` can read format 1 of journal segments and of export files."""
 
 import gzip
 from pathlib import Path

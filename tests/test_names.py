@@ -14,7 +14,7 @@ ROOT = Path(__file__).parents[1]
 
 ALIKE = {
     "Cache",  # the name of the class in each client and framework backend
-    "World",  # the surroundings of a tested actor, an explorer schedule or a scenario
+    "World",  # the name of the test environment for actors, the explorer and scenarios
 }
 
 

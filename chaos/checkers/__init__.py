@@ -1,8 +1,8 @@
 """Checkers that verify the guarantees against what a run recorded.
 
-They are pure: no clock, no I/O, and only the standard library and attrs. Each checks one guarantee
-and returns the few operations that demonstrate a violation. `promises.check_history` is the entry
-point for a history of key operations.
+They read no clock, do no I/O, and use no library except attrs and the standard library. Each checks
+one guarantee and returns the few operations that demonstrate a violation. `promises.check_history`
+is the entry point for a history of key operations.
 
 * `reads_and_writes` checks what a read may return. It relies on `levels` (which operations must
   share an owner) and `key_history` (what can explain an absent key).

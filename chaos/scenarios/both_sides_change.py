@@ -1,7 +1,7 @@
 """The cluster splits while two nodes are asked for ring changes, one on each side.
 
-Only a majority of the members can decide, and it makes one decision. A node that was cut off during
-the vote keeps using the old ring, and learns the new one once it is reachable.
+A decision needs a majority of the members, so each epoch has only one ring. A node that was cut off
+during the vote keeps using the old ring, and learns the new one once it is reachable.
 """
 
 from functools import partial
@@ -18,7 +18,7 @@ MOMENTS_S = (0.004, 0.006, 0.008, 0.05)
 
 
 async def ask(world: World, at: str, kind: str, node: str, **more: float) -> None:
-    """Ask a node for a ring change, which may be refused."""
+    """Ask a node for a ring change, and ignore a refusal or any other cluster error."""
     try:
         await world.change(kind, node, at=at, patience_s=0.0, **more)
     except ClusterError:

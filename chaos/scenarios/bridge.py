@@ -9,7 +9,7 @@ NODES = 5
 
 
 async def scenario(world: World) -> None:
-    """Make n3 the bridge between {n1, n2} and {n4, n5}; later, drop 20 % of its frames."""
+    """Make n3 the bridge between {n1, n2} and {n4, n5}. Later, drop 20 % of n3's frames."""
     async with world.workload(clients=5, keys=20, rate=100):
         await world.sleep(2)
         world.bridge("n3", {"n1", "n2"}, {"n4", "n5"})

@@ -1,7 +1,7 @@
 """Many clients write and read one key at once, while a replica is down, recovers or is replaced.
 
-Clocks differ and nodes are busy, so concurrent writes conflict, but they must still have one order.
-A majority stays healthy, so every operation must succeed.
+Clocks differ and nodes are busy, so concurrent writes conflict. They must still take effect in a
+single order. A majority stays healthy, so every operation must succeed.
 """
 
 from functools import partial

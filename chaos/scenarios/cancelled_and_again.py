@@ -13,7 +13,7 @@ NEW = ["n4", "n5", "n6"]
 
 
 async def scenario(world: World) -> None:
-    """Stall the change by dropping transfers to n6, cancel it, keep writing, and repeat it."""
+    """Stall the change by dropping transfers to n6. Cancel it, and request it again later."""
     for _ in NEW:
         await world.add_node()
     async with world.workload(clients=6, keys=200, rate=100, levels=("QUORUM", "LINEARIZABLE")):

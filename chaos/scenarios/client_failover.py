@@ -11,7 +11,7 @@ NODES = 3
 
 
 async def scenario(world: World) -> None:
-    """Cut all clients off from n1, then from n2. Then cut half off from n3 while n1 is paused."""
+    """Cut all clients off from n1, then from n2. Then pause n1 and cut c1 to c3 off from n3."""
     async with world.workload(clients=6, keys=20, rate=100, mix={"get": 4, "set": 5, "delete": 1}):
         for node in ("n1", "n2"):
             gone = world.partition("c*", node)

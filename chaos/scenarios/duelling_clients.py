@@ -12,7 +12,7 @@ MIX = {"get": 3, "set": 1, "add": 1, "replace": 4, "incr": 4, "delete": 1}
 
 
 async def scenario(world: World) -> None:
-    """Run six clients on two registers and two counters; lose some messages in the second half."""
+    """Run six clients on two registers and two counters. After 10 s, start dropping frames."""
     duel = {"clients": 6, "keys": 2, "rate": 100, "mix": MIX, "levels": ("LINEARIZABLE",)}
     async with world.workload(**duel) as load:
         for number, client in enumerate(load.clients):

@@ -11,11 +11,11 @@ OPTIONS = {"rebalance_rate": 300}
 MOMENTS_S = (0.0, 0.1)
 JOINER = "n5"
 PARTS = (("join", JOINER), ("leave", JOINER), ("join", "n1"), ("leave", "n2"))
-"""Pairs of the change that `JOINER` makes, and the node that crashes during it."""
+"""For each ring change: whether `JOINER` joins or leaves, and which node crashes meanwhile."""
 
 
 async def scenario(world: World) -> None:
-    """Crash each victim after each delay. Finally, keep the joiner down until its join ends."""
+    """Crash each victim after each delay. Then keep the joiner down until its join is cancelled."""
     await world.add_node(JOINER)
     async with world.workload(clients=5, keys=50, rate=60, levels=("QUORUM", "LINEARIZABLE")):
         await world.sleep(2)

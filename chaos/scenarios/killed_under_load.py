@@ -10,7 +10,7 @@ NODES = 3
 
 
 async def scenario(world: World) -> None:
-    """Kill n3 under an open load, and restart it after 5 s."""
+    """Kill n3 under an open-loop load, and restart it after 5 s."""
     calls = world.recorded_calls("values", clients=32, keys=100)
     async with calls as call, world.open_load(call) as load:
         limit = world.limit_cpu("n*", 0.1)

@@ -1,7 +1,7 @@
 """Every link has high, long-tailed latency in both directions.
 
 Delays follow a Pareto distribution: most are short, but a few exceed the resend timeout. Late and
-duplicate answers must have no effect, and reads must stay in order.
+duplicate answers must have no effect, and reads must stay monotonic.
 """
 
 from chaos.world import World

@@ -14,7 +14,7 @@ from cluster.errors import ClusterError
 NODES = 3
 OPTIONS = {
     "memory_max_bytes": 65_536,
-    # Without a budget of their own, markers take up record memory and get replaced by watermarks.
+    # Make eviction markers count against the memory limit, so that watermarks replace them.
     "tombstone_max_bytes": 0,
     "value_max_bytes": 4_096,
     "virtual_nodes": 256,
@@ -55,7 +55,7 @@ async def worker(world: World) -> None:
 
 
 async def scenario(world: World) -> None:
-    """Write twice as many keys as fit; cut n3 off for a while."""
+    """Write twice as many keys as fit, and cut n3 off for a while."""
     async with trio.open_nursery() as nursery:
         for _ in range(CLIENTS):
             nursery.start_soon(worker, world)

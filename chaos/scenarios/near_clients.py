@@ -1,8 +1,9 @@
 """Clients read from near caches during node failures, network faults and clock jumps.
 
 A cached value must have been current at some point within the lease, and never be older than what
-the same client has written or seen. Each client runs several operations concurrently, so that
-writes overtake answers. Half of the clients have a lease that outlasts most faults.
+the same client has written or seen. Each client runs several operations concurrently, so that a
+write can overtake the answer to an earlier read. Half of the clients have a lease that outlasts
+most faults.
 """
 
 from chaos.world import World

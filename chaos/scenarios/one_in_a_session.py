@@ -1,6 +1,6 @@
 """A client reads its own writes at level ONE, even if only one node has them.
 
-n1 is cut off from the other nodes but not from clients, so only it holds the writes that it
+n1 is cut off from the other nodes but not from clients, so only n1 holds the writes that it
 coordinates. When another replica returns an older value, the session notices and asks the next one.
 Once n1 is killed, such a read must be a miss, not an error or a stale value.
 """

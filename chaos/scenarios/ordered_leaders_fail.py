@@ -1,6 +1,6 @@
 """Clients use two ordered databases while one node after another is paused, cut off and restarted.
 
-Every node is hit, so leaders are too. A leader may resume without knowing that it was replaced.
+The faults hit every node, including the leaders. A leader may resume unaware that it was replaced.
 """
 
 from chaos.world import World

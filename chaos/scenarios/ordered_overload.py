@@ -1,7 +1,7 @@
 """Ordered transactions arrive at 2 and then 5 times the capacity of slow nodes.
 
-They come from a pool of Redis connections that reconnect after a timeout. The checks of `overload`
-apply, and all transactions must be serializable.
+They come from a pool of Redis connections that reconnect after a timeout. The checks of the
+`overload` scenario apply, and all transactions must be serializable.
 """
 
 from chaos.world import World

@@ -1,8 +1,8 @@
 """Increments arrive at 2 and then at 5 times the capacity of three slow nodes.
 
-Each increment needs rounds between the nodes. The rounds would starve unless work in progress had
-priority over new calls. The checks of `overload` apply. An increment must count at most once, and
-not at all if it was rejected.
+Each increment needs Paxos rounds between the nodes. Work in progress must have priority over new
+calls, or those rounds would starve. The checks of the `overload` scenario apply. An increment must
+count at most once, and not at all if it was rejected.
 """
 
 from chaos.world import World

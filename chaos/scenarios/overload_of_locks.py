@@ -1,7 +1,7 @@
 """Callers take locks at 2 and then at 5 times the capacity of three slow nodes.
 
-Each lock must also be released, and clients retry a release that is rejected or times out. The
-checks of `overload` apply, so these retries must not keep the nodes busy after the burst.
+Callers also release each lock, and retry a release that is rejected or times out. The checks of the
+`overload` scenario apply, so these retries must not keep the nodes busy after the burst.
 """
 
 from chaos.world import World

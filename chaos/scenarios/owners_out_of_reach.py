@@ -1,8 +1,8 @@
 """Clients on the direct path are cut off from one replica in one direction, or from all.
 
 If a client cannot complete a write, a coordinator takes over and keeps the client's stamp, so no
-write takes effect twice or is lost. If a client is cut off in the middle of a write, only some
-replicas have the write, as if the client had died. A read or anti-entropy later repairs the others.
+write takes effect twice or is lost. If a client is cut off in the middle of a write, the write may
+reach only some replicas, as if the client died. A read or anti-entropy later repairs the others.
 """
 
 from chaos.world import World

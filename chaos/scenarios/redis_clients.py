@@ -1,8 +1,8 @@
 """Redis clients use transactions, WATCH, scripts, pipelines and channels while nodes fail.
 
-Operations on each key must have one order, and a nil reply or refusal must mean that nothing was
-written. A subscriber must receive every message or be disconnected. A READONLY client must see its
-own writes.
+Operations on each key must take effect in a single order, and a nil reply or refusal must mean that
+nothing was written. A subscriber must receive every message or be disconnected. A READONLY client
+must see its own writes.
 """
 
 from chaos.world import World

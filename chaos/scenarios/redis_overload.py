@@ -1,7 +1,7 @@
 """Redis commands arrive at 2 and then 5 times the capacity of slow nodes.
 
-They come from a pool of Redis connections that reconnect after a timeout. The checks of `overload`
-apply, including to calls whose connection is still waiting to be accepted.
+They come from a pool of Redis connections that reconnect after a timeout. The checks of the
+`overload` scenario apply, including to calls whose connection is still waiting to be accepted.
 """
 
 from chaos.world import World

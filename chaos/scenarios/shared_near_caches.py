@@ -1,7 +1,7 @@
 """The workers of two hosts share near caches while polls are lost, a node restarts and one joins.
 
-A read must see every write that was acknowledged more than `age` ago. It must also see every write
-that was acknowledged to a client on the same host, however recent.
+A read must see every write that was acknowledged more than the cache's `age` ago. It must also see
+every write that was acknowledged to a client on the same host, however recent.
 """
 
 from chaos.world import World

@@ -10,7 +10,7 @@ NODES = 3
 
 
 async def scenario(world: World) -> None:
-    """Limit the link between n1 and n3 to 2 kB/s for 20 s, with batches among the operations."""
+    """Limit the link between n1 and n3 to 2 kB/s for 20 s, under a load that includes batches."""
     async with world.workload(
         clients=5, keys=30, rate=100, mix={"get": 4, "set": 4, "set_many": 1, "get_many": 1}
     ):

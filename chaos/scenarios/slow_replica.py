@@ -2,7 +2,7 @@
 
 The slow node holds every key, so at first clients and other nodes send it requests. When an answer
 is late, a read is hedged to another replica, and the slow node soon becomes the last choice. No
-read should wait for it.
+read should wait for that node.
 """
 
 from chaos.world import World

@@ -10,7 +10,7 @@ NODES = 3
 
 
 async def scenario(world: World) -> None:
-    """Slow n3 down for 15 s under an open load."""
+    """Slow n3 down for 15 s under an open-loop load."""
     calls = world.recorded_calls("counters", clients=16, keys=1000, timeout_s=2)
     async with calls as call, world.open_load(call) as load:
         limit = world.limit_cpu("n*", 0.05)

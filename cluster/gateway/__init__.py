@@ -1,1 +1,1 @@
-"""A node's websocket port, and the access control, arguments and topics that all ports share."""
+"""A node's websocket port, and code shared with its other ports, such as access control."""

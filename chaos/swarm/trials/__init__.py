@@ -2,5 +2,5 @@
 
 Under random faults, any eviction, error or wait might be justified. A trial therefore starts after
 the cluster has settled, and makes at most one node fail. `chaos.checkers.usefulness` checks the
-results.
+results. The exception is `founders`, which checks durability in a separate cluster.
 """

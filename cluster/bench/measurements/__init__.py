@@ -1,1 +1,1 @@
-"""The measurements of the benchmark, one module for each of its options."""
+"""The measurements of the benchmark. `cluster.bench` lists the options that select them."""

@@ -1,1 +1,1 @@
-"""The `hypercache` commands. `MODULES` in `cli.main` maps each command to its module."""
+"""The `hypercache` commands. `MODULES` in `cli.main` lists the commands of each module."""

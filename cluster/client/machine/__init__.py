@@ -3,7 +3,7 @@
 A driver owns the sockets, the clock and the waiting callers. It passes each event to a
 `core.ClientCore` (`submit`, `forget`, `connected`, `received`, `disconnected`, `tick`), and then
 performs the core's `actions`. A connection's writer gets its messages from `flush`. Nothing here
-blocks, and only one thread at a time may call it.
+blocks, and only one thread at a time may call the core.
 
 Each module imports only those listed below it:
 

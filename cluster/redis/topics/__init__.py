@@ -1,1 +1,1 @@
-"""The control topics that read and export ordered databases, and the one that imports keys."""
+"""The control topics that read, export and import the keys of ordered databases."""

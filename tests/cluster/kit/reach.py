@@ -125,7 +125,7 @@ def walk(roots, is_end, unopened=()):
 
 
 def reached_by_actors(node, is_allowed):
-    """Map each actor's name to its `walk`, skipping objects that `is_allowed` accepts for it."""
+    """Map each actor's name to its `walk`, skipping objects where `is_allowed(name, object)`."""
     reached = {}
     for actor in actors(node.system.introspect()):
         running, name = node.system.cell(actor.path).current, actor.path.rpartition("/")[2]

@@ -69,7 +69,7 @@ async def ring_of(cluster: MemoryCluster, name: str) -> RingView | None:
 
 
 async def spread(cluster: MemoryCluster, *names: str) -> None:
-    """Wait until these nodes, or all, have the same ring."""
+    """Wait until the named nodes (default: all) have the same ring."""
     with trio.fail_after(PATIENCE_S):
         while True:
             rings = [await ring_of(cluster, name) for name in names or cluster.names]
