@@ -274,7 +274,10 @@ class Dice(random.Random):
         chance = self.random()
         if chance < 0.1:
             source, rest = self.script(key)
-            return [self.choice(("eval", "eval", "eval", "eval_ro")), source, *rest]
+            name = self.choice(("eval", "eval", "eval", "eval_ro"))
+            if "'pfcount'" in source:
+                name = "eval"  # Redis treats it as a write, since it stores the count in the value
+            return [name, source, *rest]
         if chance < 0.2:
             name, *rest = self.choice(WITHOUT_KEY).format(*self.databases).split()
             return [name.lower(), *rest]
