@@ -113,6 +113,6 @@ def _parser(name: str) -> argparse.ArgumentParser:
 
 
 def _count(text: str) -> int:
-    if text.isascii() and text.isdigit() and 1 <= int(text[:7]) <= COUNT_MAX:
-        return int(text)
+    if text.isascii() and text.isdigit() and 1 <= float(text) <= COUNT_MAX:
+        return int(text.lstrip("0"))
     raise argparse.ArgumentTypeError(f"{text!r} is not a number from 1 to {COUNT_MAX:,}")

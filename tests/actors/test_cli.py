@@ -185,6 +185,7 @@ def test_bad_arguments_are_refused(capsys, files):
         (["--follow", "--slow=3"], "not allowed with"),
         (["--slow=0"], "'0' is not a number from 1 to 100,000"),
         (["--slow=12345678901"], "is not a number"),
+        (["--slow=00000019999999"], "is not a number"),
         (["--slow"], "n2.trace' is not a number from 1"),
         (["--sequence", "--chain=1", "--json"], "omit --json"),
         (["--perfetto=x", "--json"], "omit --json"),
