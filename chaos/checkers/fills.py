@@ -1,7 +1,8 @@
 """Checks that fills do not turn ordinary keys into registers.
 
 A fill is recorded as an `add` at QUORUM, so the usual checkers verify that it overwrites no write.
-This check does not apply if a node may be full, because a full node runs a fill as an atomic `add`.
+This check covers keys that no other call has written, because a fill over a recent record runs as
+an atomic `add`. So does a fill on a full node, so the check is skipped if a node may be full.
 """
 
 from collections.abc import Sequence
@@ -17,17 +18,18 @@ _LOWEST_BALLOT = "8"
 
 
 def check(operations: Sequence[Operation]) -> list[Violation]:
-    """Return the first register stamp of a filled key that no atomic operation explains."""
+    """Return the first register stamp of a filled key that no other call explains."""
     filled = set[str]()
-    atomic_from_s: dict[str, float] = {}
+    explained_from_s: dict[str, float] = {}
     for one in operations:
-        if one.level == LINEARIZABLE_LEVEL:
-            atomic_from_s.setdefault(one.key, one.invoke_s)
-        elif one.action is Action.ADD:
+        is_ordinary = one.level != LINEARIZABLE_LEVEL
+        if is_ordinary and one.action is Action.ADD and one.key not in filled:
             filled.add(one.key)
+        elif not is_ordinary or one.action is not Action.GET:
+            explained_from_s.setdefault(one.key, one.invoke_s)
     for one in operations:
         is_register = one.key in filled and one.stamp >= _LOWEST_BALLOT
-        if is_register and one.complete_s < atomic_from_s.get(one.key, inf):
+        if is_register and one.complete_s < explained_from_s.get(one.key, inf):
             text = f"{done(one)}: its version {one.stamp} shows that a fill created a register."
             return [Violation(FILLS_STAY_ORDINARY, text, one.key, one.complete_s, (one,))]
     return []

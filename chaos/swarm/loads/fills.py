@@ -26,5 +26,5 @@ def filling_loads(rng: random.Random) -> list[dict[str, Any]]:
     mix = {"get": 3, "set": 2, "set_ttl": 1, "delete": 4}
     if rng.random() < ATOMIC_RIVALS_SHARE:
         mix["add"] = 1
-    filler = {"clients": 1, "rate": 20, "mix": {"fill": 1}}
+    filler = {"clients": 1, "rate": 30, "mix": {"fill": 1}, "keys": 3}  # one key has no rivals
     return [common | filler, common | {"clients": 3, "rate": 15, "mix": mix}]

@@ -10,6 +10,7 @@ that the nodes refuse is reported, and the import continues. Keys of ordered dat
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
+from itertools import islice
 from typing import Any, Final
 
 import attrs
@@ -18,6 +19,7 @@ import trio
 from cluster.cli.backups.evictions import EvictionWatch
 from cluster.cli.backups.ordered_import import PieceSender
 from cluster.cli.backups.ordered_keys import lacking_databases
+from cluster.cli.backups.recent_deletes import RecentDeletes
 from cluster.cli.backups.retrying import Retry
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.progress import Show
@@ -143,6 +145,7 @@ class Importer:
         self._nodes_take_fixed_expiry = True
         """Whether the nodes take a `FIXED_EXPIRY`, as far as is known."""
         self._nodes_take_fills = True
+        self._recent_deletes: Final = RecentDeletes(shell.output.remark)
         self._unanswered: Final[set[bytes]] = set()
         """The keys among `_records` that a failed attempt may have stored."""
         self.done: Final = Imported()
@@ -228,6 +231,7 @@ class Importer:
             else:
                 self._records[key] = record
         while self._records:
+            await self._recent_deletes.wait_if_common()
             await retry(self._store)
         wanted = [
             piece
@@ -243,8 +247,9 @@ class Importer:
             ClusterError: the first error that concerns not only its key.
         """
         groups: dict[tuple[int, Level], list[bytes]] = defaultdict(list)
-        for key, record in self._records.items():
-            is_atomic = self._skip_existing and (is_ballot(record) or not self._nodes_take_fills)
+        sample_left = self._recent_deletes.sample_left if self._skip_existing else 0
+        for key, record in islice(self._records.items(), sample_left or None):
+            is_atomic = self._skip_existing and not self._is_filled(record)
             level = Level.LINEARIZABLE if is_atomic else Level.QUORUM
             groups[rec.expiry_of(record), level].append(key)
         errors: list[ClusterError] = []
@@ -269,6 +274,10 @@ class Importer:
                 nursery.start_soon(store, expiry_ms, level, keys)
         if errors:
             raise errors[0]
+
+    def _is_filled(self, record: bytes) -> bool:
+        """Whether `skip_existing` writes this record with a fill instead of an atomic `add`."""
+        return self._nodes_take_fills and not is_ballot(record)
 
     def _fall_back_to_ttl(self) -> None:
         if self._nodes_take_fixed_expiry:
@@ -312,6 +321,10 @@ class Importer:
             return False
         elif self._skip_existing:
             was_added, found = outcome
+            is_register = bool(was_added) and is_ballot(was_added)
+            self._recent_deletes.count(
+                became_register=is_register and self._is_filled(self._records[key])
+            )
             if found and key in self._unanswered:
                 was_added = rec.body_of(found) == rec.body_of(self._records[key])
             self._count("written" if was_added else "existing", 1)

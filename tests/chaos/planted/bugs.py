@@ -276,6 +276,6 @@ def fills_with_current_stamps() -> Iterator[None]:
 
 @contextmanager
 def fills_that_create_registers() -> Iterator[None]:
-    """A fill of a deleted key continues as an atomic `add`."""
-    with patch.object(fills, "is_ballot", lambda _: True):
+    """Every fill continues as an atomic `add`."""
+    with patch.object(fills, "_needs_register", lambda *_: True):
         yield

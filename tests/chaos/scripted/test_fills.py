@@ -22,9 +22,8 @@ async def test_a_write_arrives_between_the_read_and_the_write_of_a_fill(world):
 
 
 @shows({bugs.fills_that_create_registers: FILLS_STAY_ORDINARY})
-async def test_a_deleted_key_is_restored(world):
+async def test_an_absent_key_is_restored(world):
     async with world.client() as client:
-        await client.delete("key")
         await client.fill("key", "restored")
         assert await client.get("key") == "restored"
     world.found(fills.check(world.history.operations))

@@ -8,10 +8,12 @@ import trio
 
 from actors.testing import virtual
 from chaos.runner.scenario import Scenario, run_simulated
+from cluster.cli.backups import recent_deletes
 from cluster.cli.backups.ordered_import import PieceSender
 from cluster.client.machine.operation import AtomicOperation
 from cluster.core.messages.operations import NO_LOCK, AtomicKind
 from cluster.core.replicator.replication import admission
+from cluster.core.replicator.requests.fills import _fill_id
 from cluster.core.storage.clock import is_ballot
 from cluster.core.storage.record import STR, is_lock
 from cluster.core.values import Level
@@ -118,6 +120,32 @@ def test_a_concurrent_write_always_wins(nodes, keys):
 
     assert not run_simulated(Scenario("race", scenario, nodes=nodes), seed=1, flows=False).error
     assert len(seen) == 4
+
+
+def test_clients_at_the_same_request_number_get_different_stamps():
+    assert len({_fill_id(session << 32 | 1) for session in range(1000)}) == 1000
+
+
+@pytest.mark.parametrize(
+    ("pause_s", "deleted", "registers", "waits"),
+    [(0, 30, 10, True), (0, 3, 3, False), (66, 30, 0, False)],
+)
+@virtual()
+async def test_few_deleted_keys_become_registers(
+    tmp_path, monkeypatch, pause_s, deleted, registers, waits
+):
+    monkeypatch.setattr(recent_deletes, "SAMPLE_KEYS", 10)
+    values = {b"%d" % number: number for number in range(30)}
+    async with memory_cluster() as cluster, cluster.client() as cache:
+        await cache.set_many(values)
+        assert (await run(cluster, "export", tmp_path / "backup")).code == 0
+        await cache.delete_many([*values][:deleted])
+        await trio.sleep(pause_s)
+        began = trio.current_time()
+        assert (await run(cluster, "import", "--skip-existing", tmp_path / "backup")).code == 0
+        assert (trio.current_time() - began > 65) == waits
+        assert await cache.get_many(values) == values
+        assert sum(await bodies(cluster, *values, part=is_ballot)) == registers
 
 
 @pytest.mark.parametrize("nodes", [3, 4])
