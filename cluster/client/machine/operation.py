@@ -365,8 +365,6 @@ class PollOperation(BatchOperation):
     """The operation that has sent the requests, if this one only waits for more replies."""
     replies: dict[str, PollReply] = attrs.field(factory=dict)
     """Replies are still added after the operation is done."""
-    distance_s: float = 0.0
-    """The longest known round trip of the nodes that have replied."""
 
 
 @attrs.define(eq=False)

@@ -1,8 +1,8 @@
 """Connects a client to the near cache that it shares with other processes; see `shared_store`.
 
 Twice per `age`, one reader per host starts a poll in a short-lived task or thread. It waits only if
-its key has an entry that the last poll no longer covers, or if the host is too busy for a thread
-(`BUSY_S`). Other readers never wait: they are served from the cache, or ask the nodes.
+its key has an entry that the last poll no longer covers, and then only for a majority. Other
+readers never wait for the poll: they are served from the cache, or ask the nodes.
 """
 
 import logging
@@ -11,9 +11,8 @@ import weakref
 from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
@@ -41,12 +40,6 @@ POLLS_PER_AGE: Final = 2
 POLL_WAIT_S_MAX: Final = 0.25
 """A reader waits for a poll no longer than this, than `age`, or than half of its timeout."""
 
-BUSY_DELAY_SHARE: Final = 0.2
-BUSY_S: Final = 2.0
-"""After a poll that was delayed by this share of `age` beyond the network's round trip, blocking
-readers poll by themselves for this long. On a busy host, each switch between threads waits for a
-core. Polls would finish after the entries have lapsed, and the misses would add to the load."""
-
 CHECK_S: Final = 0.01
 """A client notices within this time that its file was deleted or truncated. Operations wait as long
 after a file is opened, so that its predecessor is no longer in use."""
@@ -55,9 +48,6 @@ REOPEN_S: Final = 1.0
 
 USED_MAX: Final = 128
 """How many of a client's latest reads its poll reports, so that nodes do not evict hot keys."""
-
-_PollStep: TypeAlias = Callable[[], Awaitable["_PollStep | None"]]
-"""Runs a part of a poll, and returns the next part."""
 
 
 @attrs.define
@@ -102,7 +92,6 @@ class SharedCache(BaseNearCache[_Request]):
         self._used: Final = deque[bytes](maxlen=USED_MAX)
         self._threads = None if rest_every else Background()
         """Polls without an event loop. Unlike the driver's threads, these end before a fork."""
-        self._busy_until = -inf
         self._polls = self._failed_polls = 0
         self._cleared = 0, -inf
         """The id of the last `clear` on this host, and when this client noticed it."""
@@ -182,15 +171,19 @@ class SharedCache(BaseNearCache[_Request]):
         if due_in_s := store.claim_poll(now, every_s):
             self._check_at = now + due_in_s
             return timeout_s
-        wait_s = min(self._near.age, POLL_WAIT_S_MAX, timeout_s / 2)
-        step: _PollStep | None = partial(self._poll, store, view, wait_s, now)
-        if now < self._busy_until or store.needs_poll(key, view, self._since(store, now), now):
-            step = await self._poll(store, view, wait_s, now)
-        if step is not None:
-            try:
-                (self._threads or self._driver).start_soon(_finish, step)
-            except RuntimeError:  # the process cannot start a thread
-                await _finish(step)
+        wait_s, remainder = min(self._near.age, POLL_WAIT_S_MAX, timeout_s / 2), None
+        if store.needs_poll(key, view, self._since(store, now), now):
+            remainder = await self._poll(store, view, wait_s)
+
+        async def finish() -> None:
+            with suppress(Unavailable, WrongContext):  # the client was closed or forked meanwhile
+                apply_others = remainder or await self._poll(store, view, wait_s)
+                await apply_others()
+
+        try:
+            (self._threads or self._driver).start_soon(finish)
+        except RuntimeError:  # the process cannot start a thread
+            await finish()
         return max(timeout_s - (self._now() - now), timeout_s / 2)
 
     def _usable_view(self) -> RingView | None:
@@ -204,15 +197,13 @@ class SharedCache(BaseNearCache[_Request]):
         return view if view is not None and view.digest == ring.digest else RingView.of(ring)
 
     async def _poll(
-        self, store: SharedStore, view: RingView, wait_s: float, due_at: float
-    ) -> _PollStep | None:
-        """Poll until a majority has replied; returns the step that awaits any other replies."""
+        self, store: SharedStore, view: RingView, wait_s: float
+    ) -> Callable[[], Awaitable[None]]:
+        """Poll until a majority has replied; returns a function that applies the other replies."""
         plan = store.plan(view, list(self._used.copy()), self._now())
         self._used.clear()
         deadline = self._driver.deadline(wait_s)
         sets = {frozenset(owners) for both in view.owner_sets for owners in both}
-        if due_at < self._busy_until:  # wait for all nearby nodes, so that no thread is needed
-            sets.update(frozenset([node]) for node in plan.polls)
         operation = PollOperation(Level.QUORUM, deadline, [b"poll"], plan.polls, wait_s, sets)
         pending, replies = set(plan.polls), operation.replies
 
@@ -230,13 +221,7 @@ class SharedCache(BaseNearCache[_Request]):
         self._polls += 1
         await self._driver.run(operation)
         apply()
-        delay_s = self._now() - due_at - operation.distance_s
-        if self._threads and replies and delay_s > BUSY_DELAY_SHARE * self._near.age:
-            self._busy_until = self._now() + BUSY_S
-        if len(replies) < len(plan.polls):
-            return apply_others
-        await apply_others()  # it has nothing to wait for
-        return None
+        return apply_others
 
     def _since(self, store: SharedStore, now: float) -> float:
         """Return the time after which an entry must have been current to be served."""
@@ -325,12 +310,6 @@ class SharedCache(BaseNearCache[_Request]):
         elif life_s is None:
             life_s = self._life_s(record)
         request.store.note(key, record or b"", request.tickets[key], asked.at, asked.at + life_s)
-
-
-async def _finish(step: _PollStep | None) -> None:
-    with suppress(Unavailable, WrongContext):  # the client was closed or forked meanwhile
-        while step is not None:
-            step = await step()
 
 
 _caches: Final = weakref.WeakSet[SharedCache]()

@@ -1,19 +1,14 @@
 """All three clients share a near cache through a real file, with real nodes."""
 
-import math
 import shutil
 import sys
-import threading
-import time
 
 import pytest
 import trio
 
-from cluster.client import Near, blocking, connect
-from cluster.client.near import shared_cache, shared_file
-from cluster.client.near.shared_store import SharedStore
+from cluster.client import Near, connect
+from cluster.client.near import shared_file
 from tests.client.kit.remote import WORLDS
-from tests.kit.waiting import block_until
 from tests.process.kit.raw import PATIENCE_S
 
 pytestmark = [pytest.mark.process, pytest.mark.skipif(sys.platform != "linux", reason="Linux only")]
@@ -48,31 +43,6 @@ async def test_a_client_sees_local_and_remote_writes(world, shared_cluster, tmp_
                 assert await reader.get(key) == await newcomer.get(key) == value
         assert len(list(root.iterdir())) == 1
     assert not list(root.iterdir())
-
-
-def test_a_blocking_reader_polls_by_itself_while_threads_are_late(
-    shared_cluster, tmp_path, monkeypatch
-):
-    monkeypatch.setattr(shared_file, "DIRECTORY", tmp_path)
-    near, plan, pollers = Near(shared=True, bytes=1 << 20), SharedStore.plan, []
-
-    def late_plan(*arguments):
-        pollers.append(threading.current_thread())
-        time.sleep(near.age / 2)
-        return plan(*arguments)
-
-    def was_polled_here():
-        cache.get("busy")
-        return threading.current_thread() in pollers
-
-    monkeypatch.setattr(shared_cache, "BUSY_S", 5 * near.age)
-    monkeypatch.setattr(SharedStore, "plan", late_plan)
-    monkeypatch.setattr(SharedStore, "needs_poll", lambda *_: False)
-    with blocking.connect(*shared_cluster.addresses, timeout=PATIENCE_S, near=near) as cache:
-        block_until(was_polled_here)
-        assert pollers[0] is not threading.current_thread()
-        monkeypatch.setattr(shared_cache, "BUSY_DELAY_SHARE", math.inf)
-        block_until(lambda: was_polled_here() and pollers[-1] is not threading.current_thread())
 
 
 FORKING = """

@@ -86,7 +86,6 @@ class Polls:
             link.outstanding -= 1
             if type(reply) is PollReply:
                 operation.replies[link.node_id] = reply
-                operation.distance_s = max(operation.distance_s, link.distance_s)
             self.settle()
         return True
 
@@ -110,7 +109,10 @@ class Polls:
         replied = set(operation.replies)
         lacking = [each for each in operation.replica_sets if not _has_majority(each, replied)]
         if len(lacking) < len(operation.replica_sets):  # slow sets must not hold up the others
-            reach_s = DISTANT_RATIO * operation.distance_s
+            distances = (
+                link.distance_s for node, link in self._links.up.items() if node in replied
+            )
+            reach_s = DISTANT_RATIO * max(distances, default=0.0)
             left = [link for link in left if link.distance_s <= reach_s and not link.is_late]
         expected = replied.union(link.node_id for link in left)
         return any(_has_majority(each, expected) for each in lacking)
