@@ -91,7 +91,7 @@ class Background:
     """The background threads of one client, and the events for which threads wait."""
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()  # a signal handler may call in between
         self._events: weakref.WeakSet[_Event] = weakref.WeakSet()
         self._threads: weakref.WeakSet[_Thread] = weakref.WeakSet()
         self.has_ended = False
