@@ -114,6 +114,8 @@ def _find(arguments: argparse.Namespace) -> SearchFinding:
     for flag, number in (("--seeds", arguments.seeds), ("--jobs", arguments.jobs)):
         if number is not None and number < 1:
             raise ScenarioError(f"{flag}: must be at least 1, not {number}")
+    if arguments.processes and arguments.faults:
+        raise ScenarioError("--faults works only in the simulation: leave out --processes")
     if arguments.seeds is None:
         first = _checked(
             _play(arguments, SeedTrial(arguments.seed, arguments.faults, is_final=True))

@@ -93,6 +93,7 @@ def test_the_command_writes_a_report(written, capsys, tmp_path):
         (["run", "no_such_scenario"], "there is no file no_such_scenario"),
         (["run", "puase"], "did you mean pause? `python -m chaos list` shows the built-in"),
         (["run", "pause", "--trace", "/dev/null/traces"], "/dev/null is a file, not a directory"),
+        (["run", "pause", "--processes", "--faults", "1"], "--faults"),
         (["swarm", "--seeds", "1", "--report", "/dev/null/a.html"], "there is no folder /dev/null"),
     ],
 )
