@@ -15,7 +15,7 @@ HEDGE_S: Final = 0.25
 PATIENCE_S: Final = 1.0
 """How long the last owners may take once enough of them have answered, by default."""
 HUNG_S: Final = 10.0
-"""How long further pages do not wait for an owner that has let one wait in vain."""
+"""How long later pages skip the wait for an owner that missed one. It scales with the patience."""
 
 
 class OwnerPoll:
@@ -42,7 +42,8 @@ class OwnerPoll:
         # The preferred owner comes first, and those that were late most recently come last.
         left = deque(sorted(owners, key=lambda n: (n != self._first, late.get(n, -math.inf))))
         answers, errors, awaited = list[str](), dict[str, ClusterError](), set[str]()
-        hung = {n for n, at in late.items() if trio.current_time() < at + HUNG_S}
+        hung_s = HUNG_S * self._patience_s / PATIENCE_S
+        hung = {n for n, at in late.items() if trio.current_time() < at + hung_s}
 
         # These two refer to each other, so they must not hold `ask`, which holds the keys.
         def ask_next(count: int, ask: AskOwner) -> None:

@@ -1,6 +1,7 @@
 """One listing of keys, with each way to ask the owners, against a model of nodes."""
 
 import pytest
+import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -144,3 +145,14 @@ async def test_reserved_keys_that_an_earlier_release_lists_are_left_out(poll):
     held = KEYS | {PREFIX + key for key in KEYS}
     nodes = Nodes(dict.fromkeys("abc", held), has_epochs=False)
     assert (await nodes.listed(poll())).keys() == KEYS
+
+
+@virtual()
+async def test_a_patient_listing_does_not_spend_most_of_its_time_on_a_silent_owner():
+    async def ask(owner):
+        await trio.sleep(3600 if owner == "c" else 1)
+
+    poll, began = OwnerPoll(patience_s=30), trio.current_time()
+    for _ in range(100):
+        await poll("abc", 1, ask)
+    assert trio.current_time() - began == pytest.approx(100 + 30)
