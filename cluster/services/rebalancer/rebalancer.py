@@ -182,7 +182,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
 
     def _on_pull_partitions(self, ctx: _Context, message: PullPartitions) -> None:
         view = message.view
-        was_idle = not self._pulls.unpulled_count
+        left_before = self._pulls.unpulled_count
         is_new_attempt = message.attempt != self._attempt
         is_new_ring = view.epoch != self._ring.header.epoch
         self._attempt = message.attempt
@@ -201,7 +201,9 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             from_start=is_new_attempt,
             is_returning=message.is_returning,
         )
-        if was_idle and self._pulls.unpulled_count:
+        if left_before:
+            self._total += self._pulls.unpulled_count - left_before
+        elif self._pulls.unpulled_count:
             self._total = self._pulls.unpulled_count
             self._began_at = ctx.now()
             self._keys_before = self._pulls.counters.keys
