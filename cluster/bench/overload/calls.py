@@ -17,7 +17,8 @@ KEYS: Final = 5_000
 WRITE_SHARE: Final = 0.3
 PUSH_SHARE: Final = 0.5
 FILL_BATCH: Final = 50
-SETUP_TIMEOUT_S: Final = 30.0
+SETUP_TIMEOUT_S: Final = 25.0
+"""At 30 s or more, the client would warn that the timeout may be meant as a TTL."""
 LOCK_TTL_S: Final = 10.0
 
 FAILURES: Final = (ClusterError, OSError, PoolExhausted, RefusedRedisCall)
