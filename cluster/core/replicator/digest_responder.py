@@ -60,8 +60,8 @@ class ResponderCounters:
     """Counts of events since the start; the names are those of the statistics.
 
     Attributes:
-        digests_answered: requests for digests and records that were answered, for other nodes and
-            for this node's own comparisons.
+        digests_answered: requests for digests that were answered, for other nodes and for this
+            node's own comparisons.
         digests_refused: requests for digests and records that were refused.
         digest_records_answered: records sent in answer to the requests of comparisons.
         digest_records_scanned: records scanned to answer the requests of comparisons.
