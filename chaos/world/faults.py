@@ -1,4 +1,4 @@
-"""Fault injection. A fault is a synchronous call that returns a handle; active faults combine.
+"""Fault injection. Most methods start a fault and return a handle that ends it. Faults combine.
 
 A network fault affects frames from one set of hosts to another. Name patterns are resolved when the
 fault begins, and again for each host that joins while it lasts. A node's faults end when its

@@ -151,7 +151,7 @@ class Swim:
         return self._output(own_now)
 
     def linked(self, node_id: NodeId, boot: BootId, now: float) -> SwimOutput:
-        """Note that there is a connection to a member in this boot, and probe the member."""
+        """Record a connection to the given boot of a member, and probe the member."""
         own_now = self._time(now)
         self.members.introduce(node_id, boot)
         member = self.members.met(node_id, boot)

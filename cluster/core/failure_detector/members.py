@@ -141,7 +141,7 @@ class KnownMember:
 
     @property
     def in_touch(self) -> bool:
-        """Whether this node has itself observed that the member is alive in this boot."""
+        """Whether this node is currently in direct contact with the member's latest boot."""
         return self.linked and self.answers and self.spoken == self.boot and not self.gone
 
     @property

@@ -80,7 +80,7 @@ class PublishRing:
 
 @attrs.frozen
 class ReleaseStrayWrites:
-    """Tell the replicator that this node has bootstrapped a cluster that already existed."""
+    """Tell the replicator to forward its quarantined writes, since the cluster already existed."""
 
     ring: PublishRing
 

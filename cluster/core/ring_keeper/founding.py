@@ -14,7 +14,7 @@ from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.values import BootId, NodeId
 
 NO_FOUNDERS: Final = 0
-"""The expected number of founders for a node that never bootstraps by meeting other nodes."""
+"""The founder count of a node that does not wait for other founders before it uses a ring."""
 
 STARTUP_WAIT_S: Final = 3.0
 """How long a starting node waits for others to send it the latest ring. The wait matters if there

@@ -457,7 +457,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
                 self._mark(ctx, member.id, message.partitions)
 
     def _mark(self, ctx: _Context, node: str, partitions: Sequence[int]) -> None:
-        """Mark those of the partitions that this node shares with `node`, and ignore the rest."""
+        """Mark partitions for comparison with `node`, skipping any that the two do not share."""
         geometry = self._geometry(node)
         if geometry is not None:
             shared = frozenset(geometry.shared)

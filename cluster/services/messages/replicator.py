@@ -388,10 +388,7 @@ class FindLargeKeys(Request[LargeKeys]):
 
 @attrs.frozen
 class GetReplicatorStatistics(Request["dict[str, int]"]):
-    """Asks `replicator` for its counters and gauges.
-
-    The keys are the metric names without their prefix.
-    """
+    """Asks `replicator` for its counters and gauges, by their names in `GET /dist/stats`."""
 
 
 @attrs.frozen

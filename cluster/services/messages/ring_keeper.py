@@ -46,7 +46,7 @@ class MemberMet:
 
 @attrs.frozen
 class RingHeard:
-    """A peer has sent its ring (not yet validated) and the boots of the bootstrap members."""
+    """A peer has sent its ring (not yet validated) and the boot ids of the cluster's founders."""
 
     sender: str
     view: list[Any]

@@ -41,7 +41,7 @@ class Pushes:
         hint_queue: Ref[Missed] | None,
         anti_entropy: Ref[Missed | UncertainWrites] | None,
     ) -> None:
-        """Start without deliveries.
+        """Initialize with no deliveries in progress.
 
         Args:
             pusher: sends the records.

@@ -745,7 +745,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
 
 def _may_be_held(round_: WriteRound, others: Sequence[NodeId]) -> bool:
-    """Whether a round is a small client write whose quorum does not need all of `others`."""
+    """Whether a round may be sent late to the owners that its quorum does not need."""
     return (
         round_.origin == Origin.CLIENT
         and round_.kind is WriteKind.GUESS
