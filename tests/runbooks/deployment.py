@@ -120,13 +120,18 @@ class Deployment:
             yield
             nursery.cancel_scope.cancel()
 
-    async def check_data(self, values):
-        """Assert that the cluster holds these values and the queue, but no revoked session."""
+    async def check_data(self, values, evicted=None):
+        """Assert that the cluster holds these values and the queue, but no revoked session.
+
+        Up to `evicted` values may be missing; by default, the share that the condition allows.
+        """
+        if evicted is None:
+            evicted = self.condition.evicted_share_max * len(values)
         async with self.client() as cache:
             found = await cache.get_many([*values, *REVOKED])
             assert found == {key: values.get(key) for key in found}
             missing = values.keys() - found.keys()
-            assert len(missing) <= self.condition.evicted_share_max * len(values), missing
+            assert len(missing) <= evicted, missing
             assert await cache.incr("counter", 0) == found.get("counter", 0)
             await cache.set("written afterwards", 1)
         node = self.cluster.names[0]

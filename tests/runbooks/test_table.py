@@ -5,6 +5,7 @@ first refuse with that reason and lose nothing. They must then succeed once the 
 removed, which shows that the reason was true.
 """
 
+import json
 from itertools import product
 
 import pytest
@@ -48,5 +49,7 @@ async def test_runbook(condition, runbook, tmp_path, any_seed):
         assert not deployment.failed_calls
     if load_command:
         async with new_deployment(tmp_path / "new", CONDITIONS[condition](), any_seed) as target:
-            await must(target, *load_command)
-            await target.check_data(values_before)
+            ran = await must(target, *load_command, "--json")
+            # Loaded keys have no record of reads, so a full cache may evict any of them.
+            evicted = json.loads(ran.out)["evicted"] if condition == "full_cache" else 0
+            await target.check_data(values_before, evicted)
