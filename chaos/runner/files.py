@@ -78,7 +78,7 @@ def keep_lives(folder: Path, lives: Iterable[Life], log: Sequence[str], end_s: f
 
 
 def _trace_of(life: Life, end_s: float) -> TraceLog:
-    """Return the trace of one boot, from `life.records` if set, otherwise from its ring buffer."""
+    """Return the trace of one boot, from its kept records if any, otherwise from its buffer."""
     trace = life.node.system.trace
     log = TraceLog(
         trace.node,

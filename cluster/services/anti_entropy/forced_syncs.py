@@ -45,7 +45,7 @@ class ForcedSyncs:
         return [each for each in self._syncs if node in each.waiting]
 
     def report(self, row: SyncRow, syncs: Sequence[ForcedSync]) -> None:
-        """Add `row` to each request in `syncs` that is still waiting for `row.node`."""
+        """Add `row` to each request in `syncs` that is still waiting for the row's node."""
         for sync in syncs:
             if row.node in sync.waiting:
                 del sync.waiting[row.node]

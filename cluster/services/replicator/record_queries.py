@@ -97,7 +97,7 @@ class RecordQueries:
     def merge_records(self, ctx: Context[Never], message: MergeRecords) -> None:
         """Merge records that anti-entropy has fetched from another owner."""
         view = self._routes.view
-        # `message.ring` is the digest of the ring that the comparison used. None accepts any ring.
+        # The message names the digest of the ring that the comparison used. None accepts any ring.
         if view is None or message.ring not in {None, view.digest}:
             ctx.fail(OtherRingError("the ring has changed, so the comparison must restart"))
             return
