@@ -69,9 +69,7 @@ limit."""
 
 LOW_PERMILLE: Final = 925
 START_PERMILLE: Final = 950
-HIGH_PERMILLE: Final = 1050
-"""Memory use in permille of the limit: down to the first a node evicts, above the second it
-begins, and above the third it also evicts in partitions that other owners decide for."""
+"""Memory use in permille of the limit. Eviction starts above the second and stops at the first."""
 
 MARKERS_SHARE: Final = 20
 """Markers may take this part of the limit: one twentieth."""
@@ -173,7 +171,7 @@ class Evictor:
         self._waits_since_ms: int | None = None
         """Since when this node lets other nodes begin to evict."""
         self._above_since_ms: int | None = None
-        """Since when the memory use is above `HIGH_PERMILLE`."""
+        """Since when the memory use is above `MemoryLimit.high_max`."""
         self._view: RingView | None = None
         self._seen: tuple[tuple[NodeId, ...], int] | None = None
         """The reachable peers and `Routes.recovering_changes` at the last look at the ring."""
@@ -188,7 +186,6 @@ class Evictor:
         self._sample_from = bytes_max * LOOK_PERMILLE // PERMILLE
         self._low = bytes_max * LOW_PERMILLE // PERMILLE
         self._start_at = bytes_max * START_PERMILLE // PERMILLE
-        self._high = bytes_max * HIGH_PERMILLE // PERMILLE
         self._markers_max = bytes_max // MARKERS_SHARE // MARKER_BYTES
 
     @property
@@ -213,8 +210,9 @@ class Evictor:
         if held > self._sample_from:  # the markers of evicted registers may need room soon
             self._registers.sample_registers()
         has_waited = self._waits_since_ms is not None or self._above_since_ms is not None
-        if has_waited and not self._has_work():  # the next shortage begins with full patience
+        if (has_waited or memory_limit.is_blocked) and not self._has_work():  # the shortage is over
             self._waits_since_ms = self._above_since_ms = None
+            memory_limit.is_blocked = False
 
     def is_due(self) -> bool:
         """Whether `step` may have something to do now."""
@@ -306,7 +304,7 @@ class Evictor:
             found, freed = self._evict(partitions, self._quota)
             self._quota = max(self._quota - freed, 0) if found else 0
         if not found and self._stays_far_above_limit(held):
-            found, _ = self._evict(self._others, held - self._high)
+            found, _ = self._evict(self._others, held - self._memory_limit.high_max)
         return found
 
     # ------------------------------------------------------------------ how much
@@ -388,12 +386,12 @@ class Evictor:
         return wall_ms - self._waits_since_ms >= PATIENCE_MS
 
     def _stays_far_above_limit(self, held: int) -> bool:
-        """Whether the memory use has been above `HIGH_PERMILLE` for `PATIENCE_MS`.
+        """Whether the memory use has been above `MemoryLimit.high_max` for `PATIENCE_MS`.
 
         Then the other owners make no room, and this node evicts records in their partitions.
         """
         wall_ms = self._time.wall_ms
-        if held <= self._high:
+        if held <= self._memory_limit.high_max:
             self._above_since_ms = None
             return False
         if self._above_since_ms is None or self._above_since_ms > wall_ms:
@@ -447,8 +445,10 @@ class Evictor:
         groups, shift = self._routes.groups, self._shift
         victims: dict[int, list[tuple[bytes, bytes]]] = {}
         count = freed = 0
-        popular_bytes_max = self._memory_limit.urgent_bytes if self._registers.are_blocked else None
+        are_blocked = self._registers.are_blocked
+        popular_bytes_max = self._memory_limit.urgent_bytes if are_blocked else None
         chosen = self._sampler.victims(partitions, most, self._time.wall_ms, popular_bytes_max)
+        self._memory_limit.is_blocked = are_blocked and not chosen
         for key, record in chosen:
             if freed >= need:
                 break

@@ -8,10 +8,13 @@ memory the waiting writes need.
 Clients take turns, so that one that writes much keeps no other waiting. The writes of each client
 begin in their order, except for those at level LINEARIZABLE. These have queues of their own, and
 begin only while a little more memory is free: evicted registers free no memory for minutes
-(`eviction.registers`), and other writes must not wait for that. When the turn of a large write
-comes, the others wait with it, so that small ones do not overtake it for ever. Requests that do not
-make the node larger never wait: reads, deletes, and overwrites with a value of the same size. Nor
-do writes of reserved keys.
+(`eviction.registers`), and other writes must not wait for that. Registers that other coordinators
+admit can still fill the memory in between. While the evictor finds no victim for that reason, other
+writes may use the memory up to `MemoryLimit.high_max`.
+
+When the turn of a large write comes, the others wait with it, so that small ones do not overtake it
+for ever. Requests that do not make the node larger never wait: reads, deletes, and overwrites with
+a value of the same size. Nor do writes of reserved keys.
 
 A write whose deadline is near is refused as `FULL`, and nothing was done. Two kinds of writes do
 not wait, but begin at once and fail if the node has no memory for them (`MemoryLimit`): those that
@@ -152,6 +155,8 @@ class Backlog:
         begins_max = memory_limit.begins_max
         if is_linearizable:
             begins_max -= memory_limit.bytes_max // SPARED_SHARE
+        elif memory_limit.is_blocked:
+            begins_max = memory_limit.high_max
         is_short = memory_limit.taken_bytes + self._claimed_bytes + grows > begins_max
         if is_short and memory_limit.evicts:  # a node that has become undersized frees nothing
             return False

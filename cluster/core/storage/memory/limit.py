@@ -30,6 +30,7 @@ from typing import Final
 
 from cluster.core.messages.operations import Origin
 from cluster.core.reserved_keys import PREFIX, ROOM_PREFIX
+from cluster.core.storage.clock import is_ballot
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.formerly_evicting_table import FormerlyEvictingTable
 from cluster.core.storage.memory.popularity import Popularity
@@ -47,6 +48,9 @@ HARD_PERMILLE: Final = 1100
 BEGINS_PERMILLE: Final = 975
 """`begins_max` in permille of `bytes_max`; the rest is for writes that begin at other nodes at the
 same time."""
+
+HIGH_PERMILLE: Final = 1050
+"""`high_max` in permille of `bytes_max`."""
 
 BLAMED_SHARE: Final = 10
 """A refusal names markers as its cause if they take more than this part of `bytes_max`."""
@@ -73,6 +77,7 @@ class MemoryLimit:
     __slots__ = (
         "_behind_until",
         "_is_eviction_allowed",
+        "_is_kept_for_registers",
         "_most_records",
         "_refusals_noticed",
         "_table",
@@ -82,6 +87,8 @@ class MemoryLimit:
         "can_make_room",
         "evicts",
         "hard_max",
+        "high_max",
+        "is_blocked",
         "is_undersized",
         "kept_for_resend",
         "refusals",
@@ -108,6 +115,8 @@ class MemoryLimit:
         self.evicts = evicts
         self.can_make_room = evicts
         """False if the node may not evict, or is above `bytes_max` and finds nothing to evict."""
+        self.is_blocked = False
+        """True if registers cannot be evicted, and the last search found no other victim."""
         self.refusals: Final = Counter() if refusals is None else refusals
         """Number of writes that were refused for lack of memory."""
         self._refusals_noticed = 0.0
@@ -118,6 +127,7 @@ class MemoryLimit:
         """The part of these that writes at level LINEARIZABLE need."""
         self.kept_for_resend = 0
         """Bytes kept free for a write that was refused and will be sent again."""
+        self._is_kept_for_registers = False
         self._most_records = 0
         self.wasted = 0
         """Bytes of the limit that are left unused; see `sizing.wasted_bytes`."""
@@ -131,6 +141,8 @@ class MemoryLimit:
         self.hard_max = bytes_max * HARD_PERMILLE // PERMILLE
         self.begins_max = bytes_max * BEGINS_PERMILLE // PERMILLE
         """Bytes above which a node that evicts lets clients' writes wait (`backlog`)."""
+        self.high_max = bytes_max * HIGH_PERMILLE // PERMILLE
+        """Replaces `begins_max` for ordinary writes while `is_blocked`."""
 
     def count_waste(self, resident_bytes: int) -> None:
         """Count against the limit what a process of this size takes beyond its plan."""
@@ -171,8 +183,11 @@ class MemoryLimit:
 
     @property
     def urgent_bytes(self) -> int:
-        """Bytes that have to be freed for writes at other levels than LINEARIZABLE to go on."""
-        return max(self.taken_bytes + self.wanted - self.wanted_by_registers - self.begins_max, 0)
+        """Bytes to free so that waiting or refused ordinary writes fit below `high_max`."""
+        needed = self.wanted - self.wanted_by_registers
+        if not self._is_kept_for_registers:
+            needed += self.kept_for_resend
+        return max(self.held_bytes + needed - self.high_max, 0) if needed else 0
 
     def has_room_for(self, keys: Sequence[bytes], records: Sequence[bytes], origin: int) -> bool:
         """Whether these records may be merged into the table: all of them, or none.
@@ -198,7 +213,7 @@ class MemoryLimit:
         if grows <= 0 or table.held_bytes + grows <= limit:
             return True
         if self.evicts and origin == Origin.CLIENT:
-            self.kept_for_resend = max(self.kept_for_resend, min(growth_max, self.begins_max // 2))
+            self._keep(min(growth_max, self.begins_max // 2), for_registers=is_ballot(records[0]))
         if limit < self.hard_max and table.held_bytes + grows <= self.hard_max:
             # A client's deletes and seals may use the memory up to `hard_max`.
             ends = (record[FLAGS_AT] & TOMBSTONE or is_seal(record) for record in records)
@@ -218,8 +233,14 @@ class MemoryLimit:
         if held <= self.bytes_max:
             return True
         if self.can_make_room:
-            self.kept_for_resend = max(self.kept_for_resend, self.bytes_max - self.begins_max)
+            self._keep(self.bytes_max - self.begins_max, for_registers=False)
         return (self.can_make_room and held <= self.hard_max) or self._refuse()
+
+    def _keep(self, size: int, *, for_registers: bool) -> None:
+        """Ask the evictor to keep `size` bytes free, and note whether only registers need them."""
+        is_kept_for_others = self.kept_for_resend and not self._is_kept_for_registers
+        self._is_kept_for_registers = for_registers and not is_kept_for_others
+        self.kept_for_resend = max(self.kept_for_resend, size)
 
     def admit(self, keys: Sequence[bytes], records: Sequence[bytes]) -> Sequence[int]:
         """Let client writes begin at a node that may not evict; returns the positions of those.

@@ -2,6 +2,7 @@
 
 import random
 from collections import Counter
+from itertools import count
 
 import pytest
 
@@ -307,3 +308,59 @@ def test_large_registers_are_evicted_when_the_room_for_markers_is_used_up():
             cluster.make_room(0.01)
         assert cluster.reply(request).stamps != [b""]
     assert cluster.nodes["n1"].table.gone_registers * MARKER_BYTES > LIMIT / 4
+
+
+SESSIONS = {b"session %d" % number for number in range(10)}
+
+
+def flooded(permille):
+    """Return a cluster where n1 holds popular sessions and a flood that other nodes admitted."""
+    cluster = FullCluster()
+    del cluster.evictors["n2"], cluster.evictors["n3"]
+    cluster.write("n1", dict.fromkeys(sorted(SESSIONS), bytes(200)))
+    cluster.run(0.1)
+    table = cluster.nodes["n1"].table
+    table.popularity.note(sorted(SESSIONS) * 200)
+    for number in count():
+        if table.held_bytes * 1000 > LIMIT * permille:
+            break
+        register = rec.make(ballot(5 << COUNTER_BITS, 1), body_of_integer(1))
+        marker = rec.tombstone(rec.stamp_of(register))
+        table.apply(b"counter %d" % number, register if number % 3 else marker)
+    cluster.make_room(3.0)
+    assert cluster.evictors["n1"]._registers.are_blocked
+    return cluster
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("permille", [985, 1030, 1095])
+def test_a_flood_through_other_coordinators_displaces_no_popular_value(permille):
+    cluster = flooded(permille)
+    for number, name in enumerate(["n1", "n2", "n3"] * 3):
+        cluster.atomic(name, AtomicKind.ADD, [b"new %d" % number], b"\x01" + bytes(100))
+        cluster.make_room(0.1)
+    cluster.make_room(3.0)
+    assert cluster.live().keys() >= SESSIONS
+    assert cluster.nodes["n1"].coordinator.replicas.memory_limit.refusals.value > 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("coordinator", ["n1", "n2"])
+def test_ordinary_writes_into_a_flooded_replica_displace_only_each_other(coordinator):
+    cluster = flooded(985)
+    for number in range(7):  # together they would exceed `high_max`
+        request = cluster.write(coordinator, {b"page %d" % number: bytes(500)}, Level.ALL)
+        cluster.make_room(0.1)
+        assert cluster.reply(request).failures == []
+        cluster.make_room(1.4)  # a new value is protected for a second
+    assert cluster.live().keys() >= SESSIONS
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("coordinator", "permille"), [("n1", 1040), ("n2", 1095)])
+def test_an_ordinary_write_displaces_popular_values_rather_than_fail(coordinator, permille):
+    cluster = flooded(permille)
+    request = cluster.write(coordinator, {b"page": bytes(900)}, Level.ALL)
+    cluster.make_room(2.0)
+    assert cluster.reply(request).failures == []
+    assert SESSIONS - cluster.live().keys()
