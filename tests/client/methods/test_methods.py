@@ -114,16 +114,17 @@ async def test_many_requests_share_frames_and_one_connection_per_node(town):
         await until(lambda: all(link.state == "up" for link in cache.statistics().links))
         frames_before = sum(len(node.headers) for node in town.nodes)
 
-        async def work(number: int) -> None:
-            for turn in range(10):
-                await cache.set(f"k{number}", turn)
-                assert await cache.get(f"k{number}") == turn
+        async def expect(key, value):
+            assert await cache.get(key) == value
 
-        async with trio.open_nursery() as nursery:
-            for number in range(50):
-                nursery.start_soon(work, number)
+        # Only simultaneous calls share a frame, and independent loops can drift apart.
+        for turn in range(10):
+            for call in (cache.set, expect):
+                async with trio.open_nursery() as nursery:
+                    for number in range(50):
+                        nursery.start_soon(call, f"k{number}", turn)
         frames = sum(len(node.headers) for node in town.nodes) - frames_before
-        assert frames < 700, "1,000 operations; a busy machine has its clients ask node by node"
+        assert frames < 200, "for 1,000 operations"
         assert len(cache.statistics().links) == NODES
 
 

@@ -298,7 +298,8 @@ def figures():
         [sys.executable, script, "100000"],
         check=True,
         capture_output=True,
-        env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
+        # Allocator settings such as huge pages would change the resident size.
+        env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path), "GLIBC_TUNABLES": ""},
         timeout=PATIENCE_S,
     )
     return json.loads(done.stdout)
