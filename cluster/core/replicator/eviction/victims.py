@@ -11,8 +11,8 @@ are never drawn.
 Registers may have to wait: only so many are evicted at a time, and small ones only while their
 markers have room (`eviction.registers`). Meanwhile **the more popular half of the memory stays**,
 so that a flood of unread registers does not push out the values that clients read. New registers
-wait instead. Other writes must not wait for markers, so they displace such values, but only if
-they do not fit below `MemoryLimit.high_max`.
+wait instead. Other writes must not wait for markers, so such values are still evicted to keep the
+node below `MemoryLimit.high_max`.
 
 **An eviction marker** is a record without a value that expires now. For an ordinary record, the
 marker's stamp has the same clock reading, and a boot id that is `EVICTED_ABOVE` higher. So a write

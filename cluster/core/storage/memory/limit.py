@@ -30,7 +30,6 @@ from typing import Final
 
 from cluster.core.messages.operations import Origin
 from cluster.core.reserved_keys import PREFIX, ROOM_PREFIX
-from cluster.core.storage.clock import is_ballot
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.formerly_evicting_table import FormerlyEvictingTable
 from cluster.core.storage.memory.popularity import Popularity
@@ -77,7 +76,6 @@ class MemoryLimit:
     __slots__ = (
         "_behind_until",
         "_is_eviction_allowed",
-        "_is_kept_for_registers",
         "_most_records",
         "_refusals_noticed",
         "_table",
@@ -127,7 +125,6 @@ class MemoryLimit:
         """The part of these that writes at level LINEARIZABLE need."""
         self.kept_for_resend = 0
         """Bytes kept free for a write that was refused and will be sent again."""
-        self._is_kept_for_registers = False
         self._most_records = 0
         self.wasted = 0
         """Bytes of the limit that are left unused; see `sizing.wasted_bytes`."""
@@ -183,11 +180,8 @@ class MemoryLimit:
 
     @property
     def urgent_bytes(self) -> int:
-        """Bytes to free so that waiting or refused ordinary writes fit below `high_max`."""
-        needed = self.wanted - self.wanted_by_registers
-        if not self._is_kept_for_registers:
-            needed += self.kept_for_resend
-        return max(self.held_bytes + needed - self.high_max, 0) if needed else 0
+        """Bytes to free so that the records and the waiting ordinary writes fit in `high_max`."""
+        return max(self.taken_bytes + self.wanted - self.wanted_by_registers - self.high_max, 0)
 
     def has_room_for(self, keys: Sequence[bytes], records: Sequence[bytes], origin: int) -> bool:
         """Whether these records may be merged into the table: all of them, or none.
@@ -213,7 +207,7 @@ class MemoryLimit:
         if grows <= 0 or table.held_bytes + grows <= limit:
             return True
         if self.evicts and origin == Origin.CLIENT:
-            self._keep(min(growth_max, self.begins_max // 2), for_registers=is_ballot(records[0]))
+            self.kept_for_resend = max(self.kept_for_resend, min(growth_max, self.begins_max // 2))
         if limit < self.hard_max and table.held_bytes + grows <= self.hard_max:
             # A client's deletes and seals may use the memory up to `hard_max`.
             ends = (record[FLAGS_AT] & TOMBSTONE or is_seal(record) for record in records)
@@ -233,14 +227,8 @@ class MemoryLimit:
         if held <= self.bytes_max:
             return True
         if self.can_make_room:
-            self._keep(self.bytes_max - self.begins_max, for_registers=False)
+            self.kept_for_resend = max(self.kept_for_resend, self.bytes_max - self.begins_max)
         return (self.can_make_room and held <= self.hard_max) or self._refuse()
-
-    def _keep(self, size: int, *, for_registers: bool) -> None:
-        """Ask the evictor to keep `size` bytes free, and note whether only registers need them."""
-        is_kept_for_others = self.kept_for_resend and not self._is_kept_for_registers
-        self._is_kept_for_registers = for_registers and not is_kept_for_others
-        self.kept_for_resend = max(self.kept_for_resend, size)
 
     def admit(self, keys: Sequence[bytes], records: Sequence[bytes]) -> Sequence[int]:
         """Let client writes begin at a node that may not evict; returns the positions of those.

@@ -333,15 +333,14 @@ def flooded(permille):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("permille", [985, 1030, 1095])
+@pytest.mark.parametrize("permille", [985, 1025])
 def test_a_flood_through_other_coordinators_displaces_no_popular_value(permille):
     cluster = flooded(permille)
-    for number, name in enumerate(["n1", "n2", "n3"] * 3):
+    for number, name in enumerate(cluster.nodes):
         cluster.atomic(name, AtomicKind.ADD, [b"new %d" % number], b"\x01" + bytes(100))
         cluster.make_room(0.1)
     cluster.make_room(3.0)
     assert cluster.live().keys() >= SESSIONS
-    assert cluster.nodes["n1"].coordinator.replicas.memory_limit.refusals.value > 0
 
 
 @pytest.mark.slow
@@ -357,10 +356,15 @@ def test_ordinary_writes_into_a_flooded_replica_displace_only_each_other(coordin
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("coordinator", "permille"), [("n1", 1040), ("n2", 1095)])
-def test_an_ordinary_write_displaces_popular_values_rather_than_fail(coordinator, permille):
-    cluster = flooded(permille)
-    request = cluster.write(coordinator, {b"page": bytes(900)}, Level.ALL)
+def test_a_flooded_replica_makes_room_before_an_ordinary_write_needs_it():
+    memory_limit = flooded(1080).nodes["n1"].coordinator.replicas.memory_limit
+    assert 1.03 * LIMIT < memory_limit.held_bytes <= 1.05 * LIMIT
+
+
+@pytest.mark.slow
+def test_an_ordinary_write_displaces_popular_values_rather_than_fail():
+    cluster = flooded(1040)
+    request = cluster.write("n1", {b"page": bytes(900)}, Level.ALL)
     cluster.make_room(2.0)
     assert cluster.reply(request).failures == []
     assert SESSIONS - cluster.live().keys()
