@@ -82,6 +82,19 @@ async def test_the_markers_of_a_flood_fill_their_room(world):
     await trial.demand_popular_keys(Consistency.QUORUM, trial.flood)
 
 
+@pytest.mark.nightly
+@shows(
+    {},
+    nodes=5,
+    memory_max_bytes=full_cache.LIMIT_BYTES,
+    value_max_bytes=full_cache.VALUE_MAX_BYTES,
+    tombstone_max_bytes=0,
+)
+async def test_a_flood_fills_the_replicas_of_a_larger_cluster_unevenly(world):
+    trial = full_cache.FullCache(world, random.Random(world.seed), 0)
+    await trial.demand_popular_keys(Consistency.QUORUM, trial.flood)
+
+
 @shows(
     {bugs.stale_reads_ask_all_owners: violation.WEAKER_LEVELS},
     memory_max_bytes=70_000,
