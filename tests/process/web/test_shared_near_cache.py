@@ -226,8 +226,18 @@ class Traffic:
             read
             for read in self.reads
             if read.number is None
-            and not any(x.key == read.key and x.began < read.ended for x in self.refused_writes)
+            and not any(self._explains_miss(each, read) for each in self.refused_writes)
         ]
+
+    def _explains_miss(self, refused, read):
+        """Whether the read came after the refused write, and before it had to see a later one."""
+        is_replaced = any(
+            write.key == read.key
+            and write.number > refused.number
+            and write.ended + AGE_S < read.began
+            for write in self.writes
+        )
+        return refused.key == read.key and refused.began < read.ended and not is_replaced
 
     def staleness_s(self, *, same_host):
         """Return the longest time for which a read has missed an acknowledged write.
