@@ -12,6 +12,7 @@ import trio
 from actors.testing import run_virtual, virtual
 from cluster.core.ring_tenders import absence
 from cluster.management.diagnosis import advice, situation
+from cluster.management.diagnosis.situation import BEHIND_S
 from tests.cluster.kit.memory_cluster import empty_cluster, generator
 from tests.management.diagnosis.kit.bad_night import NOTICED_S, BadNight
 from tests.management.diagnosis.kit.operator import Operator
@@ -177,6 +178,21 @@ def test_harmful_advice_is_found(faults, monkeypatch):
     NIGHTS[faults](monkeypatch)
     _, lost = run_virtual(play, 1, faults, seed=1)
     assert lost
+
+
+async def a_full_disk_and_a_node_without_one(night):
+    await night.begin(3, has_disks=True, is_by_hand=False)
+    night.kill("n2")
+    del night.options["n2"]["data_dir"]
+    await night.start("n2")
+    await night.fill_disk("n3")
+    await night.write()
+    await trio.sleep(BEHIND_S)
+
+
+@pytest.mark.nightly
+def test_a_node_is_given_the_disk_that_it_lacks():
+    assert run_virtual(play, 1, a_full_disk_and_a_node_without_one, seed=1) == ([], [])
 
 
 def test_a_missing_warning_is_found(monkeypatch):

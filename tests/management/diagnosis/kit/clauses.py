@@ -40,6 +40,8 @@ CLAUSES = {
     r"run a time service .* on (.*)": "set_clocks",
     r"give (.*) the --memory-max of the other nodes": "raise_memory",
     r"to lower it on all nodes, reduce it by at most half per rolling restart": None,
+    r"give --data-dir to the nodes that lack it": "add_disks",
+    r"stop one node at a time, using hypercache drain NODE": None,
     r"stop only (\w+), using hypercache drain \1": "restart",
     r"if the lower limit is intended, run this instead: (.*)": "lighten",
     r"or, to finish shrinking the cluster, run .*": None,

@@ -191,6 +191,18 @@ class Operator:
             self._night.full_disks.popitem()[1]()
         await trio.sleep(NOTICED_S)
 
+    async def add_disks(self):
+        """Drain and restart each node that has no disk, one at a time."""
+        night = self._night
+        diskless = [name for name in night.names if "data_dir" not in night.options[name]]
+        if not diskless:
+            self.mistakes.append("every node has a disk")
+        for name in diskless:
+            await night.cluster.ask(name, "drain")
+            await night.cluster.stop(name)  # a simulated node has no process that exits
+            await night.start(name, data_dir="disk")
+            await trio.sleep(NOTICED_S)
+
     async def end_crashes(self, _text):
         """The crashes of a bad night have no cause that lasts."""
 
