@@ -125,7 +125,7 @@ async def test_without_eviction_tombstones_wait_for_an_owner_that_is_away():
         with pytest.raises(BatchError):
             await delete_absent_keys(cache, 20)
         await trio.sleep(130)
-        with pytest.raises(StoreFull, match="start those that are down"):
+        with pytest.raises(StoreFull, match="--tombstone-bytes-max"):
             await cache.set("new", VALUE)
         for fault in cut:
             fault.stop()

@@ -269,8 +269,8 @@ class MemoryLimit:
         if (markers := self._table.counted_marker_bytes) > self.bytes_max // BLAMED_SHARE:
             return (
                 f"holds {self.held_bytes} of {self.bytes_max} bytes, {markers} of them for "
-                "deleted or expired keys: these are purged within minutes while all owners run; "
-                "start those that are down, or raise --tombstone-bytes-max"
+                "deleted, expired or evicted keys: these are purged within minutes while all "
+                "owners run; start any that are down, or raise --tombstone-bytes-max"
             )
         if self.evicts and not self.can_make_room:
             what = "the ordered databases" if self._table.reserved else "the cache, such as locks"
