@@ -10,7 +10,7 @@ from math import inf
 from typing import Final
 
 from cluster.core.distance import RoundTrips
-from cluster.core.failure_detector.members import KnownMember, Members, SwimSettings
+from cluster.core.failure_detector.members import KnownMember, Members, ObservedState, SwimSettings
 from cluster.core.failure_detector.probes import MemberProbe, Probes
 from cluster.core.failure_detector.sending import Sender
 from cluster.core.messages.swim import Ack, IndirectAck, MemberState, PingRequest, SwimUpdate
@@ -32,6 +32,13 @@ DEGRADED_S: Final = 30.0
 WITNESSES_MIN: Final = 2
 """Minimum number of members that must answer late before this node counts as degraded. Late
 answers from a single member do not show which end is at fault."""
+
+
+def _is_known_to_run(member: KnownMember, probe: MemberProbe) -> bool:
+    """Whether a member that has failed a probe shows other signs of life."""
+    has_just_connected = member.linked and member.spoken != member.boot
+    is_unreachable = member.observed_state is ObservedState.UNREACHABLE
+    return probe.seen_by_others or is_unreachable or has_just_connected
 
 
 class Prober:
@@ -60,7 +67,7 @@ class Prober:
         """Connected members whose probe has passed its first timeout since the last output."""
         self.degraded_until = -inf
         """The time until which this node counts as *degraded*. A node is degraded if most members
-        answer it late, which suggests a local fault."""
+        answer it late, or run but do not answer it. That suggests a local fault."""
         self._late_at: dict[NodeId, float] = {}
         self._round_trips: dict[NodeId, RoundTrips] = {}
         self._far: frozenset[NodeId] = frozenset()
@@ -81,6 +88,9 @@ class Prober:
 
     def begin_interval(self, own_now: float) -> None:
         """Probe the members that are due in this interval."""
+        peers = self._members.known.values()
+        if own_now < self.degraded_until and not any(each.in_touch for each in peers):
+            self.degraded_until = own_now + DEGRADED_S  # losing contact is no sign of recovery
         for member in [*self._regular(), *self._watched(), *self._next_dead()]:
             self.probe(member, own_now)
 
@@ -226,6 +236,8 @@ class Prober:
         if probe.is_behind_transfer:
             self.queued.append(member.node_id)
         has_refuted = member.counter > probe.counter
+        if not probe.is_behind_transfer and _is_known_to_run(member, probe):
+            self._add_witness(member, own_now)
         if has_refuted or probe.is_behind_transfer:  # the member is alive, so probe it again
             members.counters.probes_void += 1
             self.probe(member, own_now)
@@ -265,13 +277,20 @@ class Prober:
         self._members.answered(member)
 
     def _note_late(self, member: KnownMember, own_now: float) -> None:
-        """Record a late answer. This node is degraded if a majority of its peers answer late."""
+        """Record a late answer, unless an outage explains it."""
         if not member.answers or self._answered_in.get(member.node_id) != member.boot:
             return  # The delay was caused by an outage or by connection setup.
         self.late.append(member.node_id)
+        self._add_witness(member, own_now)
+
+    def _add_witness(self, member: KnownMember, own_now: float) -> None:
+        """Note a peer that answers late or not at all. A majority of them degrades this node."""
         self._late_at[member.node_id] = own_now
-        # Exclude unresponsive peers, because they are not evidence that this node is healthy.
-        peers = sum(each.in_touch for each in self._members.known.values())
+        # Exclude peers that may be down, because they are not evidence that this node is healthy.
+        peers = sum(
+            each.in_touch or each.observed_state is ObservedState.UNREACHABLE
+            for each in self._members.known.values()
+        )
         needed = max(WITNESSES_MIN, peers // 2 + 1)
         times = sorted(self._late_at.values())
         if len(times) >= needed:

@@ -4,6 +4,8 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from chaos.table.cells import cell_of
+from chaos.table.play import run_cell
 from cluster.core.failure_detector.prober import DEGRADED_S
 from tests.cluster.kit.memory_cluster import memory_cluster
 
@@ -33,6 +35,37 @@ async def test_the_calls_of_old_and_new_clients_succeed(nodes):
         cluster.network.faults.clear()
         await trio.sleep(DEGRADED_S + 2)
         assert cluster.logged("peers answer this node in time again")
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("event", ["full_stop", "early_full_stop"])
+def test_new_clients_avoid_a_node_that_restarts_while_it_loses_frames(event):
+    assert not run_cell(cell_of("loss_50", event, seed=20270102)).violations
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_degraded_node_stays_so_while_no_peer_answers():
+    async with memory_cluster(3, no_anti_entropy=True) as cluster:
+        await trio.sleep(3)
+        cluster.network.faults.delay("n1", ["n2", "n3"], 0.2, 0.2)
+        await trio.sleep(NOTICED_S)
+        assert cluster.logged("n1 info most peers answer this node late")
+        cluster.kill("n2")
+        cluster.kill("n3")
+        await trio.sleep(DEGRADED_S + NOTICED_S)
+        assert not cluster.logged("peers answer this node in time again")
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_node_that_most_peers_reach_only_through_another_is_degraded():
+    async with memory_cluster(4, no_anti_entropy=True) as cluster:
+        await trio.sleep(4)
+        cluster.network.faults.partition("n1", ["n3", "n4"])
+        await trio.sleep(NOTICED_S)
+        degraded = [x for x in cluster.names if cluster.logged(f"{x} info most peers answer")]
+        assert degraded == ["n1"]
 
 
 @pytest.mark.slow
