@@ -28,10 +28,10 @@ REPROBE_AFTER_S: Final = 0.2
 """A member that answered within this time is not probed again on request."""
 
 DEGRADED_S: Final = 30.0
-"""How long a late answer counts as evidence that this node is degraded."""
+"""How long a late or missing answer counts as evidence that this node is degraded."""
 WITNESSES_MIN: Final = 2
-"""Minimum number of members that must answer late before this node counts as degraded. Late
-answers from a single member do not show which end is at fault."""
+"""Minimum number of members that must answer late or not at all before this node counts as
+degraded. Trouble with a single member does not show which end is at fault."""
 
 
 def _is_known_to_run(member: KnownMember, probe: MemberProbe) -> bool:
