@@ -280,7 +280,7 @@ class Pulls:
         return self._sources[node]
 
     def _absent(self) -> AbstractSet[NodeId]:
-        """Return the disconnected or fenced sources, which recovery may be able to do without.
+        """Return the disconnected, silent or fenced sources, which recovery may not need.
 
         The set is empty unless this node has a journal or was void.
         """
@@ -289,7 +289,7 @@ class Pulls:
         return {
             node
             for node, each in self._sources.items()
-            if not each.is_linked or is_fence(each.boot)
+            if not each.is_linked or each.is_silent or is_fence(each.boot)
         }
 
     # ------------------------------------------------------------------ requests

@@ -8,6 +8,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.core.replicator.recovery.announcer import Announcer
+from cluster.core.replicator.recovery.disk_recovery import DiskRecovery
 from cluster.errors import ClusterError, ConfigError, Unavailable
 from cluster.wire import handshake
 from tests.chaos.planted import disk_bugs
@@ -90,6 +91,32 @@ async def test_a_majority_serves_after_a_clean_stop_and_loses_nothing(nodes, awa
         await back(cluster, *names[-away:], **options)
         assert await read(cluster, level=ALL) == NEW
         assert not any(cluster[name].counter(LOSSES) for name in names)
+        assert not any(disk.aside for disk in cluster.disks.values())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_clean", [True, False], ids=["clean stop", "power cut"])
+@virtual(horizon_s=200)
+async def test_a_silent_owner_is_awaited_only_if_writes_may_be_lost(monkeypatch, is_clean):
+    async with with_disks() as cluster:
+        await write(cluster, OLD)
+        for name in NAMES if is_clean else ():
+            await cluster.stop(name)
+        if not is_clean:
+            cut(cluster)
+        may_give = DiskRecovery.may_give
+        with monkeypatch.context() as patch:
+            patch.setattr(
+                DiskRecovery,
+                "may_give",
+                lambda disk, each: disk._own != "n3" and may_give(disk, each),
+            )
+            await start(cluster, *NAMES)
+            await trio.sleep(BACK_S)
+            with nullcontext() if is_clean else pytest.raises(ClusterError):
+                assert await read(cluster, "n1", "n2") == OLD
+        await cluster.serving()
+        assert await read(cluster) == OLD
         assert not any(disk.aside for disk in cluster.disks.values())
 
 

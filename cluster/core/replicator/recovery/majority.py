@@ -107,11 +107,10 @@ def decide(
     if sum(each.replica.is_whole or node in covered for node, each in present.items()) < needed:
         return MustWait()
     reports = {node: _reports_of_absence(present.values(), node) for node in absent}
-    if not all(reports.values()):
-        return MustWait()  # all reach that owner, so its pages will come
     reached = {node for node in absent if len(reports[node]) < len(present)}
-    boots = {node: max(boot for boot, _ in reports[node]) for node in absent}
-    fences = {node: min(fence for _, fence in reports[node]) for node in absent}
+    unreached = [node for node in absent if node not in reached]
+    boots = {node: max(boot for boot, _ in reports[node]) for node in unreached}
+    fences = {node: min(fence for _, fence in reports[node]) for node in unreached}
     # The absent owners that may have acknowledged writes which still count.
     voters = [node for node in absent if node in reached or superseded.get(node, 0) <= boots[node]]
     forgetful = sum(may_have_forgotten(each) for n, each in present.items() if n not in covered)

@@ -412,7 +412,7 @@ class Model:
             outcome = MayVote()
         elif not absent:
             outcome = MayVote(sum(map(may_have_forgotten, present.values())) >= self.needed)
-        elif node.replicas.has_waited and all(self._is_absent(node, each) for each in absent):
+        elif node.replicas.has_waited:
             outcome = self._decide(present, absent)
         else:
             return

@@ -37,9 +37,12 @@ def test_an_owner_that_another_one_reaches_is_awaited_only_if_writes_may_be_lost
     assert without_c(owner(SUPERSEDES_C, doubt_ms=5, fence=11), reaches_c) == MustWait()
 
 
-def test_an_owner_that_all_reach_is_awaited():
+def test_an_owner_that_all_reach_is_awaited_only_if_writes_may_be_lost():
     reaches_c = PresentOwner(False, WHOLE, DiskReport())
-    assert without_c(reaches_c, reaches_c) == MustWait()
+    has_crashed = PresentOwner(False, WHOLE, DiskReport(doubt_ms=5))
+    assert without_c(reaches_c, reaches_c) == MayVote()
+    assert without_c(reaches_c, has_crashed) == MustWait()
+    assert without_c(has_crashed, has_crashed) == MustWait()
 
 
 def test_one_crash_beside_a_partition_waits():
