@@ -67,6 +67,8 @@ QUIET_INTERVALS: Final = 2.0
 LEAVE_TIMEOUT_S: Final = 0.5
 NEWS_MAX: Final = 64
 """Maximum number of gossip updates per message. A `StateList` may carry one update per member."""
+OTHER_PEERS_MAX: Final = 127
+"""Limit of `Ack.other_peers`, so that it takes one byte in a cluster of any size."""
 
 
 @attrs.frozen
@@ -80,7 +82,7 @@ class SwimOutput:
         late: the members in `probe_times_s` whose ping had to be repeated.
         queued: members whose probe was delayed by a large message.
         overdue: connected members whose probe has just passed its first timeout.
-        is_degraded: see `Prober.degraded_until`.
+        is_degraded: see `degradation`.
         distant: see `Prober.distant`.
         has_left: whether each connected member has acknowledged this node's departure or timed out.
         wake_at: when to call `wake`, on the caller's clock.
@@ -252,8 +254,10 @@ class Swim:
     def _on_ping(self, sender: KnownMember, ping: Ping, own_now: float, _wall_ms: int) -> None:
         """Answer a ping, and begin this node's next probe interval early if it is nearly due."""
         news = self._sender.news_for(sender)
-        is_degraded = own_now < self._prober.degraded_until
-        ack = Ack(ping.seq, self.members.counter, news, is_degraded=is_degraded)
+        is_degraded = self._prober.degradation.holds_at(own_now)
+        others = sum(each.in_touch for each in self.members.known.values() if each is not sender)
+        others = min(others, OTHER_PEERS_MAX)
+        ack = Ack(ping.seq, self.members.counter, news, is_degraded=is_degraded, other_peers=others)
         self._sender.send(sender.node_id, ack)
         early_s = EARLY * self._settings.probe_interval_s
         if own_now >= self._next_probe - early_s and not self.members.leaving:
@@ -265,6 +269,7 @@ class Swim:
             self._leave_pings.pop(ack.seq, None)
             return
         member.is_degraded = ack.is_degraded
+        self._prober.degradation.reported_peers = ack.other_peers + 1
         indirect = self._indirect_probes.done(ack.seq, member.node_id)
         if indirect is None:
             self._prober.on_ack(member, ack, own_now)
@@ -378,7 +383,7 @@ class Swim:
         queued, self._prober.queued = self._prober.queued, []
         overdue, self._prober.overdue = self._prober.overdue, []
         has_left = self._leave_pings is not None and not self._leave_pings
-        is_degraded = own_now < self._prober.degraded_until
+        is_degraded = self._prober.degradation.holds_at(own_now)
         distant = self._prober.distant
         sends = self._sender.take()
         return SwimOutput(

@@ -6,11 +6,11 @@ and `members` describes the effects of a suspicion.
 """
 
 import random
-from math import inf
 from typing import Final
 
 from cluster.core.distance import RoundTrips
-from cluster.core.failure_detector.members import KnownMember, Members, ObservedState, SwimSettings
+from cluster.core.failure_detector.degradation import Degradation
+from cluster.core.failure_detector.members import KnownMember, Members, SwimSettings
 from cluster.core.failure_detector.probes import MemberProbe, Probes
 from cluster.core.failure_detector.sending import Sender
 from cluster.core.messages.swim import Ack, IndirectAck, MemberState, PingRequest, SwimUpdate
@@ -26,19 +26,6 @@ SUSPECT_PROBERS: Final = 8
 
 REPROBE_AFTER_S: Final = 0.2
 """A member that answered within this time is not probed again on request."""
-
-DEGRADED_S: Final = 30.0
-"""How long a late or missing answer counts as evidence that this node is degraded."""
-WITNESSES_MIN: Final = 2
-"""Minimum number of members that must answer late or not at all before this node counts as
-degraded. Trouble with a single member does not show which end is at fault."""
-
-
-def _is_known_to_run(member: KnownMember, probe: MemberProbe) -> bool:
-    """Whether a member that has failed a probe shows other signs of life."""
-    has_just_connected = member.linked and member.spoken != member.boot
-    is_unreachable = member.observed_state is ObservedState.UNREACHABLE
-    return probe.seen_by_others or is_unreachable or has_just_connected
 
 
 class Prober:
@@ -65,10 +52,7 @@ class Prober:
         """Members whose probe was delayed by a large message."""
         self.overdue: list[NodeId] = []
         """Connected members whose probe has passed its first timeout since the last output."""
-        self.degraded_until = -inf
-        """The time until which this node counts as *degraded*. A node is degraded if most members
-        answer it late, or run but do not answer it. That suggests a local fault."""
-        self._late_at: dict[NodeId, float] = {}
+        self.degradation: Final = Degradation(members)
         self._round_trips: dict[NodeId, RoundTrips] = {}
         self._far: frozenset[NodeId] = frozenset()
         """The members that are not near this node; see `core.distance`."""
@@ -88,9 +72,8 @@ class Prober:
 
     def begin_interval(self, own_now: float) -> None:
         """Probe the members that are due in this interval."""
-        peers = self._members.known.values()
-        if own_now < self.degraded_until and not any(each.in_touch for each in peers):
-            self.degraded_until = own_now + DEGRADED_S  # losing contact is no sign of recovery
+        if self.degradation.holds_at(own_now):  # no probe fails once a peer is declared dead
+            self.degradation.review(own_now)
         for member in [*self._regular(), *self._watched(), *self._next_dead()]:
             self.probe(member, own_now)
 
@@ -155,7 +138,7 @@ class Prober:
         """Drop all state about a member that was removed."""
         self._answered_at.pop(node_id, None)
         self._answered_in.pop(node_id, None)
-        self._late_at.pop(node_id, None)
+        self.degradation.forget(node_id)
         self._round_trips.pop(node_id, None)
         self._far -= {node_id}
         under_way = self._probes.of(node_id)
@@ -236,8 +219,8 @@ class Prober:
         if probe.is_behind_transfer:
             self.queued.append(member.node_id)
         has_refuted = member.counter > probe.counter
-        if not probe.is_behind_transfer and _is_known_to_run(member, probe):
-            self._add_witness(member, own_now)
+        if (has_refuted or probe.seen_by_others) and not probe.is_behind_transfer:
+            self.degradation.note_late(member.node_id, own_now)
         if has_refuted or probe.is_behind_transfer:  # the member is alive, so probe it again
             members.counters.probes_void += 1
             self.probe(member, own_now)
@@ -250,6 +233,7 @@ class Prober:
             members.unanswered(member)
         elif member.spoken == member.boot:
             members.declare_suspect(member, own_now)
+        self.degradation.review(own_now)
 
     # ------------------------------------------------------------------ answers
 
@@ -281,20 +265,7 @@ class Prober:
         if not member.answers or self._answered_in.get(member.node_id) != member.boot:
             return  # The delay was caused by an outage or by connection setup.
         self.late.append(member.node_id)
-        self._add_witness(member, own_now)
-
-    def _add_witness(self, member: KnownMember, own_now: float) -> None:
-        """Note a peer that answers late or not at all. A majority of them degrades this node."""
-        self._late_at[member.node_id] = own_now
-        # Exclude peers that may be down, because they are not evidence that this node is healthy.
-        peers = sum(
-            each.in_touch or each.observed_state is ObservedState.UNREACHABLE
-            for each in self._members.known.values()
-        )
-        needed = max(WITNESSES_MIN, peers // 2 + 1)
-        times = sorted(self._late_at.values())
-        if len(times) >= needed:
-            self.degraded_until = times[-needed] + DEGRADED_S
+        self.degradation.note_late(member.node_id, own_now)
 
     def on_indirect_ack(
         self, helper: KnownMember, ack: IndirectAck, own_now: float, wall_ms: int

@@ -43,7 +43,7 @@ BUGGIFIED_LOSS_RATE: Final = 0.1
 BUGGIFIED_LATE_S: Final = 0.15
 """Timer delay when buggify simulates a slow node."""
 
-_DEGRADED: Final = "most peers answer this node late: clients are told to prefer other nodes"
+_DEGRADED: Final = "most peers answer this node late or not at all: clients prefer other nodes"
 _NOT_DEGRADED: Final = "peers answer this node in time again"
 
 _LEVELS: Final = {ObservedState.ALIVE: "info", ObservedState.LEFT: "info"}

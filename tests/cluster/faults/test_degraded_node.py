@@ -6,7 +6,7 @@ import trio
 from actors.testing import virtual
 from chaos.table.cells import cell_of
 from chaos.table.play import run_cell
-from cluster.core.failure_detector.prober import DEGRADED_S
+from cluster.core.failure_detector.degradation import DEGRADED_S, OUT_OF_TOUCH_S
 from tests.cluster.kit.memory_cluster import memory_cluster
 
 NOTICED_S = 15.0
@@ -45,16 +45,33 @@ def test_new_clients_avoid_a_node_that_restarts_while_it_loses_frames(event):
 
 @pytest.mark.slow
 @virtual()
-async def test_a_degraded_node_stays_so_while_no_peer_answers():
+async def test_an_isolated_node_is_degraded_until_shortly_after_peers_answer():
     async with memory_cluster(3, no_anti_entropy=True) as cluster:
         await trio.sleep(3)
-        cluster.network.faults.delay("n1", ["n2", "n3"], 0.2, 0.2)
-        await trio.sleep(NOTICED_S)
-        assert cluster.logged("n1 info most peers answer this node late")
-        cluster.kill("n2")
-        cluster.kill("n3")
+        cluster.network.faults.partition("n1", ["n2", "n3"])
         await trio.sleep(DEGRADED_S + NOTICED_S)
+        degraded = [x for x in cluster.names if cluster.logged(f"{x} info most peers answer")]
+        assert degraded == ["n1"]
         assert not cluster.logged("peers answer this node in time again")
+        cluster.network.faults.clear()
+        await trio.sleep(OUT_OF_TOUCH_S + 5)
+        assert cluster.logged("n1 info peers answer this node in time again")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("other_peer_runs", [True, False])
+@virtual()
+async def test_one_late_peer_degrades_a_node_only_if_it_reaches_another(other_peer_runs):
+    async with memory_cluster(3, no_anti_entropy=True) as cluster:
+        await trio.sleep(3)
+        cluster.kill("n3")
+        await trio.sleep(NOTICED_S)
+        if other_peer_runs:
+            cluster.network.faults.partition("n1", "n3")
+            await cluster.start("n3")
+        cluster.network.faults.delay("n1", "n2", 0.2, 0.2)
+        await trio.sleep(NOTICED_S)
+        assert bool(cluster.logged("n1 info most peers answer")) == other_peer_runs
 
 
 @pytest.mark.slow

@@ -1,0 +1,61 @@
+"""Decides whether this node is *degraded*: most running peers answer it late or not at all.
+
+That suggests a local fault, so clients prefer other coordinators. A faulty node cannot tell a dead
+peer from one that it fails to reach. It therefore takes the number of running peers from the last
+`Ack`, and assumes that all peers run while none answers.
+"""
+
+from math import inf
+from typing import Final
+
+from cluster.core.failure_detector.members import Members, ObservedState
+from cluster.core.values import NodeId
+
+DEGRADED_S: Final = 30.0
+"""How long a late answer or a missed probe counts as evidence that this node is degraded."""
+
+OUT_OF_TOUCH_S: Final = 10.0
+"""The same for a running peer that is out of touch. Once contact resumes, this leaves time for
+enough probes to show whether the peer answers late."""
+
+WITNESSES_MIN: Final = 2
+"""Minimum number of peers that must answer late or not at all. Trouble with a single peer does not
+show which end is at fault."""
+
+
+class Degradation:
+    """The evidence that this node is degraded. Times are in `OwnTime`."""
+
+    def __init__(self, members: Members) -> None:
+        self._members: Final = members
+        self._late_at: dict[NodeId, float] = {}
+        self._until = -inf
+        self.reported_peers = 0
+        """The number of running peers according to the last `Ack`, including its sender."""
+
+    def holds_at(self, own_now: float) -> bool:
+        """Return whether this node counts as degraded."""
+        return own_now < self._until
+
+    def note_late(self, node_id: NodeId, own_now: float) -> None:
+        """Record that a running peer has answered late, or has missed a probe."""
+        self._late_at[node_id] = own_now
+        self.review(own_now)
+
+    def forget(self, node_id: NodeId) -> None:
+        """Drop the evidence of a member that was removed."""
+        self._late_at.pop(node_id, None)
+
+    def review(self, own_now: float) -> None:
+        """Mark this node as degraded for as long as there is evidence from most running peers."""
+        peers = self._members.known.values()
+        in_touch = [each.node_id for each in peers if each.in_touch]
+        unreachable = sum(each.observed_state is ObservedState.UNREACHABLE for each in peers)
+        running = len(peers)
+        if in_touch:
+            running = min(running, max(self.reported_peers, len(in_touch) + unreachable))
+        expiries = [self._late_at.get(node, -inf) + DEGRADED_S for node in in_touch]
+        expiries += [own_now + OUT_OF_TOUCH_S] * (running - len(in_touch))
+        needed = max(WITNESSES_MIN, running // 2 + 1)
+        if running >= needed:
+            self._until = max(self._until, sorted(expiries)[-needed])
