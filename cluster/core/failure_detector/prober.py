@@ -72,7 +72,7 @@ class Prober:
 
     def begin_interval(self, own_now: float) -> None:
         """Probe the members that are due in this interval."""
-        if self.degradation.holds_at(own_now):  # no probe fails once a peer is declared dead
+        if self.degradation.holds_at(own_now):  # disconnected dead peers are not probed
             self.degradation.review(own_now)
         for member in [*self._regular(), *self._watched(), *self._next_dead()]:
             self.probe(member, own_now)

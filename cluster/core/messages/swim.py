@@ -70,7 +70,7 @@ class Ack:
     wall_ms: int = 0
     """The clock of the sender's machine when this is sent; 0: its release does not send it."""
     is_degraded: bool = False
-    """Whether most peers answer the sender late. Releases up to 0.7.0 do not send it."""
+    """Whether the sender is degraded. Releases up to 0.7.0 do not send it."""
     other_peers: int = 0
     """How many peers besides the receiver answer the sender; 0 from releases up to 0.7.0."""
 

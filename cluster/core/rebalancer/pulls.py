@@ -209,7 +209,7 @@ class Pulls:
             source.queue.remove(partitions)
 
     def put_off(self, partitions: Iterable[int], now: float) -> None:
-        """Schedule another report of pulled partitions that wait for this node's clock or disk."""
+        """Schedule another report of partitions that wait for the clock, the disk or a source."""
         self._wanted.put_off(partitions, now)
 
     def to_report_again(self, now: float) -> list[Pulled]:
@@ -280,7 +280,7 @@ class Pulls:
         return self._sources[node]
 
     def _absent(self) -> AbstractSet[NodeId]:
-        """Return the disconnected, silent or fenced sources, which recovery may not need.
+        """Return the disconnected or fenced sources, which recovery may be able to do without.
 
         The set is empty unless this node has a journal or was void.
         """
@@ -289,7 +289,7 @@ class Pulls:
         return {
             node
             for node, each in self._sources.items()
-            if not each.is_linked or each.is_silent or is_fence(each.boot)
+            if not each.is_linked or is_fence(each.boot)
         }
 
     # ------------------------------------------------------------------ requests
@@ -300,6 +300,7 @@ class Pulls:
             # Moves need no relay. Like writes during a ring change, they wait for the direct link.
             self._end_relays()
         self._ask_again(now)
+        self._report_without_silent_sources(now)
         free_slots = self._free_slots()
         requests: list[tuple[NodeId, TransferRead]] = []
         for node in sorted(self._sources, key=lambda node: self._sources[node].timer.due_at):
@@ -396,6 +397,16 @@ class Pulls:
             among = self._retry_candidates(source)
             unsettled = self._wanted.worth_asking_again(node, among, source.queue.withheld, absent)
             source.queue.ask_again_later(unsettled, now)
+
+    def _report_without_silent_sources(self, now: float) -> None:
+        """Schedule a report of the urgent partitions for which a silent source is awaited.
+
+        The answers so far may be enough; see `replicator.recovery.majority`. They are not requested
+        again, because a partition with watermarks is always sent whole.
+        """
+        for source in self._sources.values():
+            if self._has_journal and source.is_linked and source.is_silent:
+                self.put_off(self._wanted.urgent.keys() & source.queue, now)
 
     def _retry_candidates(self, source: RemoteSource) -> Iterable[int]:
         """Return the partitions for which a retry would not delay other pulls from the source.

@@ -120,8 +120,8 @@ class WantedPartitions:
             partition: the partition, which may no longer be wanted.
             node: the source.
             answer: what the source reported about its replica.
-            absent: disconnected, silent or fenced sources. If the partition is urgent and one of
-                them owns it, answers from a majority may be enough.
+            absent: disconnected or fenced sources. If the partition is urgent and one of them owns
+                it, answers from a majority may be enough.
 
         Returns:
             The partition and its answers, if they may be enough to complete it; otherwise None.

@@ -104,8 +104,8 @@ class Observation:
         is_disk_behind: whether its journal lacks so much that comparisons with it would not count.
         is_too_small: whether it is undersized, and has lately refused records.
         needing_void: the nodes that ask the void members to skip their pause.
-        is_degraded: whether most peers answer it late, so that missing comparisons are its own
-            fault.
+        is_degraded: whether most peers answer it late or not at all, so that missing comparisons
+            are its own fault.
         is_hasty: whether to exclude lost members at once; only simulations set it.
     """
 

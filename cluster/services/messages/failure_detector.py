@@ -60,7 +60,7 @@ class Leave(Request[None]):
 
 @attrs.frozen
 class IsDegraded(Request[bool]):
-    """Asks whether this node is degraded: most peers answer it late, suggesting a local fault."""
+    """Asks whether this node is degraded: most peers answer it late or not at all."""
 
     unless_common: bool = False
     """Answer False if most peers are degraded too, since the network is then the likely cause."""

@@ -73,7 +73,7 @@ _COUNTERS: Final = {
     ),
     "copies_without_all_owners": (
         "copies_without_all_owners",
-        "Replicas that were recovered from a majority of disks, while other replicas were absent.",
+        "Replicas that were recovered from a majority of disks, without pulling from every owner.",
     ),
     "copies_superseded": (
         "copies_superseded",

@@ -20,6 +20,7 @@ OLD, NEW = dict.fromkeys(KEYS, "old"), dict.fromkeys(KEYS, "new")
 NAMES = ("n1", "n2", "n3")
 SAVED_S = 1.2
 BACK_S = 15
+PAGES = "hypercache_dist_transfer_pages_total"
 LOSSES = "hypercache_dist_possible_data_loss_total"
 
 WITH_THE_RULE = pytest.mark.parametrize("holds", [True, False], ids=["rule", "planted bug"])
@@ -94,6 +95,26 @@ async def test_a_majority_serves_after_a_clean_stop_and_loses_nothing(nodes, awa
         assert not any(disk.aside for disk in cluster.disks.values())
 
 
+def silence_n3(patch):
+    """Make n3 ignore requests for pages, while it still answers probes."""
+    may_give = DiskRecovery.may_give
+    patch.setattr(DiskRecovery, "may_give", lambda x, each: x._own != "n3" and may_give(x, each))
+
+
+@pytest.mark.slow
+@virtual(horizon_s=200)
+async def test_waiting_for_a_silent_owner_does_not_pull_again_from_the_other(monkeypatch):
+    async with with_disks() as cluster:
+        await write(cluster, OLD)
+        cluster.kill("n1")
+        silence_n3(monkeypatch)
+        await start(cluster, "n1")
+        await trio.sleep(BACK_S)
+        pages = cluster["n1"].counter(PAGES)
+        await trio.sleep(5)
+        assert cluster["n1"].counter(PAGES) == pages > 0
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("is_clean", [True, False], ids=["clean stop", "power cut"])
 @virtual(horizon_s=200)
@@ -104,13 +125,8 @@ async def test_a_silent_owner_is_awaited_only_if_writes_may_be_lost(monkeypatch,
             await cluster.stop(name)
         if not is_clean:
             cut(cluster)
-        may_give = DiskRecovery.may_give
         with monkeypatch.context() as patch:
-            patch.setattr(
-                DiskRecovery,
-                "may_give",
-                lambda disk, each: disk._own != "n3" and may_give(disk, each),
-            )
+            silence_n3(patch)
             await start(cluster, *NAMES)
             await trio.sleep(BACK_S)
             with nullcontext() if is_clean else pytest.raises(ClusterError):

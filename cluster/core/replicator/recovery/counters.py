@@ -24,7 +24,7 @@ class RecoveryCounters:
         copies_superseded: replicas discarded because the other owners had continued without them.
         copies_too_large: replicas on the disk that were discarded, since only the other nodes have
             room for them.
-        copies_without_all_owners: replicas that were recovered while other replicas were absent.
+        copies_without_all_owners: replicas recovered without pulling from every owner.
         stray_writes_passed_on: writes accepted while running as a separate cluster, and since
             forwarded to a majority.
         stray_writes_given_up: writes possibly accepted while running as a separate cluster, and not
