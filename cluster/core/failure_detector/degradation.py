@@ -9,10 +9,11 @@ from math import inf
 from typing import Final
 
 from cluster.core.failure_detector.members import Members, ObservedState
+from cluster.core.failure_detector.probes import Probes
 from cluster.core.values import NodeId
 
 DEGRADED_S: Final = 30.0
-"""How long a late answer or a missed probe counts as evidence that this node is degraded."""
+"""How long a late answer counts as evidence that this node is degraded."""
 
 OUT_OF_TOUCH_S: Final = 10.0
 """The same for a running peer that is out of touch. Once contact resumes, this leaves time for
@@ -26,8 +27,9 @@ show which end is at fault."""
 class Degradation:
     """The evidence that this node is degraded. Times are in `OwnTime`."""
 
-    def __init__(self, members: Members) -> None:
+    def __init__(self, members: Members, probes: Probes) -> None:
         self._members: Final = members
+        self._probes: Final = probes
         self._late_at: dict[NodeId, float] = {}
         self._until = -inf
         self.reported_peers = 0
@@ -38,7 +40,7 @@ class Degradation:
         return own_now < self._until
 
     def note_late(self, node_id: NodeId, own_now: float) -> None:
-        """Record that a running peer has answered late, or has missed a probe."""
+        """Record a late answer."""
         self._late_at[node_id] = own_now
         self.review(own_now)
 
@@ -54,8 +56,19 @@ class Degradation:
         running = len(peers)
         if in_touch:
             running = min(running, max(self.reported_peers, len(in_touch) + unreachable))
-        expiries = [self._late_at.get(node, -inf) + DEGRADED_S for node in in_touch]
+        expiries = [self._evidence_until(node, own_now) for node in in_touch]
         expiries += [own_now + OUT_OF_TOUCH_S] * (running - len(in_touch))
         needed = max(WITNESSES_MIN, running // 2 + 1)
         if running >= needed:
             self._until = max(self._until, sorted(expiries)[-needed])
+
+    def _evidence_until(self, node_id: NodeId, own_now: float) -> float:
+        """Return until when a peer that is in touch counts as evidence.
+
+        A probe counts as soon as it is overdue, because an unhealthy node waits long for answers.
+        """
+        until = self._late_at.get(node_id, -inf) + DEGRADED_S
+        probe = self._probes.of(node_id)
+        if probe is not None and probe.was_repeated_by(own_now) and not probe.is_behind_transfer:
+            return max(until, own_now + OUT_OF_TOUCH_S)
+        return until

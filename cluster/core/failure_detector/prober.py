@@ -52,7 +52,7 @@ class Prober:
         """Members whose probe was delayed by a large message."""
         self.overdue: list[NodeId] = []
         """Connected members whose probe has passed its first timeout since the last output."""
-        self.degradation: Final = Degradation(members)
+        self.degradation: Final = Degradation(members, self._probes)
         self._round_trips: dict[NodeId, RoundTrips] = {}
         self._far: frozenset[NodeId] = frozenset()
         """The members that are not near this node; see `core.distance`."""
@@ -219,8 +219,6 @@ class Prober:
         if probe.is_behind_transfer:
             self.queued.append(member.node_id)
         has_refuted = member.counter > probe.counter
-        if (has_refuted or probe.seen_by_others) and not probe.is_behind_transfer:
-            self.degradation.note_late(member.node_id, own_now)
         if has_refuted or probe.is_behind_transfer:  # the member is alive, so probe it again
             members.counters.probes_void += 1
             self.probe(member, own_now)

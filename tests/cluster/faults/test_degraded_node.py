@@ -4,6 +4,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from chaos.runner.scenario import Scenario, run_simulated
 from chaos.table.cells import cell_of
 from chaos.table.play import run_cell
 from cluster.core.failure_detector.degradation import DEGRADED_S, OUT_OF_TOUCH_S
@@ -41,6 +42,33 @@ async def test_the_calls_of_old_and_new_clients_succeed(nodes):
 @pytest.mark.parametrize("event", ["full_stop", "early_full_stop"])
 def test_new_clients_avoid_a_node_that_restarts_while_it_loses_frames(event):
     assert not run_cell(cell_of("loss_50", event, seed=20270102)).violations
+
+
+async def restart_all_and_use_new_clients(world):
+    async def count(name):
+        async with world.client(timeout_s=5, patience_s=0.0) as client:
+            for key in "abc":
+                assert await client.cache.incr(f"{name}-{key}") == 1
+
+    await world.sleep(3)
+    world.drop("n3", "*", 0.5, both=True)
+    for node in world.nodes:
+        await world.stop_node(node)
+    for node in world.nodes:
+        await world.restart(node)
+    await world.sleep(NOTICED_S)
+    async with trio.open_nursery() as nursery:
+        for number in range(40):
+            nursery.start_soon(count, number)
+            await world.sleep(1)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("seed", range(12))
+def test_no_write_fails_after_a_full_stop_while_one_node_loses_frames(seed):
+    play, options = restart_all_and_use_new_clients, {"data_dir": "disk"}
+    run = run_simulated(Scenario("loss", play, nodes=3, options=options), seed=seed, flows=False)
+    assert (run.error, run.violations) == ("", ())
 
 
 @pytest.mark.slow
