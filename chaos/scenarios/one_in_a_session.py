@@ -20,7 +20,6 @@ async def scenario(world: World) -> None:
         for number in range(KEYS):
             await client.set(f"own{number}", client.new_value(), level="ALL")
         cut = world.partition("n1", ("n2", "n3"))
-        await world.sleep(1)
         for _ in range(5):
             for number in range(KEYS):
                 key = f"own{number}"
@@ -30,6 +29,8 @@ async def scenario(world: World) -> None:
                     assert await client.get(key) == value
             found = await client.get_many([f"own{number}" for number in range(KEYS)])
             assert len(found) == KEYS
+        await world.sleep(3)  # n1 now reports that it is degraded, so only such reads go there
+        assert await client.get_many(list(found)) == found
         await world.crash("n1")
         found = await client.get_many([f"own{number}" for number in range(KEYS)])
         assert 0 < len(found) < KEYS, "n1 alone held some of them"
