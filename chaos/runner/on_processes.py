@@ -130,6 +130,7 @@ class _ProcessStage(ScenarioStage):
             trio.open_nursery() as nursery,
         ):
             self.world = world = ProcessWorld(self._seed, local, nursery, folder, streams)
+            world.has_disks = values.get("data_dir") is not None
             world.may_evict = bool(values.get("memory_max_bytes"))
             world.sync_interval_s = values.get("sync_interval_s", world.sync_interval_s)
             try:

@@ -167,8 +167,8 @@ class World(Application, OpenLoads, Changes, Settling):
 
     async def outage(self, *, down_s: float = 0.5) -> None:
         """Cut power to all nodes, and restart them from their disks after `down_s`."""
-        if not self.has_disks:
-            raise NotPossible("these nodes have no disks")
+        if not (self.simulated and self.has_disks):
+            raise NotPossible("these nodes have no simulated disks")
         ended = await self.power_cut()
         await self.sleep(down_s)
         for node in ended:

@@ -14,6 +14,7 @@ import pytest
 import trio
 
 from actors.tracing import TraceReader
+from chaos.errors import NotPossible
 from chaos.history.operations import OperationOutcome
 from chaos.history.result import Verdict
 from chaos.runner.on_processes import run_processes
@@ -74,6 +75,22 @@ def test_loss_and_partition():
     assert run.outcomes["ok"] >= ENOUGH
     assert run.counters["resends"] > 0
     assert "--processes" in run.command
+
+
+async def restart_one_node(world):
+    await world.stop_node("n1")
+    await world.restart("n1")
+    with pytest.raises(NotPossible):
+        await world.outage()
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("has_disk", [True, False])
+def test_a_restart_is_reported_as_empty_only_without_a_disk(has_disk, tmp_path):
+    options = {"data_dir": str(tmp_path / "disk")} if has_disk else {}
+    run = play(restart_one_node, nodes=1, options=options)
+    assert run.error == ""
+    assert run.events[-1].text == ("restart n1" if has_disk else "restart n1, empty")
 
 
 async def crash_pause_and_skew(world):
