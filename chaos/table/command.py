@@ -60,9 +60,10 @@ def _act(arguments: argparse.Namespace) -> int:
         _list()
         return 0
     try:
-        cells = [cell for name in arguments.names for cell in cells_named(name, arguments.seed)]
+        named = [cell for name in arguments.names for cell in cells_named(name, arguments.seed)]
     except UnknownName as error:
         return _refuse(str(error))
+    cells = list({cell.name: cell for cell in named}.values())  # a row and a column share a cell
     if arguments.jobs is not None and arguments.jobs < 1:
         return _refuse(f"--jobs: must be at least 1, not {arguments.jobs}")
     if len(cells) == 1:

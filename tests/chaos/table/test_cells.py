@@ -85,7 +85,7 @@ def test_the_command_plays_one_cell_or_several(tmp_path, capsys):
     assert main(["table", "dead:end", "--seed", seed, "--report", str(report)]) == 0
     assert f"again: python -m chaos table dead:end --seed {seed}" in capsys.readouterr().out
     assert report.exists()
-    assert main(["table", "dead:end", "dead:none", "--seed", seed, "--jobs", "1"]) == 0
+    assert main(["table", "dead:end", "dead:none", "dead:end", "--seed", seed, "--jobs", "1"]) == 0
     assert capsys.readouterr().out.endswith("2 cells: 2 held\n")
 
 
