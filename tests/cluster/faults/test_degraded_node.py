@@ -1,5 +1,7 @@
 """A node that loses half of its frames tells its clients, which then let the others coordinate."""
 
+from contextlib import suppress
+
 import pytest
 import trio
 
@@ -8,6 +10,7 @@ from chaos.runner.scenario import Scenario, run_simulated
 from chaos.table.cells import cell_of
 from chaos.table.play import run_cell
 from cluster.core.failure_detector.degradation import DEGRADED_S, OUT_OF_TOUCH_S
+from cluster.errors import ClusterError
 from tests.cluster.kit.memory_cluster import memory_cluster
 
 NOTICED_S = 15.0
@@ -68,6 +71,34 @@ async def restart_all_and_use_new_clients(world):
 def test_no_write_fails_after_a_full_stop_while_one_node_loses_frames(seed):
     play, options = restart_all_and_use_new_clients, {"data_dir": "disk"}
     run = run_simulated(Scenario("loss", play, nodes=3, options=options), seed=seed, flows=False)
+    assert (run.error, run.violations) == ("", ())
+
+
+async def restart_together_and_write(world):
+    await world.sleep(3)
+    keys = [f"k{number}" for number in range(60)]
+    async with world.client() as client:
+        await client.cache.set_many(dict.fromkeys(keys, 0))
+        world.drop("n1", ("n2", "n3"), 0.5, both=True)
+        with suppress(ClusterError):  # calls may fail just after a fault begins
+            await client.cache.set_many(dict.fromkeys(keys, 1))
+    for step in (world.stop_node, world.restart):
+        async with trio.open_nursery() as nursery:
+            for node in world.nodes:
+                nursery.start_soon(step, node)
+    await world.sleep(NOTICED_S)
+    async with world.client(timeout_s=5, patience_s=0.0) as client, trio.open_nursery() as nursery:
+        for key in keys:
+            nursery.start_soon(client.cache.set, key, 2)
+            await world.sleep(0.05)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("seed", [1028, 1029])
+def test_no_write_fails_if_a_lossy_node_suspects_a_healthy_one(seed):
+    """In seed 1029, n1 declares n3 dead, although n2 and n3 reach each other."""
+    scenario = Scenario("loss", restart_together_and_write, nodes=3, options={"data_dir": "disk"})
+    run = run_simulated(scenario, seed=seed, flows=False)
     assert (run.error, run.violations) == ("", ())
 
 
