@@ -29,7 +29,7 @@ async def scenario(world: World) -> None:
                     assert await client.get(key) == value
             found = await client.get_many([f"own{number}" for number in range(KEYS)])
             assert len(found) == KEYS
-        await world.sleep(3)  # n1 now reports that it is degraded, so only such reads go there
+        await world.sleep(3)  # the session must find its writes even after n1 becomes degraded
         assert await client.get_many(list(found)) == found
         await world.crash("n1")
         found = await client.get_many([f"own{number}" for number in range(KEYS)])
