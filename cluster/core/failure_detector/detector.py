@@ -10,8 +10,9 @@ Differences from the papers:
 
 * A poor health score lengthens timeouts but not the probe interval, so an unhealthy node notices
   its recovery just as quickly. Pings are repeated within a probe.
-* The accuser probes a suspect in every interval, and some members that hear of the suspicion probe
-  it too. A confirmation or refutation therefore follows quickly.
+* The accuser probes a suspect in every interval, and members that hear of the suspicion probe it
+  too. A confirmation or refutation therefore follows quickly.
+* A node that is in touch with a member believes an accusation only after its own probe times out.
 * A member that only other nodes can reach is `unreachable` on this node. This is not gossiped,
   since the member is alive. A connection that is cut in one direction shows up this way.
 * One connected member that is dead or has left is also probed per interval, in round-robin order
@@ -246,7 +247,7 @@ class Swim:
             if handler is not None:
                 handler(member, message, own_now, wall_ms)
             if not self.members.leaving:
-                self._prober.probe_suspects(own_now)
+                self._prober.probe_accused(own_now)
         return self._output(own_now)
 
     # ------------------------------------------------------------------ messages

@@ -12,6 +12,10 @@ a suspicion raised by an unknown member or by the suspect itself. Implausible up
 and counted. If this node is accused, it refutes the accusation by announcing that it is alive with
 a higher refutation count. No other node ever raises that count.
 
+**Accusations are verified.** The accuser may be the faulty node. If this node is in touch with the
+accused member, it therefore probes the member, and applies the update only if that probe times out.
+The update is passed on at once, so that all nodes verify it concurrently.
+
 **Dead members are remembered**, together with the update that declared them dead, so that older
 updates about them never apply again. Only the member itself can end that state, with a higher
 refutation count or a later boot.
@@ -121,6 +125,8 @@ class KnownMember:
     counter: int = 0
     state: MemberState = MemberState.ALIVE
     suspicion: Suspicion | None = None
+    accusation: SwimUpdate | None = None
+    """Another node's claim that the member is suspect or dead, while a probe verifies it."""
     linked: bool = False
     """Whether there is a connection to the member."""
     answers: bool = True
@@ -188,7 +194,7 @@ class Members:
         self.verdicts: dict[NodeId, MemberChange] = {}
         """The latest state of each member whose change has not been reported yet."""
         self.accused: list[NodeId] = []
-        """Members that other nodes have just accused. This node may want to probe them itself."""
+        """Members that other nodes have just accused, and that this node has yet to probe."""
 
     @property
     def count(self) -> int:
@@ -271,8 +277,9 @@ class Members:
         return member
 
     def answered(self, member: KnownMember) -> None:
-        """Note that a member has answered this node's probe."""
+        """Note that a member has answered this node's probe, which disproves any accusation."""
         member.answers = True
+        member.accusation = None
         self._add_verdict(member)
 
     def unanswered(self, member: KnownMember) -> None:
@@ -309,7 +316,7 @@ class Members:
     # ------------------------------------------------------------------ gossip from other nodes
 
     def hear(self, news: SwimUpdate, sender: NodeId, now: float, wall_ms: int) -> None:
-        """Apply an update received from `sender`, if the update is plausible and new."""
+        """Apply a plausible new update from `sender`, or hold it back until it is verified."""
         if news.node_id == self.node_id:
             self._on_own_update(news)
             return
@@ -322,12 +329,24 @@ class Members:
             return
         if news.state is MemberState.SUSPECT and not news.by:
             news = attrs.evolve(news, by=sender)
-        if precedence(news) > precedence(member.news()):
+        if precedence(news) < precedence(member.news()):
+            return
+        if precedence(news) == precedence(member.news()):
+            self._confirm(member, news)
+        elif member.in_touch and news.state in (MemberState.SUSPECT, MemberState.DEAD):
+            if member.accusation is None or precedence(news) > precedence(member.accusation):
+                member.accusation = news
+                self.gossip_queue.add(news)
+                self.accused.append(member.node_id)
+        else:
             self._apply(member, news, now)
             if news.state is MemberState.SUSPECT:
                 self.accused.append(member.node_id)
-        elif precedence(news) == precedence(member.news()):
-            self._confirm(member, news)
+
+    def accept_accusation(self, member: KnownMember, now: float) -> None:
+        """Apply the accusation that was held back, if any, since the member has not answered."""
+        if member.accusation is not None:
+            self._apply(member, member.accusation, now)
 
     def _is_plausible(
         self, news: SwimUpdate, member: KnownMember, sender: NodeId, wall_ms: int
@@ -391,6 +410,8 @@ class Members:
             member.answers = True
         member.boot, member.counter, member.state = boot, counter, state
         member.suspicion = None
+        if member.accusation and precedence(member.accusation) <= precedence(member.news()):
+            member.accusation = None
         self.suspects.pop(member.node_id, None)
         if member.gone:
             self.gone[member.node_id] = member

@@ -7,7 +7,7 @@ import pytest
 
 from cluster.core.failure_detector.detector import Swim
 from cluster.core.failure_detector.members import ObservedState, SwimSettings
-from cluster.core.messages.swim import MemberState, Ping, SwimUpdate
+from cluster.core.messages.swim import Gossip, MemberState, Ping, SwimUpdate
 from cluster.core.values import COUNTER_BITS
 from tests.core.failure_detector.world import World
 
@@ -96,7 +96,62 @@ def test_one_that_is_asked_and_does_not_answer_is_probed_at_once(seed):
     node = world.nodes[A]
     world.do(node, node.swim.probe_now(B, world.now))
     world.run(1.1)
+    assert node.state(B) is SUSPECT
+    world.run(world.settings.probe_timeout_s)
     assert world.all_see(B, SUSPECT)
+
+
+def accuse(world, state):
+    """Make A tell C that B is in this state."""
+    news = [SwimUpdate(B, world.nodes[A].swim.members.known[B].boot, 0, state)]
+    world.hear(world.nodes[C], A, world.nodes[A].boot, Gossip(0, news))
+
+
+@pytest.mark.parametrize("is_probing", [False, True])
+@pytest.mark.parametrize("state", [MemberState.SUSPECT, MemberState.DEAD])
+def test_a_false_accusation_is_refuted_without_changing_a_verdict(state, is_probing):
+    world = World(3)
+    world.run(10)
+    world.split({A}, {B})
+    node = world.nodes[C]
+    node.verdicts.clear()
+    if is_probing:  # the answer to this ping comes first, and refutes nothing
+        world.do(node, node.swim.linked(B, world.nodes[B].boot, world.now))
+    accuse(world, state)
+    world.run(0.01)
+    assert node.swim.members.known[B].counter == 1
+    world.run(5)
+    assert node.verdicts == []
+    assert world.nodes[A].swim.members.known[B].counter == 1
+
+
+@pytest.mark.parametrize(
+    ("state", "verdict"), [(MemberState.SUSPECT, SUSPECT), (MemberState.DEAD, DEAD)]
+)
+def test_a_true_accusation_is_believed_after_one_probe_timeout(state, verdict):
+    world = World(3)
+    world.run(10)
+    world.kill(B, silently=True)
+    accuse(world, state)
+    assert world.nodes[C].state(B) is ALIVE
+    world.run(world.settings.probe_timeout_s + 0.001)
+    assert world.nodes[C].state(B) is verdict
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("count", "seed"), [(3, 1), (3, 2), (5, 3)])
+def test_a_node_that_keeps_losing_its_network_does_not_separate_the_others(count, seed):
+    world = World(count, seed)
+    world.run(10)
+    others = [name for name in world.nodes if name != A]
+    for _ in range(20):
+        world.split({A}, others)
+        world.run(world.rng.uniform(0, 30))
+        world.cuts.clear()
+        world.run(world.rng.uniform(0, 10))
+    assert world.nodes[A].seen(DEAD)
+    verdicts = [v for name in others for _, v in world.nodes[name].verdicts if v.node_id != A]
+    assert {each.observed_state for each in verdicts} == {ALIVE}
 
 
 def test_a_member_that_refuted_during_a_probe_is_not_suspected_by_it():
