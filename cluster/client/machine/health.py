@@ -92,7 +92,8 @@ class NodeHealth:
 
     health: HealthState = HealthState.RESPONSIVE
     rank: Rank = Rank.FIRST
-    """Set only by `rank_nodes`."""
+    is_avoided: bool = False
+    """Whether it ranks LAST because it is degraded. Both are set only by `rank_nodes`."""
     heard_at: float = -inf
     """When the last frame of the node arrived."""
     progress_at: float = -inf
@@ -260,7 +261,8 @@ def rank_nodes(nodes: Collection[NodeHealth], members: int, busy_until: float, n
     expiries = [busy_until] if any(node.flags & (DEGRADED | DISTANT) for node in nodes) else []
     for node in nodes:
         is_outlier = node.delay_at(now) > OUTLIER_RATIO * median_s
-        is_unfit = now < node.refusing_until or (can_spare_degraded and node in degraded)
+        node.is_avoided = can_spare_degraded and node in degraded
+        is_unfit = node.is_avoided or now < node.refusing_until
         if is_unfit or node.silent or (is_outlier and node.has_stalled(now)):
             node.rank = Rank.LAST
         elif is_outlier or node.health is not HealthState.RESPONSIVE:

@@ -89,9 +89,7 @@ class Router:
         self._has_near_cache: Final = has_near_cache
         self._links: list[ClientLink] = []
         self._healthy: list[ClientLink] = []
-        """The nodes to ask first: the healthy ones, or if there are none, those that are not
-        late.
-        """
+        """The nodes to ask first: the healthy ones, or `_next_best` if there are none."""
         self._routes: list[tuple[ClientLink, ...] | None] = [None]
         self._shift = HASH_BITS  # without a ring there is one partition without owners
         self._turn = 0
@@ -159,8 +157,7 @@ class Router:
     def set_links(self, links: Iterable[ClientLink], now: float) -> None:
         """Set the nodes that can be asked."""
         links = sorted(links, key=lambda link: link.node_id)
-        healthy = [link for link in links if link.is_healthy]
-        healthy = healthy or [link for link in links if not link.is_late]
+        healthy = [link for link in links if link.is_healthy] or _next_best(links)
         self.coordinators.set_links(links, now)
         distances = [link.distance_s for link in links]
         if (links, healthy, distances) != (self._links, self._healthy, self._distances):
@@ -184,7 +181,7 @@ class Router:
     def any_node(self, tried: Sequence[int] = ()) -> ClientLink | None:
         """Return a node for a request that every node can answer, a different one each time."""
         healthy = [link for link in self._healthy if link.boot not in tried]
-        links = healthy or [link for link in self._links if link.boot not in tried]
+        links = healthy or _next_best([link for link in self._links if link.boot not in tried])
         self._turn += 1
         return links[self._turn % len(links)] if links else None
 
@@ -208,7 +205,7 @@ class Router:
             level: of the operation.
         """
         links = [link for link in self._links if link.boot not in tried]
-        healthy = [link for link in self._healthy if link.boot not in tried] or links
+        healthy = [link for link in self._healthy if link.boot not in tried] or _next_best(links)
         if not links:
             return []
         self._turn += 1
@@ -235,7 +232,7 @@ class Router:
             route = tuple(healthy[node_id] for node_id in owners if node_id in healthy)
             if route:
                 return tuple(nearest(route)) if self.has_distant else route
-        links = self._healthy or self._links
+        links = self._healthy
         start = partition % len(links) if links else 0
         return (*links[start:], *links[:start])
 
@@ -287,6 +284,18 @@ class Router:
             for index in taken:
                 del left[index]
         return bundles
+
+
+def _next_best(links: list[ClientLink]) -> list[ClientLink]:
+    """Return the nodes to ask while none is healthy.
+
+    A degraded node gets no requests, so it is never late. It is still a worse choice than a node
+    that is briefly late, because a write that was sent to it cannot move elsewhere.
+    """
+    others = [link for link in links if not link.is_avoided]
+    if all(link.silent for link in others):
+        others = links
+    return [link for link in others if not link.is_late] or others
 
 
 def _nearest_owners(owners: Sequence[str], links: Sequence[ClientLink]) -> tuple[str, ...]:

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.client.machine.health import HealthState, Rank
+from cluster.client.machine.health import HealthState, Rank, rank_nodes
 from cluster.client.machine.links import ClientLink, LinkState
 from cluster.client.machine.routing import BEHIND_S, JOINED_MAX, Router, split
 from cluster.core.backoff import RetryDelays
@@ -16,6 +16,7 @@ from cluster.core.messages.operations import Read, Write
 from cluster.core.ring.decisions import begin, finish
 from cluster.core.ring.ring import RingView
 from cluster.core.values import Level
+from cluster.wire.client_messages import DEGRADED
 from tests.client.kit.fakes import address_of, ring_of
 from tests.client.kit.world import World, cluster
 
@@ -208,6 +209,28 @@ def test_a_healthy_node_is_asked_before_a_silent_owner():
         assert router.one(b"key%d" % number).node_id == "n1"
     router, _ = router_of(view, ["n0"], healthy=[])
     assert router.one(b"k").node_id == "n0", "a silent node is better than none"
+
+
+@pytest.mark.parametrize(
+    ("n1", "n2", "expected"),
+    [
+        (HealthState.LATE, HealthState.LATE, {"n1", "n2"}),
+        (HealthState.LATE, HealthState.RESPONSIVE, {"n2"}),
+        (HealthState.SILENT, HealthState.SILENT, {"n0"}),
+    ],
+)
+def test_a_degraded_node_is_asked_only_if_all_others_are_silent(n1, n2, expected):
+    router, links = router_of(VIEWS[3, 3], ["n0", "n1", "n2"])
+    links[0].flags, links[1].health, links[2].health = DEGRADED, n1, n2
+    links[2].refusing_until = 1.0
+    rank_nodes(links, members=3, busy_until=0.0, now=0.0)
+    router.set_links(links, 0.0)
+    keys = [b"key%d" % number for number in range(50)]
+    assert {router.one(key).node_id for key in keys} == expected
+    assert {router.any_node().node_id for _ in links} == expected
+    for _ in links:  # after a refusal by n2
+        (batch,) = router.plan(keys, range(len(keys)), [], 1 << 20, tried=[links[2].boot])
+        assert batch.link.node_id == ("n0" if links[1].silent else "n1")
 
 
 def test_any_node_is_another_one_each_time():
