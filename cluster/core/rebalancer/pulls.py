@@ -213,8 +213,11 @@ class Pulls:
         self._wanted.put_off(partitions, now)
 
     def to_report_again(self, now: float) -> list[Pulled]:
-        """Return the partitions that were put off, once their wait is over."""
-        return self._wanted.to_report_again(now)
+        """Return the partitions whose wait is over, and start the next wait if there is none."""
+        due = self._wanted.to_report_again(now)
+        if self._has_journal:
+            self._wanted.put_off_partly_answered(self._absent(), now)
+        return due
 
     # ------------------------------------------------------------------ sources
 
@@ -300,7 +303,6 @@ class Pulls:
             # Moves need no relay. Like writes during a ring change, they wait for the direct link.
             self._end_relays()
         self._ask_again(now)
-        self._report_without_silent_sources(now)
         free_slots = self._free_slots()
         requests: list[tuple[NodeId, TransferRead]] = []
         for node in sorted(self._sources, key=lambda node: self._sources[node].timer.due_at):
@@ -397,16 +399,6 @@ class Pulls:
             among = self._retry_candidates(source)
             unsettled = self._wanted.worth_asking_again(node, among, source.queue.withheld, absent)
             source.queue.ask_again_later(unsettled, now)
-
-    def _report_without_silent_sources(self, now: float) -> None:
-        """Schedule a report of the urgent partitions for which a silent source is awaited.
-
-        The answers so far may be enough; see `replicator.recovery.majority`. They are not requested
-        again, because a partition with watermarks is always sent whole.
-        """
-        for source in self._sources.values():
-            if self._has_journal and source.is_linked and source.is_silent:
-                self.put_off(self._wanted.urgent.keys() & source.queue, now)
 
     def _retry_candidates(self, source: RemoteSource) -> Iterable[int]:
         """Return the partitions for which a retry would not delay other pulls from the source.

@@ -184,6 +184,17 @@ class WantedPartitions:
             self._put_off_until = now + REPORT_AGAIN_S
         self._put_off.update(partitions)
 
+    def put_off_partly_answered(self, absent: AbstractSet[NodeId], now: float) -> None:
+        """Schedule a report of the urgent partitions that still wait for a connected source.
+
+        If that source has not sent them by then, for whatever reason, the answers so far may be
+        enough; see `core.replicator.recovery.majority`. These answers are not requested again,
+        because a partition with watermarks is always sent whole.
+        """
+        if not self._put_off:  # each partition gives its source the full delay
+            answered = (each for each in self.urgent if self._heard[each])
+            self.put_off((x for x in answered if not self._depends_on_majority(x, absent)), now)
+
     @property
     def report_at(self) -> float | None:
         """When to call `to_report_again`; None if no partition is put off."""

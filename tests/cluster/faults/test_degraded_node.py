@@ -94,10 +94,11 @@ async def restart_together_and_write(world):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("seed", [1028, 1029])
-def test_no_write_fails_if_a_lossy_node_suspects_a_healthy_one(seed):
-    """In seed 1029, n1 declares n3 dead, although n2 and n3 reach each other."""
-    scenario = Scenario("loss", restart_together_and_write, nodes=3, options={"data_dir": "disk"})
+@pytest.mark.parametrize("seed", [1, 4, 10, 36, 75, 1029])
+@pytest.mark.parametrize("partitions", [256, 1024])
+def test_no_write_fails_if_all_nodes_restart_together_while_one_loses_frames(partitions, seed):
+    options = {"data_dir": "disk", "virtual_nodes": partitions}
+    scenario = Scenario("loss", restart_together_and_write, nodes=3, options=options)
     run = run_simulated(scenario, seed=seed, flows=False)
     assert (run.error, run.violations) == ("", ())
 

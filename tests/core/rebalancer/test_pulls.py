@@ -17,6 +17,7 @@ from cluster.core.messages.transfer import TransferRead, TransferReply, is_set
 from cluster.core.owners.voting_replicas import PulledFrom, VotingReplicas, VotingRule, bits_of
 from cluster.core.rebalancer.pulls import SOURCES_MAX, Pulls
 from cluster.core.rebalancer.source_queue import ASK_AGAIN_S
+from cluster.core.rebalancer.wanted import REPORT_AGAIN_S
 from cluster.core.replicator.paxos.acceptor import Acceptor
 from cluster.core.replicator.recovery.source import (
     ROOTS_LOOKED_MAX,
@@ -786,3 +787,27 @@ def test_a_recovering_partition_is_asked_for_again_while_moves_go_on(reason):
         assert pulls.on_reply("n2", attrs.evolve(page, withheld=reason == "withheld"), now)
         pulls.merged("n2", now, ok=True)
     assert asked == [0, 1, 2, 0, 3, 4, 0], "the recovering partition 0 returns between the moves"
+
+
+@pytest.mark.parametrize("has_journal", [True, False])
+@pytest.mark.parametrize("n3", ["is silent", "withholds", "sends another partition"])
+def test_a_node_with_a_journal_does_not_wait_for_a_connected_source(n3, has_journal):
+    pulls = Pulls(OWN, itertools.count(1).__next__, has_journal=has_journal)
+    pulls.set_wanted(view_of(3, 3), [0, 1])
+    for node in ("n2", "n3"):
+        pulls.peer_up(node, 1, 0.0)
+    pages = {"n2": (2, False), "n3": (2, True) if n3 == "withholds" else (1, False)}
+    complete = []
+    for node, request in pulls.requests(0.0):
+        if node == "n2" or n3 != "is silent":
+            done, withheld = pages[node]
+            page = TransferReply(request.request_id, 1, done, b"", [], [], b"", [])
+            assert pulls.on_reply(node, attrs.evolve(page, withheld=withheld), 0.0)
+            complete += [each.partition for each in pulls.merged(node, 0.0, ok=True)]
+    pulls.stop_pulling(complete)
+    waiting = {each: ["n2"] for each in (0, 1) if has_journal and each not in complete}
+    assert len(complete) == (n3 == "sends another partition")
+
+    assert pulls.to_report_again(0.0) == pulls.to_report_again(REPORT_AGAIN_S / 2) == []
+    for now in (REPORT_AGAIN_S, 2 * REPORT_AGAIN_S):
+        assert {each.partition: [*each.heard] for each in pulls.to_report_again(now)} == waiting
