@@ -10,9 +10,9 @@ Differences from the papers:
 
 * A poor health score lengthens timeouts but not the probe interval, so an unhealthy node notices
   its recovery just as quickly. Pings are repeated within a probe.
-* The accuser probes a suspect in every interval, and members that hear of the suspicion probe it
-  too. A confirmation or refutation therefore follows quickly.
-* A node that is in touch with a member believes an accusation only after its own probe times out.
+* The accuser probes a suspect in every interval, and some members that hear of the suspicion probe
+  it too. A confirmation or refutation therefore follows quickly.
+* A node that is in touch with an accused member lets it refute the accusation before avoiding it.
 * A member that only other nodes can reach is `unreachable` on this node. This is not gossiped,
   since the member is alive. A connection that is cut in one direction shows up this way.
 * One connected member that is dead or has left is also probed per interval, in round-robin order
@@ -247,7 +247,7 @@ class Swim:
             if handler is not None:
                 handler(member, message, own_now, wall_ms)
             if not self.members.leaving:
-                self._prober.probe_accused(own_now)
+                self._prober.probe_suspects(own_now)
         return self._output(own_now)
 
     # ------------------------------------------------------------------ messages
@@ -345,6 +345,9 @@ class Swim:
         self._prober.run(own_now, quiet=quiet)
         if own_now >= self._next_probe:
             self._begin_interval(own_now)
+        for member in members.suspects.values():
+            if member.trusted_until is not None and member.trusted_until <= own_now:
+                members.distrust(member)
         if not quiet:
             for member in [each for each in members.suspects.values() if _ends_at(each) <= own_now]:
                 members.declare_dead(member, own_now)
@@ -371,7 +374,9 @@ class Swim:
         times += [
             due for due in (self._prober.wake_at, self._indirect_probes.wake_at) if due is not None
         ]
-        times += [max(_ends_at(each), self._quiet_until) for each in self.members.suspects.values()]
+        suspects = self.members.suspects.values()
+        times += [max(_ends_at(each), self._quiet_until) for each in suspects]
+        times += [each.trusted_until for each in suspects if each.trusted_until is not None]
         return min(times)
 
     def _output(self, own_now: float) -> SwimOutput:

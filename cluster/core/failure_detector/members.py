@@ -12,9 +12,9 @@ a suspicion raised by an unknown member or by the suspect itself. Implausible up
 and counted. If this node is accused, it refutes the accusation by announcing that it is alive with
 a higher refutation count. No other node ever raises that count.
 
-**Accusations are verified.** The accuser may be the faulty node. If this node is in touch with the
-accused member, it therefore probes the member, and applies the update only if that probe times out.
-The update is passed on at once, so that all nodes verify it concurrently.
+**Accusations are verified**, because the accuser may be the faulty node. If this node is in touch
+with the accused member, it treats a reported death as a suspicion. It also pings the member, and
+reports a suspicion to its other actors only if no refutation arrives within one probe timeout.
 
 **Dead members are remembered**, together with the update that declared them dead, so that older
 updates about them never apply again. Only the member itself can end that state, with a higher
@@ -54,7 +54,6 @@ class ObservedState(enum.StrEnum):
 
 
 _OBSERVED_STATES: Final = {
-    MemberState.ALIVE: ObservedState.ALIVE,
     MemberState.SUSPECT: ObservedState.SUSPECT,
     MemberState.DEAD: ObservedState.DEAD,
     MemberState.LEFT: ObservedState.LEFT,
@@ -125,8 +124,8 @@ class KnownMember:
     counter: int = 0
     state: MemberState = MemberState.ALIVE
     suspicion: Suspicion | None = None
-    accusation: SwimUpdate | None = None
-    """Another node's claim that the member is suspect or dead, while a probe verifies it."""
+    trusted_until: float | None = None
+    """Until when a suspect still counts as alive on this node; None once it does not."""
     linked: bool = False
     """Whether there is a connection to the member."""
     answers: bool = True
@@ -153,8 +152,8 @@ class KnownMember:
     @property
     def observed_state(self) -> ObservedState:
         """The member's state as this node sees it."""
-        if self.state is MemberState.ALIVE and not self.answers:
-            return ObservedState.UNREACHABLE
+        if self.state is MemberState.ALIVE or self.trusted_until is not None:
+            return ObservedState.ALIVE if self.answers else ObservedState.UNREACHABLE
         return _OBSERVED_STATES[self.state]
 
     def news(self) -> SwimUpdate:
@@ -194,7 +193,7 @@ class Members:
         self.verdicts: dict[NodeId, MemberChange] = {}
         """The latest state of each member whose change has not been reported yet."""
         self.accused: list[NodeId] = []
-        """Members that other nodes have just accused, and that this node has yet to probe."""
+        """Members that other nodes have just accused. This node may want to probe them itself."""
 
     @property
     def count(self) -> int:
@@ -277,9 +276,8 @@ class Members:
         return member
 
     def answered(self, member: KnownMember) -> None:
-        """Note that a member has answered this node's probe, which disproves any accusation."""
+        """Note that a member has answered this node's probe."""
         member.answers = True
-        member.accusation = None
         self._add_verdict(member)
 
     def unanswered(self, member: KnownMember) -> None:
@@ -296,8 +294,14 @@ class Members:
         accusation = attrs.evolve(member.news(), state=MemberState.SUSPECT, by=self.node_id)
         if member.state is MemberState.SUSPECT:
             self._confirm(member, accusation)
+            self.distrust(member)
         else:
             self._apply(member, accusation, now)
+
+    def distrust(self, member: KnownMember) -> None:
+        """Stop counting a suspect as alive."""
+        member.trusted_until = None
+        self._add_verdict(member)
 
     def declare_dead(self, member: KnownMember, now: float) -> None:
         """Declare a suspect dead, because it has not refuted the suspicion in time."""
@@ -316,7 +320,7 @@ class Members:
     # ------------------------------------------------------------------ gossip from other nodes
 
     def hear(self, news: SwimUpdate, sender: NodeId, now: float, wall_ms: int) -> None:
-        """Apply a plausible new update from `sender`, or hold it back until it is verified."""
+        """Apply an update received from `sender`, if the update is plausible and new."""
         if news.node_id == self.node_id:
             self._on_own_update(news)
             return
@@ -327,26 +331,19 @@ class Members:
         if not self._is_plausible(news, member, sender, wall_ms):
             self.counters.news_refused += 1
             return
+        trusted_until = None
+        is_accusation = news.state in (MemberState.SUSPECT, MemberState.DEAD)
+        if is_accusation and member.in_touch and member.observed_state is ObservedState.ALIVE:
+            news = attrs.evolve(news, state=MemberState.SUSPECT)
+            trusted_until = now + self.settings.probe_timeout_s
         if news.state is MemberState.SUSPECT and not news.by:
             news = attrs.evolve(news, by=sender)
-        if precedence(news) < precedence(member.news()):
-            return
-        if precedence(news) == precedence(member.news()):
-            self._confirm(member, news)
-        elif member.in_touch and news.state in (MemberState.SUSPECT, MemberState.DEAD):
-            if member.accusation is None or precedence(news) > precedence(member.accusation):
-                member.accusation = news
-                self.gossip_queue.add(news)
-                self.accused.append(member.node_id)
-        else:
-            self._apply(member, news, now)
+        if precedence(news) > precedence(member.news()):
+            self._apply(member, news, now, trusted_until)
             if news.state is MemberState.SUSPECT:
                 self.accused.append(member.node_id)
-
-    def accept_accusation(self, member: KnownMember, now: float) -> None:
-        """Apply the accusation that was held back, if any, since the member has not answered."""
-        if member.accusation is not None:
-            self._apply(member, member.accusation, now)
+        elif precedence(news) == precedence(member.news()):
+            self._confirm(member, news)
 
     def _is_plausible(
         self, news: SwimUpdate, member: KnownMember, sender: NodeId, wall_ms: int
@@ -390,8 +387,10 @@ class Members:
 
     # ------------------------------------------------------------------ state changes
 
-    def _apply(self, member: KnownMember, news: SwimUpdate, now: float) -> None:
-        self._set(member, news.boot, news.counter, news.state)
+    def _apply(
+        self, member: KnownMember, news: SwimUpdate, now: float, trusted_until: float | None = None
+    ) -> None:
+        self._set(member, news.boot, news.counter, news.state, trusted_until)
         if news.state is MemberState.SUSPECT:
             shortest_s = shortest_suspicion_s(self.count, self.settings.probe_interval_s)
             member.suspicion = Suspicion(now, shortest_s, self.count, {news.by: None})
@@ -404,14 +403,19 @@ class Members:
         if suspicion is not None and suspicion.confirm(news.by):
             self.gossip_queue.add(member.news())
 
-    def _set(self, member: KnownMember, boot: BootId, counter: int, state: MemberState) -> None:
+    def _set(
+        self,
+        member: KnownMember,
+        boot: BootId,
+        counter: int,
+        state: MemberState,
+        trusted_until: float | None = None,
+    ) -> None:
         """Set and report a member's state, and end any suspicion. Only `ALIVE` is gossiped here."""
         if boot != member.boot:
             member.answers = True
         member.boot, member.counter, member.state = boot, counter, state
-        member.suspicion = None
-        if member.accusation and precedence(member.accusation) <= precedence(member.news()):
-            member.accusation = None
+        member.suspicion, member.trusted_until = None, trusted_until
         self.suspects.pop(member.node_id, None)
         if member.gone:
             self.gone[member.node_id] = member

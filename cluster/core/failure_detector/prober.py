@@ -21,6 +21,9 @@ HELPERS: Final = 3
 WATCHED_MAX: Final = 3
 """Maximum number of unresponsive members to probe per interval, besides the regular probe."""
 
+SUSPECT_PROBERS: Final = 8
+"""Approximate number of nodes that probe a suspect after hearing of the suspicion."""
+
 REPROBE_AFTER_S: Final = 0.2
 """A member that answered within this time is not probed again on request."""
 
@@ -142,15 +145,17 @@ class Prober:
         if under_way is not None:
             self._probes.end(under_way)
 
-    def probe_accused(self, own_now: float) -> None:
-        """Ping each newly accused member now, so that it can refute the accusation."""
+    def probe_suspects(self, own_now: float) -> None:
+        """Probe each newly accused member with probability `SUSPECT_PROBERS` / cluster size.
+
+        A member that is still trusted gets a ping in any case, so that it can refute in time.
+        """
         accused, self._members.accused = self._members.accused, []
         for node in accused:
-            member, under_way = self._members.known[node], self._probes.of(node)
-            if under_way is not None and under_way.boot == member.boot:
-                under_way.next_ping = own_now
-                self._continue(under_way, own_now)
-            else:
+            member = self._members.known[node]
+            if member.trusted_until is not None:
+                self._sender.ping(member, self._sender.next_seq())
+            if self._rng.random() * self._members.count < SUSPECT_PROBERS:
                 self.probe(member, own_now)
 
     def probe(self, member: KnownMember, own_now: float) -> None:
@@ -190,7 +195,7 @@ class Prober:
                 self._continue(probe, own_now)
 
     def _continue(self, probe: MemberProbe, own_now: float) -> None:
-        """Repeat the ping if it is due. After one timeout, ask helpers and believe accusers."""
+        """Send the next ping and the requests to helpers, if they are due."""
         member = self._members.known[probe.target]
         if probe.next_ping <= own_now:
             probe.pinged(own_now)
@@ -202,8 +207,6 @@ class Prober:
                 self.overdue.append(member.node_id)
             if not member.gone:
                 self._ask_others(probe, member)
-        if probe.asked and not probe.is_behind_transfer:
-            self._members.accept_accusation(member, own_now)
 
     def _ask_others(self, probe: MemberProbe, member: KnownMember) -> None:
         for node in self._sender.others(HELPERS, member.node_id):

@@ -63,9 +63,7 @@ class Sender:
         """
         if self._members.leaving:
             return [self._members.own_news()]
-        accusation = receiver.accusation
-        if accusation is None and receiver.state is not MemberState.ALIVE:
-            accusation = receiver.news()
+        accusation = receiver.news() if receiver.state is not MemberState.ALIVE else None
         return self._members.gossip_queue.take(self._members.count, accusation)
 
     def others(self, number: int, but: NodeId = "") -> list[NodeId]:

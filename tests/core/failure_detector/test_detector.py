@@ -6,6 +6,7 @@ from collections import Counter
 import pytest
 
 from cluster.core.failure_detector.detector import Swim
+from cluster.core.failure_detector.lifeguard import SCORE_MAX
 from cluster.core.failure_detector.members import ObservedState, SwimSettings
 from cluster.core.messages.swim import Gossip, MemberState, Ping, SwimUpdate
 from cluster.core.values import COUNTER_BITS
@@ -125,17 +126,19 @@ def test_a_false_accusation_is_refuted_without_changing_a_verdict(state, is_prob
     assert world.nodes[A].swim.members.known[B].counter == 1
 
 
-@pytest.mark.parametrize(
-    ("state", "verdict"), [(MemberState.SUSPECT, SUSPECT), (MemberState.DEAD, DEAD)]
-)
-def test_a_true_accusation_is_believed_after_one_probe_timeout(state, verdict):
+@pytest.mark.parametrize("health_score", [0, SCORE_MAX])
+@pytest.mark.parametrize("state", [MemberState.SUSPECT, MemberState.DEAD])
+def test_a_true_accusation_is_believed_after_one_probe_timeout(state, health_score):
     world = World(3)
     world.run(10)
     world.kill(B, silently=True)
+    world.nodes[C].swim.members.health.score = health_score
     accuse(world, state)
     assert world.nodes[C].state(B) is ALIVE
     world.run(world.settings.probe_timeout_s + 0.001)
-    assert world.nodes[C].state(B) is verdict
+    assert world.nodes[C].state(B) is SUSPECT
+    world.run(4)
+    assert world.nodes[C].state(B) is DEAD
 
 
 @pytest.mark.slow
@@ -146,7 +149,7 @@ def test_a_node_that_keeps_losing_its_network_does_not_separate_the_others(count
     others = [name for name in world.nodes if name != A]
     for _ in range(20):
         world.split({A}, others)
-        world.run(world.rng.uniform(0, 30))
+        world.run(world.rng.uniform(0, 60))
         world.cuts.clear()
         world.run(world.rng.uniform(0, 10))
     assert world.nodes[A].seen(DEAD)
