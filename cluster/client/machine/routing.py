@@ -292,9 +292,7 @@ def _next_best(links: list[ClientLink]) -> list[ClientLink]:
     A degraded node gets no requests, so it is never late. It is still a worse choice than a node
     that is briefly late, because a write that was sent to it cannot move elsewhere.
     """
-    others = [link for link in links if not link.is_avoided]
-    if all(link.silent for link in others):
-        others = links
+    others = [link for link in links if not (link.is_avoided or link.silent)] or links
     return [link for link in others if not link.is_late] or others
 
 

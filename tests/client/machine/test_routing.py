@@ -216,6 +216,7 @@ def test_a_healthy_node_is_asked_before_a_silent_owner():
     [
         (HealthState.LATE, HealthState.LATE, {"n1", "n2"}),
         (HealthState.LATE, HealthState.RESPONSIVE, {"n2"}),
+        (HealthState.LATE, HealthState.SILENT, {"n1"}),
         (HealthState.SILENT, HealthState.SILENT, {"n0"}),
     ],
 )
