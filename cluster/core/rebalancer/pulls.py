@@ -50,7 +50,7 @@ from cluster.core.rebalancer.remote_source import (
     RemoteSource,
     partitions_after,
 )
-from cluster.core.rebalancer.wanted import Pulled, WantedPartitions
+from cluster.core.rebalancer.wanted import REPORT_AGAIN_S, Pulled, WantedPartitions
 from cluster.core.ring.ring import RingView
 from cluster.core.values import VALUE_BYTES_MAX, BootId, NodeId, is_fence
 
@@ -118,6 +118,8 @@ class Pulls:
                 enough to recover a replica; see `replicator.recovery.majority`.
         """
         self._has_journal: Final = has_journal
+        self._review_at = 0.0
+        """When to look for partly answered partitions again."""
         self._is_returning = False
         self._node_id: Final = node_id
         self._new_id: Final = new_id
@@ -213,9 +215,10 @@ class Pulls:
         self._wanted.put_off(partitions, now)
 
     def to_report_again(self, now: float) -> list[Pulled]:
-        """Return the partitions whose wait is over, and start the next wait if there is none."""
+        """Return the partitions whose wait is over, and put off those that have to wait now."""
         due = self._wanted.to_report_again(now)
-        if self._has_journal:
+        if self._has_journal and now >= self._review_at:
+            self._review_at = now + REPORT_AGAIN_S
             self._wanted.put_off_partly_answered(self._absent(), now)
         return due
 
@@ -322,6 +325,8 @@ class Pulls:
         """When the next request, lookup or report is due; None if none is scheduled."""
         has_slot = self._free_slots() > 0
         times = [self._wanted.report_at]
+        if self._has_journal and self._wanted.urgent:
+            times.append(self._review_at)
         for source in self._sources.values():
             times.append(source.queue.ask_again_at)
             if isinstance(source.state, AwaitingPage) or (has_slot and self._may_be_asked(source)):

@@ -185,15 +185,17 @@ class WantedPartitions:
         self._put_off.update(partitions)
 
     def put_off_partly_answered(self, absent: AbstractSet[NodeId], now: float) -> None:
-        """Schedule a report of the urgent partitions that still wait for a connected source.
+        """Schedule a report of the urgent partitions that wait only for connected sources.
 
-        If that source has not sent them by then, for whatever reason, the answers so far may be
-        enough; see `core.replicator.recovery.majority`. These answers are not requested again,
-        because a partition with watermarks is always sent whole.
+        If these have not sent them by then, for whatever reason, the stored answers may be enough;
+        see `core.replicator.recovery.majority`. Their lists of absent owners may be outdated and
+        are dropped, so such a report can never cause an owner to be fenced.
         """
-        if not self._put_off:  # each partition gives its source the full delay
-            answered = (each for each in self.urgent if self._heard[each])
-            self.put_off((x for x in answered if not self._depends_on_majority(x, absent)), now)
+        for partition in self.urgent:
+            heard = self._heard[partition]
+            if heard and not self._depends_on_majority(partition, absent):
+                heard.update({node: _without_absences(each) for node, each in heard.items()})
+                self.put_off([partition], now)
 
     @property
     def report_at(self) -> float | None:
@@ -207,3 +209,9 @@ class WantedPartitions:
         partitions = sorted(self._put_off.intersection(self._heard))
         self._put_off.clear()
         return [Pulled(each, dict(self._heard[each])) for each in partitions]
+
+
+def _without_absences(answer: PulledFrom) -> PulledFrom:
+    if answer.disk is None or not answer.disk.absent:
+        return answer
+    return attrs.evolve(answer, disk=attrs.evolve(answer.disk, absent=[]))

@@ -233,6 +233,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         `put_off` must be reported again later. If `boots` shows that a source has restarted, the
         partitions that are still incomplete are pulled from it again.
         """
+        left_before = self._pulls.unpulled_count
         self._pulls.stop_pulling(message.whole)
         self._pulls.put_off(message.put_off, ctx.now())
         for node, boot in message.boots:
@@ -244,7 +245,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             return
         self._log_losses(ctx)
         self._loss_lines = 0
-        if message.whole:  # this verdict completed the last partitions
+        if left_before:  # this verdict completed the last partitions
             self._report_complete(ctx)
 
     def _report_complete(self, ctx: _Context) -> None:
