@@ -12,7 +12,7 @@ from cluster.client.machine.links import ClientLink, LinkState
 from cluster.client.machine.routing import BEHIND_S, JOINED_MAX, Router, split
 from cluster.core.backoff import RetryDelays
 from cluster.core.key_limits import CLIENT_REQUEST_KEYS_MAX
-from cluster.core.messages.operations import Read, Write
+from cluster.core.messages.operations import FailureCode, Read, Write
 from cluster.core.ring.decisions import begin, finish
 from cluster.core.ring.ring import RingView
 from cluster.core.values import Level
@@ -232,6 +232,15 @@ def test_a_degraded_node_is_asked_only_if_all_others_are_silent(n1, n2, expected
     for _ in links:  # after a refusal by n2
         (batch,) = router.plan(keys, range(len(keys)), [], 1 << 20, tried=[links[2].boot])
         assert batch.link.node_id == ("n0" if links[1].silent else "n1")
+
+
+def test_a_late_and_degraded_node_is_preferred_to_draining_and_silent_ones():
+    router, links = router_of(VIEWS[3, 3], ["n0", "n1", "n2"], healthy=["n0", "n1"])
+    links[0].flags, links[0].health = DEGRADED, HealthState.LATE
+    links[1].note_refusal(FailureCode.DRAINING, 0.0, now=0.0)
+    rank_nodes(links, members=3, busy_until=0.0, now=0.0)
+    router.set_links(links, 0.0)
+    assert {router.one(b"key%d" % number).node_id for number in range(50)} == {"n0"}
 
 
 def test_any_node_is_another_one_each_time():
