@@ -130,10 +130,11 @@ class WantedPartitions:
         if node not in sources:
             return None
         heard = self._heard[partition]
-        heard[node] = answer
+        needs_majority = self._depends_on_majority(partition, absent)
+        heard[node] = answer if needs_majority else _without_absences(answer)
         not_awaited = self._removed.intersection(sources).difference(heard)
         has_enough = is_enough(len(sources), heard.values(), len(not_awaited))
-        if has_enough or self._depends_on_majority(partition, absent):
+        if has_enough or needs_majority:
             return Pulled(partition, dict(heard))
         return None
 
@@ -188,8 +189,7 @@ class WantedPartitions:
         """Schedule a report of the urgent partitions that wait only for connected sources.
 
         If these have not sent them by then, for whatever reason, the stored answers may be enough;
-        see `core.replicator.recovery.majority`. Their lists of absent owners may be outdated and
-        are dropped, so such a report can never cause an owner to be fenced.
+        see `core.replicator.recovery.majority`.
         """
         for partition in self.urgent:
             heard = self._heard[partition]
@@ -212,6 +212,10 @@ class WantedPartitions:
 
 
 def _without_absences(answer: PulledFrom) -> PulledFrom:
+    """Drop the owners that a source missed, from an answer that may be judged much later.
+
+    The source may reach them again by then, and an outdated list could get a running owner fenced.
+    """
     if answer.disk is None or not answer.disk.absent:
         return answer
     return attrs.evolve(answer, disk=attrs.evolve(answer.disk, absent=[]))

@@ -18,7 +18,7 @@ from cluster.core.messages.transfer import TransferRead, TransferReply, is_set
 from cluster.core.owners.voting_replicas import PulledFrom, VotingReplicas, VotingRule, bits_of
 from cluster.core.rebalancer.pulls import SOURCES_MAX, Pulls
 from cluster.core.rebalancer.source_queue import ASK_AGAIN_S
-from cluster.core.rebalancer.wanted import REPORT_AGAIN_S
+from cluster.core.rebalancer.wanted import REPORT_AGAIN_S, WantedPartitions
 from cluster.core.replicator.paxos.acceptor import Acceptor
 from cluster.core.replicator.recovery.disk_recovery import present_owner
 from cluster.core.replicator.recovery.majority import MustWait, PresentOwner, decide
@@ -816,22 +816,21 @@ def test_a_node_with_a_journal_does_not_wait_for_a_connected_source(n3, has_jour
         assert {each.partition: [*each.heard] for each in pulls.to_report_again(now)} == waiting
 
 
-def test_an_outdated_answer_cannot_get_a_running_owner_fenced():
+@pytest.mark.parametrize("answers", ["once", "again", "before n3 connects"])
+def test_an_outdated_answer_cannot_get_a_running_owner_fenced(answers):
     """n2 missed n3 when it answered. It may have reconnected by the time that n1 loses n3."""
-    pulls = Pulls(OWN, itertools.count(1).__next__, has_journal=True)
-    pulls.set_wanted(view_of(3, 3), [0])
-    for node in ("n2", "n3"):
-        pulls.peer_up(node, 1, 0.0)
     report = DiskReport(doubt_ms=5, absent=[("n3", 1, 0)])
     replica = ReplicaState(is_whole=True, voted_in=1)
-    request = dict(pulls.requests(0.0))["n2"]
-    page = TransferReply(request.request_id, 1, 1, b"\x01", [], [], b"", [])
-    page = attrs.evolve(page, disk=[report], copies=[replica.as_row()])
-    assert pulls.on_reply("n2", page, 0.0)
-    assert pulls.merged("n2", 0.0, ok=True) == pulls.to_report_again(0.0) == []
-    pulls.peer_down("n3")
+    answer = PulledFrom(1, recovering=True, replica=replica, disk=report)
+    wanted, view = WantedPartitions(OWN), view_of(3, 3)
+    wanted.start_over(view)
+    wanted.replace(view, [0], [])
+    wanted.note_answer(0, "n2", answer, {"n3"} if answers == "before n3 connects" else set())
+    wanted.put_off_partly_answered(set(), 0.0)
+    if answers == "again":
+        wanted.note_answer(0, "n2", answer, set())
 
-    (pulled,) = pulls.to_report_again(REPORT_AGAIN_S)
+    (pulled,) = wanted.to_report_again(REPORT_AGAIN_S)
     own = PresentOwner(votes=False, replica=replica, disk=report)
-    assert decide({OWN: own, "n2": own}, ["n3"]) == MustWait((("n3", 1),))
+    assert decide({OWN: own, "n2": present_owner(answer)}, ["n3"]) == MustWait((("n3", 1),))
     assert decide({OWN: own, "n2": present_owner(pulled.heard["n2"])}, ["n3"]) == MustWait()
