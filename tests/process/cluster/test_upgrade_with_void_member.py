@@ -64,7 +64,9 @@ async def cluster_with_void_n3(machines, before, after):
         await run_every_kind("store", python_with(before), first)
         async with connect(first.ws, timeout=PATIENCE_S, direct=False) as cache:
             await cache.set_many(dict.fromkeys(LOGGED_OUT, 1), consistency="ALL")
-            await third.kill()
+        await third.kill()
+        # The old client might send the write to n3 before it notices the closed connection.
+        async with connect(first.ws, timeout=PATIENCE_S, direct=False) as cache:
             await cache.delete_many(LOGGED_OUT)
         for node in (first, second):
             await wait_until(has_purged_the_logouts, node, patience_s=PURGE_S)
