@@ -14,6 +14,7 @@ from cluster.core.journal.flushes import ChangesSaved, ChangesToSave, JournalQue
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.services.messages.anti_entropy import Burst, DigestHeard, MarkDirty, SyncNow
 from cluster.services.messages.failure_detector import (
+    DegradedAlone,
     ForgetMember,
     IsDegraded,
     Leave,
@@ -278,7 +279,9 @@ ToFrontDoor: TypeAlias = (
 # `cluster.redis` defines the full inboxes of these two actors. Listed here are only the messages
 # that they receive from outside that package.
 
-StoreToOrdered: TypeAlias = PeerNews | PeerProgress | RingChanged | OrderedHeard | Drain
+StoreToOrdered: TypeAlias = (
+    PeerNews | PeerProgress | RingChanged | OrderedHeard | Drain | DegradedAlone
+)
 StoreToRedisPort: TypeAlias = (
     MembersChanged | ChannelsHeard | PeerProgress | Drain | GetClients | GetSlowRequests
 )

@@ -78,6 +78,7 @@ from cluster.redis.ordered.waiting_events import WaitingEvents
 from cluster.services.asking import ask
 from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.key_events import CHANGE, EXECUTED, trace_changes
+from cluster.services.messages.failure_detector import DegradedAlone
 from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import OrderedHeard, PeerDown, PeerProgress, PeersReset, PeerUp
@@ -198,6 +199,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._ended: Final[list[EndedTransaction]] = []
         self._is_port_stopped = False
         self._is_draining = False
+        self._degraded_until = -inf
         self._drained: Reply[None] | None = None
         metrics.show(node.registry, self._counts, lambda: self._used)
 
@@ -220,6 +222,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             owners_of=self._owners_of,
             wary_until=self._wary_until,
             may_lead=self._may_lead,
+            is_degraded=lambda: environment.now() < self._degraded_until,
             is_port_stopped=lambda: self._is_port_stopped,
             run_script=self._run_script,
             has_lua=self._has_lua,
@@ -379,6 +382,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             case PeersReset():
                 for node in self._peers.remove(message):
                     self._on_down(ctx, node)
+            case DegradedAlone():
+                self._degraded_until = ctx.now() + message.valid_s
             case RingChanged():
                 self._ring.use(message.view)
                 self._forget_outdated_strangers()

@@ -21,6 +21,7 @@ from cluster.services.failure_detector.metrics import DetectorMetrics
 from cluster.services.following import FollowedRing
 from cluster.services.inboxes import ToFailureDetector
 from cluster.services.messages.failure_detector import (
+    DegradedAlone,
     ForgetMember,
     IsDegraded,
     Leave,
@@ -43,6 +44,8 @@ BUGGIFIED_LOSS_RATE: Final = 0.1
 BUGGIFIED_LATE_S: Final = 0.15
 """Timer delay when buggify simulates a slow node."""
 
+_DEGRADED_INTERVALS: Final = 2
+"""Probe intervals for which `DegradedAlone` is valid. It is repeated at least once in each."""
 _DEGRADED: Final = "most peers answer this node late or not at all: clients prefer other nodes"
 _NOT_DEGRADED: Final = "peers answer this node in time again"
 
@@ -129,8 +132,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
                 for verdict in self._verdicts.values():
                     message.to.tell_control(_as_message(verdict))
             case IsDegraded():
-                peers = [x.is_degraded for x in self._swim.members.known.values() if not x.gone]
-                is_excused = message.unless_common and 2 * sum(peers) > len(peers)
+                is_excused = message.unless_common and self._are_most_peers_degraded()
                 ctx.answer(message, self._is_degraded and not is_excused)
             case Leave():
                 self._leaving.append(ctx.answer_later(message))
@@ -138,6 +140,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             case _Wake():
                 self._timer.fired()
                 self._carry_out(ctx, self._swim.wake(ctx.now()))
+                self._report_if_degraded_alone()
             case _:
                 assert_never(message)
 
@@ -219,6 +222,15 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         if isinstance(message, Ping):
             self._node.environment.asked(node, message.seq)
         return message
+
+    def _are_most_peers_degraded(self) -> bool:
+        peers = [each.is_degraded for each in self._swim.members.known.values() if not each.gone]
+        return 2 * sum(peers) > len(peers)
+
+    def _report_if_degraded_alone(self) -> None:
+        if self._is_degraded and not self._are_most_peers_degraded():
+            valid_s = _DEGRADED_INTERVALS * self._settings.probe_interval_s
+            self._node.refs.ordered.tell(DegradedAlone(valid_s))
 
     def _report_health(self, output: SwimOutput) -> None:
         if output.is_degraded != self._is_degraded:

@@ -59,6 +59,16 @@ class Leave(Request[None]):
 
 
 @attrs.frozen
+class DegradedAlone:
+    """Says that this node is degraded while most of its peers are not.
+
+    It is repeated while that holds, so that a crash of either actor leaves no outdated state.
+    """
+
+    valid_s: float
+
+
+@attrs.frozen
 class IsDegraded(Request[bool]):
     """Asks whether this node is degraded: most peers answer it late or not at all."""
 

@@ -47,6 +47,11 @@ def test_new_clients_avoid_a_node_that_restarts_while_it_loses_frames(event):
     assert not run_cell(cell_of("loss_50", event, seed=20270102)).violations
 
 
+@pytest.mark.nightly
+def test_a_lossy_node_does_not_displace_the_leader_of_an_ordered_database():
+    assert not run_cell(cell_of("loss_50", "end", seed=20270103)).violations
+
+
 async def restart_all_and_use_new_clients(world):
     async def count(name):
         async with world.client(timeout_s=5, patience_s=0.0) as client:

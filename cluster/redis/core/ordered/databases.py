@@ -185,7 +185,7 @@ class OrderedDatabases:
             is_willing = self._host.may_lead() and self._shared.declines_until <= self.scheduler.now
             has_room = self._host.limits.value_max >= message.value_max
             runs_scripts_too = self._host.has_lua >= message.has_lua
-            if is_willing and has_room and runs_scripts_too:
+            if is_willing and has_room and runs_scripts_too and not self._host.is_degraded():
                 self.sender(database).route.lead_instead(node)
         elif isinstance(message, EventsCommitted):
             self._host.on_events(database, message)

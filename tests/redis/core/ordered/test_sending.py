@@ -190,6 +190,17 @@ def test_only_a_node_that_may_lead_makes_its_planned_check(node, scheduler, host
     assert checks.is_due is may_lead
 
 
+def test_a_degraded_node_postpones_its_planned_check_until_it_recovers(node, scheduler, host):
+    host = attrs.evolve(host, is_degraded=lambda: scheduler.now < 30)
+    checks = LeaderChecks(scheduler, host)
+    checks.schedule()
+    while (check_at := checks.advance()) < inf:
+        assert not checks.is_due
+        node.set_time(check_at, wall_ms=0)
+    assert checks.is_due
+    assert 30 <= scheduler.now <= 33
+
+
 def test_long_work_extends_a_deadline_up_to_a_limit(node, scheduler, host):
     deadlines = BatchDeadlines(scheduler, attrs.evolve(host, clock=lambda: scheduler.now))
     deadline = 4.0

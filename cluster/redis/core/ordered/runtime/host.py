@@ -75,6 +75,7 @@ class OrderedHost:
         wary_until: by lost node, until when clients may fail to record tasks there. The node keeps
             this up to date.
         may_lead: returns whether it takes over without a client of its own.
+        is_degraded: returns whether it has trouble reaching its peers, while most others do not.
         is_port_stopped: returns whether it stops, and no longer reads what clients of Redis send.
         run_script: runs a Lua script.
         has_lua: whether `run_script` works.
@@ -101,6 +102,7 @@ class OrderedHost:
     owners_of: Callable[[bytes], Sequence[NodeId]]
     wary_until: Mapping[NodeId, float] = attrs.field(factory=dict)
     may_lead: Callable[[], bool] = lambda: True
+    is_degraded: Callable[[], bool] = lambda: False
     is_port_stopped: Callable[[], bool] = lambda: False
     run_script: ScriptRunner
     has_lua: bool = True

@@ -57,7 +57,9 @@ class LeaderChecks:
         """Make the planned check due if its time has come; returns when to call this again."""
         if self._scheduled_at <= self._scheduler.now:
             self._scheduled_at = inf
-            if self._host.may_lead():
+            if self._host.is_degraded():  # it could displace a leader that others still reach
+                self.schedule()
+            elif self._host.may_lead():
                 self.demand()
             self._scheduler.nudge()
         return self._scheduled_at
