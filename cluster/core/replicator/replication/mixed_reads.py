@@ -289,8 +289,11 @@ class MixedReads(RequestHandler[MixedReadRound]):
         if self._time.now <= round_.repeat_at + self._hedging.delay_s:
             self._note_missed(round_)
         self._answer_complete(round_)
-        if self._rounds.repeat(round_, list(round_.waits)) or not round_.waits:
-            self._ask(round_, round_.read.choose_more(self._order(round_)))
+        has_late_owner = self._rounds.repeat(round_, list(round_.waits))
+        order = self._order(round_)
+        if round_.waits and not has_late_owner:  # ask only owners that would have answered by now
+            order = [node for node in order if self._rounds.is_past_timeout(round_, node)]
+        self._ask(round_, round_.read.choose_more(order))
 
     def peer_down(self, node: NodeId) -> None:
         """End the rounds that wait for this peer."""

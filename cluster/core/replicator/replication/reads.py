@@ -391,13 +391,19 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         self._settle(round_)
 
     def repeat(self, round_: ReadRound) -> None:
-        """Resend to overdue owners. Ask another owner if an answer is late or none is pending."""
+        """Resend to overdue owners. Ask another owner if an answer is late or none is pending.
+
+        An answer is also late if the next owner would have given it by now, because the timeout of
+        a lossy owner can grow as long as the request's deadline.
+        """
         # If this node itself was busy, the delay is not the fault of its peers.
         if self._time.now <= round_.repeat_at + self._hedging.delay_s:
             self._note_missed(round_)
         asked = list(filter(self._routes.is_reachable, round_.asked))
         if self._rounds.repeat(round_, asked) or not any(map(round_.awaits, asked)):
             self._ask_another(round_)
+        elif (node := self._next_unasked(round_)) and self._rounds.is_past_timeout(round_, node):
+            self._ask(round_, node)
 
     def _time_out(self, round_: ReadRound, part: RequestPart) -> None:
         text = f"{why_late(round_, part.request)}: try again"

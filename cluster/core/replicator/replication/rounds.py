@@ -195,7 +195,7 @@ class Rounds:
             if node not in turned_away and now < self.progress_at.get(node, -inf) + STALL_S:
                 is_queued = True
                 continue
-            is_overdue = now >= round_.opened_at + timeouts.wait_s(node) + _travel_s(round_)
+            is_overdue = self.is_past_timeout(round_, node)
             if is_overdue:  # a quick refusal must not raise the timeout of other rounds
                 timeouts.asked_again(node, now)
             if is_overdue or node in turned_away:
@@ -203,6 +203,11 @@ class Rounds:
                 late.append(node)
         self.ask_again(round_, late)
         return bool(late) or is_queued
+
+    def is_past_timeout(self, round_: Round, node: NodeId) -> bool:
+        """Whether a round has been open for longer than this node usually needs to answer."""
+        wait_s = self._resend_timeouts.wait_s(node)
+        return self._time.now >= round_.opened_at + wait_s + _travel_s(round_)
 
     def answered_by(self, sender: NodeId, reply: NodeReply) -> Round | None:
         """The open round that a reply belongs to; None if the reply does not count.

@@ -174,3 +174,18 @@ def test_a_replica_that_was_slow_gets_a_refused_message_again_without_its_long_w
     cluster.cut.clear()
     cluster.run(0.3)
     assert isinstance(cluster.reply(request_id), ReadReply)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("nodes", "key_count"), [(3, 1), (5, 40)])
+def test_a_long_resend_timeout_of_one_owner_does_not_delay_asking_another(nodes, key_count):
+    cluster = prepared(Unhedged, nodes)
+    cluster.cut.add(("n1", "n3"))
+    keys = [b"k%d" % number for number in range(key_count)]
+    for _ in range(30):  # unanswered resends raise the timeout for n3 to its limit
+        cluster.write("n1", dict.fromkeys(keys, b"v"))
+        cluster.run(1.0)
+    for _ in range(20):
+        request_id = cluster.read("n1", keys)
+        cluster.run(0.5)
+        assert isinstance(cluster.reply(request_id), ReadReply)
