@@ -92,8 +92,9 @@ class NodeHealth:
 
     health: HealthState = HealthState.RESPONSIVE
     rank: Rank = Rank.FIRST
+    """Set only by `rank_nodes`."""
     is_avoided: bool = False
-    """Whether it ranks LAST because it is degraded. Both are set only by `rank_nodes`."""
+    """Whether it ranks LAST because it is degraded. Set only by `rank_nodes`."""
     heard_at: float = -inf
     """When the last frame of the node arrived."""
     progress_at: float = -inf
