@@ -200,6 +200,11 @@ class Members:
         """The number of members that are not dead and have not left, including this node."""
         return len(self.known) - len(self.gone) + 1
 
+    def are_most_degraded(self) -> bool:
+        """Return whether most peers that are not gone have reported that they are degraded."""
+        peers = [each.is_degraded for each in self.known.values() if not each.gone]
+        return 2 * sum(peers) > len(peers)
+
     def own_news(self) -> SwimUpdate:
         """Return the update that this node sends about itself."""
         state = MemberState.LEFT if self.leaving else MemberState.ALIVE

@@ -132,7 +132,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
                 for verdict in self._verdicts.values():
                     message.to.tell_control(_as_message(verdict))
             case IsDegraded():
-                is_excused = message.unless_common and self._are_most_peers_degraded()
+                is_excused = message.unless_common and self._swim.members.are_most_degraded()
                 ctx.answer(message, self._is_degraded and not is_excused)
             case Leave():
                 self._leaving.append(ctx.answer_later(message))
@@ -223,12 +223,8 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             self._node.environment.asked(node, message.seq)
         return message
 
-    def _are_most_peers_degraded(self) -> bool:
-        peers = [each.is_degraded for each in self._swim.members.known.values() if not each.gone]
-        return 2 * sum(peers) > len(peers)
-
     def _report_if_degraded_alone(self) -> None:
-        if self._is_degraded and not self._are_most_peers_degraded():
+        if self._is_degraded and not self._swim.members.are_most_degraded():
             valid_s = _DEGRADED_INTERVALS * self._settings.probe_interval_s
             self._node.refs.ordered.tell(DegradedAlone(valid_s))
 
