@@ -58,6 +58,10 @@ class MixedReadRound(RequestRound):
         """Whether this node has keys left to answer."""
         return node in self.waits
 
+    def asked_at(self, node: NodeId) -> float:
+        """When this node was asked for the keys that it has yet to answer."""
+        return self.waits.get(node, self.opened_at)
+
     def message(self, node: NodeId = "") -> ReplicaRead:
         """The message for a node: the keys that it is asked for and has not answered."""
         positions = self.read.rest(node)

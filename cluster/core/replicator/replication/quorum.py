@@ -146,6 +146,10 @@ class Round(ABC):
         """The message for an owner that is asked now."""
         return self.message(node)
 
+    def asked_at(self, node: NodeId) -> float:  # noqa: ARG002 - reads ask some owners later
+        """When this owner was sent the message that it has yet to answer."""
+        return self.opened_at
+
     @abstractmethod
     def void(self, node: NodeId, boot: BootId) -> bool:
         """Drop the answers of boots older than `boot`; True if there were any."""
@@ -470,6 +474,10 @@ class ReadRound(RequestRound):
         """The message for this owner now: the keys that it has not answered."""
         self.asked.setdefault(node, now)
         return self.message(node)
+
+    def asked_at(self, node: NodeId) -> float:
+        """When this owner was first asked."""
+        return self.asked.get(node, self.opened_at)
 
     def message(self, node: NodeId = "") -> ReplicaRead:
         """The message with the keys that an owner has not answered; without `node`, all keys."""

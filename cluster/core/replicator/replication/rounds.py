@@ -220,7 +220,7 @@ class Rounds:
             self.peer_latency.answered_late(sender, reply.round_id, self._time.now)
             return None
         if not round_.is_repeated:  # else it is not known which message is answered
-            took_s = self._time.now - round_.opened_at
+            took_s = self._time.now - round_.asked_at(sender)
             if took_s > self._slow_s or self._resend_timeouts.any:
                 self._resend_timeouts.answered(sender, max(0.0, took_s - _travel_s(round_)))
         if sender not in round_.owners:

@@ -180,6 +180,8 @@ def test_a_replica_that_was_slow_gets_a_refused_message_again_without_its_long_w
 @pytest.mark.parametrize(("nodes", "key_count"), [(3, 1), (5, 40)])
 def test_a_long_resend_timeout_of_one_owner_does_not_delay_asking_another(nodes, key_count):
     cluster = prepared(Unhedged, nodes)
+    timeouts = cluster.nodes["n1"].coordinator._rounds._resend_timeouts
+    usual_s = timeouts.wait_s("n2")
     cluster.cut.add(("n1", "n3"))
     keys = [b"k%d" % number for number in range(key_count)]
     for _ in range(30):  # unanswered resends raise the timeout for n3 to its limit
@@ -189,3 +191,5 @@ def test_a_long_resend_timeout_of_one_owner_does_not_delay_asking_another(nodes,
         request_id = cluster.read("n1", keys)
         cluster.run(0.5)
         assert isinstance(cluster.reply(request_id), ReadReply)
+        # The time spent waiting for n3 is not counted against the owners that were asked later.
+        assert {timeouts.wait_s(node) for node in cluster.nodes if node != "n3"} == {usual_s}
