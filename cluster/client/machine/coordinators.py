@@ -139,10 +139,10 @@ class Coordinators:
         left = [link for link in self._links if link.boot not in tried]
         return min(left, key=partial(self._rank, owners), default=None)
 
-    def _rank(self, owners: Sequence[str], link: ClientLink) -> tuple[bool, bool, int]:
+    def _rank(self, owners: Sequence[str], link: ClientLink) -> tuple[int, ...]:
         """Order the nodes if no owner is steady. Keys still spread over nodes as they did."""
         place = owners.index(link.node_id) if link.node_id in owners else len(owners)
-        return link.node_id not in self._steady, link.silent, place
+        return link.node_id not in self._steady, *link.drawbacks, place
 
     def is_steady(self, link: ClientLink) -> bool:
         """Whether a node stays the coordinator of its keys."""

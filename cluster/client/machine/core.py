@@ -726,6 +726,7 @@ class ClientCore:
         usable = [link for link in members if link.node_id not in absent]
         self._times.follow_majority(usable, now)
         ranks_until = rank_nodes(usable, len(self._links.members), self._links.busy_until, now)
+        self._silence.probe_before_fallback(usable)
         has_good_node = self._links.members and any(x.rank is not Rank.LAST for x in usable)
         if expected and not has_good_node:
             usable = []  # Requests wait a moment for a better node.

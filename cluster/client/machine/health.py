@@ -135,6 +135,12 @@ class NodeHealth:
         return self.health is HealthState.SILENT
 
     @property
+    def drawbacks(self) -> tuple[bool, ...]:
+        """The reasons not to ask the node even if none is healthy, the most serious first."""
+        is_draining = self.refusing_until == inf
+        return self.silent, is_draining, self.is_avoided
+
+    @property
     def silent_since(self) -> float:
         """When the current silence began; inf: no answer is pending."""
         return max(self.unanswered_since, self.progress_at)

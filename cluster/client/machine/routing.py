@@ -25,7 +25,6 @@ requests are routed by the previous ring: any node forwards them to the current 
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from itertools import chain
-from math import inf
 from typing import TYPE_CHECKING, Final
 
 import attrs
@@ -293,14 +292,8 @@ def _next_best(links: list[ClientLink]) -> list[ClientLink]:
     A degraded node gets no requests, so it is never late. It is still a worse choice than a node
     that is briefly late, because a write that was sent to it cannot move elsewhere.
     """
-    best = min(map(_drawbacks, links), default=None)
-    return [link for link in links if _drawbacks(link) == best]
-
-
-def _drawbacks(link: ClientLink) -> tuple[bool, ...]:
-    """Return the reasons not to ask a node, the most serious first."""
-    is_draining = link.refusing_until == inf
-    return link.silent, is_draining, link.is_avoided, link.is_late
+    best = min(((link.drawbacks, link.is_late) for link in links), default=None)
+    return [link for link in links if (link.drawbacks, link.is_late) == best]
 
 
 def _nearest_owners(owners: Sequence[str], links: Sequence[ClientLink]) -> tuple[str, ...]:

@@ -234,6 +234,15 @@ class SilenceJudge:
         if now >= self._links.busy_until and any(link.outstanding for link in late):
             self.probe([link for link in self._links.up.values() if link.is_unheard(late)])
 
+    def probe_before_fallback(self, links: Sequence[ClientLink]) -> None:
+        """Probe the stalled nodes, if a degraded one would get the requests once they are silent.
+
+        A node may only be waiting for a slow owner of one key. It then answers the probe at once.
+        """
+        if any(link.is_avoided for link in links) and not any(link.is_healthy for link in links):
+            stalled = (x for x in links if x.health >= HealthState.STALLED and not x.is_avoided)
+            self.probe([link for link in stalled if link.probed_at <= link.heard_at])
+
     def probe_unless_heard_after(self, since: float, now: float) -> None:
         """Probe an idle node, unless any node was heard after a time, or nodes are busy."""
         if now < self._links.busy_until:

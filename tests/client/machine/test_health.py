@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.client.machine.health import CLOSE_AFTER_S
+from cluster.client.machine.health import CLOSE_AFTER_S, SILENT_AFTER_S, STALLED_AFTER_S
 from cluster.client.machine.heartbeat import HEARTBEAT_S
 from cluster.client.machine.links import BUSY_S, EXPECTED_S
 from cluster.client.machine.silence import BUSY_CLOSE_AFTER_S
@@ -157,6 +157,53 @@ def test_a_degraded_node_is_avoided_unless_most_are_degraded_or_one_is_busy(
     world, key = start(*flags_of_nodes)
     assert call(world, key).done
     assert bool(world.asked()["n1"]) == is_asked
+
+
+def leave_unanswered(world, *names):
+    """Send each of these nodes one write that it never answers."""
+    for name in names:
+        slow = key_of(world.core.view, name)
+        node = world.nodes[address_of(name)]
+        node.script = lambda request, slow=slow: None if slow in request.keys else NotImplemented
+        world.set(slow, timeout=10.0)
+
+
+@pytest.mark.parametrize("call", [World.set, World.get, add])
+@pytest.mark.parametrize("waited_s", [0.4, 1.3, 4.0])
+@pytest.mark.parametrize("are_frozen", [False, True])
+def test_a_degraded_node_replaces_frozen_nodes_but_not_those_with_a_slow_request(
+    call, waited_s, are_frozen
+):
+    world, key = start(DEGRADED, 0, 0)
+    leave_unanswered(world, "n2", "n3")
+    world.hold_replies = {N2, N3} if are_frozen else set()
+    world.advance(waited_s)
+    call(world, key)
+    assert bool(world.asked()["n1"]) == (are_frozen and waited_s > SILENT_AFTER_S)
+
+
+@pytest.mark.parametrize(
+    ("flags", "is_frozen", "expected"), [(DEGRADED, False, 10), (DEGRADED, True, 1), (0, False, 0)]
+)
+def test_a_stalled_node_is_probed_once_per_silence_beside_a_degraded_one(
+    flags, is_frozen, expected
+):
+    world, _ = start(flags, 0, 0)
+    leave_unanswered(world, "n1", "n2", "n3")
+    world.hold_replies = {N1, N2, N3} if is_frozen else set()
+    headers = world.nodes[N2].headers
+    headers.clear()
+    world.advance(10.5 * STALLED_AFTER_S)
+    assert sum(header.digest == 0 for header in headers) == expected
+
+
+def test_a_degraded_owner_does_not_coordinate_while_the_others_have_only_refused():
+    world, key = start(DEGRADED, 0, 0)
+    for link in world.core._links.up.values():
+        link.note_refusal(FailureCode.UNAVAILABLE, 0.0, world.now)
+    world.core._reroute(world.now)
+    assert add(world, key).done
+    assert not world.asked()["n1"]
 
 
 def test_a_held_write_leaves_a_node_that_has_become_degraded_and_later_ones_return():

@@ -52,6 +52,11 @@ def test_a_lossy_node_does_not_displace_the_leader_of_an_ordered_database():
     assert not run_cell(cell_of("loss_50", "end", seed=20270103)).violations
 
 
+@pytest.mark.nightly
+def test_a_key_without_a_healthy_majority_does_not_send_other_keys_to_the_lossy_node():
+    assert not run_cell(cell_of("loss_50", "full_stop_and_death", seed=31001)).violations
+
+
 async def restart_all_and_use_new_clients(world):
     async def count(name):
         async with world.client(timeout_s=5, patience_s=0.0) as client:
