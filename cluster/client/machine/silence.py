@@ -98,6 +98,9 @@ class SilenceJudge:
     def heard(self, link: ClientLink, now: float) -> bool:
         """End the silence of a node after its frame; returns whether its state has changed."""
         has_changed = link.health is not HealthState.RESPONSIVE
+        if link.is_doubted:  # only the wait for the probe says how fast the node is
+            link.is_doubted = False
+            link.unanswered_since = max(link.unanswered_since, link.probed_at)
         took_s = now - link.unanswered_since
         if has_changed or took_s > self._times.quick_s or link.distance_s:
             self._times.answered(link, now)
@@ -240,8 +243,10 @@ class SilenceJudge:
         A node may only be waiting for a slow owner of one key. It then answers the probe at once.
         """
         if any(link.is_avoided for link in links) and not any(link.is_healthy for link in links):
-            stalled = (x for x in links if x.health >= HealthState.STALLED and not x.is_avoided)
-            self.probe([link for link in stalled if link.probed_at <= link.heard_at])
+            for link in links:
+                if link.health >= HealthState.STALLED and not (link.is_avoided or link.is_doubted):
+                    link.is_doubted = True
+                    self.probe([link])
 
     def probe_unless_heard_after(self, since: float, now: float) -> None:
         """Probe an idle node, unless any node was heard after a time, or nodes are busy."""

@@ -183,7 +183,7 @@ def test_a_degraded_node_replaces_frozen_nodes_but_not_those_with_a_slow_request
 
 
 @pytest.mark.parametrize(
-    ("flags", "is_frozen", "expected"), [(DEGRADED, False, 10), (DEGRADED, True, 1), (0, False, 0)]
+    ("flags", "is_frozen", "expected"), [(DEGRADED, False, 5), (DEGRADED, True, 1), (0, False, 0)]
 )
 def test_a_stalled_node_is_probed_once_per_silence_beside_a_degraded_one(
     flags, is_frozen, expected
@@ -193,8 +193,41 @@ def test_a_stalled_node_is_probed_once_per_silence_beside_a_degraded_one(
     world.hold_replies = {N1, N2, N3} if is_frozen else set()
     headers = world.nodes[N2].headers
     headers.clear()
-    world.advance(10.5 * STALLED_AFTER_S)
+    world.advance(10 * STALLED_AFTER_S)  # later stalls take twice as long, since all were slow
     assert sum(header.digest == 0 for header in headers) == expected
+
+
+def test_probes_of_stalled_nodes_do_not_raise_the_time_after_which_nodes_are_late():
+    world, _ = start(DEGRADED, 0, 0)
+    leave_unanswered(world, "n2", "n3")
+    world.advance(9.0)
+    assert world.core._times.late_after_s <= 2 * STALLED_AFTER_S
+
+
+@pytest.mark.parametrize("is_third_dead", [False, True])
+def test_a_held_write_stays_with_a_late_node_if_only_a_degraded_one_is_left(is_third_dead):
+    world, key = start(DEGRADED, 0, 0)
+    if is_third_dead:
+        world.cut(N3)
+    world.advance(1.0)
+    world.hold_replies = {N2, N3}
+    write = world.set(key)
+    world.advance(0.12)
+    world.hold_replies = set()
+    world.release()
+    assert type(write.outcomes[0]) is bytes
+    assert not world.asked()["n1"]
+
+
+def test_a_held_write_moves_to_a_degraded_node_once_the_last_other_one_is_silent():
+    world, key = start(DEGRADED, 0, 0)
+    world.cut(N3)
+    world.advance(1.0)
+    world.hold_replies = {N2}
+    write = world.set(key)
+    world.advance(1.5 * SILENT_AFTER_S)
+    assert type(write.outcomes[0]) is bytes
+    assert [name for name, requests in world.asked().items() if requests] == ["n1"]
 
 
 def test_a_degraded_owner_does_not_coordinate_while_the_others_have_only_refused():

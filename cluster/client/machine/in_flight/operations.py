@@ -237,7 +237,7 @@ class OperationsInFlight:
     def move_unsent(self, link: ClientLink) -> None:
         """Ask other nodes for the requests that a late node has not got yet."""
         for part, tried in self._movable(link):
-            if not part.sent and not self._is_bound_to(part.operation, link):
+            if not part.sent and not self._is_bound_to(part.operation, link, tried):
                 self.placement.replace(part, tried)
         if link.outbox:  # these requests cannot move, and must not wait for a late answer
             self.requests.send_now(link)
@@ -250,11 +250,18 @@ class OperationsInFlight:
             if not part.elsewhere and self.placement.can_move(part.operation, indices, tried):
                 yield part, tried
 
-    def _is_bound_to(self, operation: BatchOperation, link: ClientLink) -> bool:
-        """Whether even an unsent request has to stay with a late node."""
+    def _is_bound_to(
+        self, operation: BatchOperation, link: ClientLink, tried: Sequence[int]
+    ) -> bool:
+        """Whether even an unsent request has to stay with a late node.
+
+        A write stays if only degraded, draining or silent nodes are left: it could not leave those.
+        """
         if operation.level is Level.LINEARIZABLE and self._router.coordinators.is_steady(link):
             return True  # A second coordinator would compete with this one for the register.
-        return type(operation) is ControlOperation and not operation.moves_freely
+        if operation.moves_freely:
+            return False
+        return type(operation) is ControlOperation or self.placement.is_best_left(link, tried)
 
     # ---------------------------------------------------------------- time
 
