@@ -127,7 +127,7 @@ class ClientLink(NodeHealth):
     """Whether the node should be asked for its ring."""
     probed_at: float = -inf
     """When it was last asked for that."""
-    is_doubted: bool = False
+    has_stall_probe: bool = False
     """Whether it was probed during this silence to tell a slow request from a frozen node."""
     measure_at: float = -inf
     """When to measure its distance again, if it is far or slow; inf: a probe is pending."""

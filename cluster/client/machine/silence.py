@@ -98,8 +98,8 @@ class SilenceJudge:
     def heard(self, link: ClientLink, now: float) -> bool:
         """End the silence of a node after its frame; returns whether its state has changed."""
         has_changed = link.health is not HealthState.RESPONSIVE
-        if link.is_doubted:  # only the wait for the probe says how fast the node is
-            link.is_doubted = False
+        if link.has_stall_probe:  # only the wait for the probe says how fast the node is
+            link.has_stall_probe = False
             link.unanswered_since = max(link.unanswered_since, link.probed_at)
         took_s = now - link.unanswered_since
         if has_changed or took_s > self._times.quick_s or link.distance_s:
@@ -244,8 +244,10 @@ class SilenceJudge:
         """
         if any(link.is_avoided for link in links) and not any(link.is_healthy for link in links):
             for link in links:
-                if link.health >= HealthState.STALLED and not (link.is_avoided or link.is_doubted):
-                    link.is_doubted = True
+                if link.health >= HealthState.STALLED and not (
+                    link.is_avoided or link.has_stall_probe
+                ):
+                    link.has_stall_probe = True
                     self.probe([link])
 
     def probe_unless_heard_after(self, since: float, now: float) -> None:

@@ -185,7 +185,7 @@ class KeyPlacement:
         untried = (link for link in self._usable_links() if link.boot not in tried)
         return any(link.request_tag_max >= operation.tag for link in untried)
 
-    def is_best_left(self, link: ClientLink, tried: Sequence[int]) -> bool:
+    def is_best_remaining(self, link: ClientLink, tried: Sequence[int]) -> bool:
         """Whether every usable node that was not tried has worse drawbacks than this one."""
         untried = (other for other in self._usable_links() if other.boot not in tried)
         return link.node_id not in self.absent and all(
