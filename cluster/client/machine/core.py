@@ -609,11 +609,11 @@ class ClientCore:
 
     def _handle_refusals(self, link: ClientLink, refusals: list[RefusedKey], now: float) -> None:
         """Avoid a node for a while if its refusals show that it cannot serve requests."""
-        before = link.refusing_until
+        before = link.refusing_until, link.shedding_until
         for refusal in refusals:
             if not refusal.left_out:
                 link.note_refusal(refusal.code, refusal.retry_after_s, now)
-        if link.refusing_until != before:
+        if (link.refusing_until, link.shedding_until) != before:
             self._reroute(now)
 
     def _handle_contention(self, keys: Sequence[bytes], now: float) -> None:

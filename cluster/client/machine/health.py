@@ -9,8 +9,9 @@ Any frame returns it to RESPONSIVE. Byte progress restarts the clock, and makes 
 The estimate remembers the longest recent silence. `rank_nodes` combines both with what nodes report
 about themselves, and routing uses only the resulting `Rank`.
 
-Invariant: past delays and reported degradation each demote fewer than half of the nodes. If most
-nodes are slow, the cluster is overloaded, and moving requests would only make that worse.
+Invariant: past delays and reported degradation each demote fewer than half of the nodes, and delays
+and the refusals of busy nodes together demote at most half. If most nodes are slow or shed load,
+the cluster is overloaded, and moving requests would only make that worse.
 
 For example, n1 answers after 0.4 s while n2 and n3 answer at once. After 50 ms it is LATE, and its
 reads are hedged. After 0.3 s it is STALLED, and other nodes coordinate its registers. Its answer
@@ -57,7 +58,11 @@ OUTLIER_RATIO: Final = 1.5
 
 AVOID_UNAVAILABLE_S: Final = 1.0
 AVOID_OVERLOADED_S: Final = 0.1
-"""Seconds for which a node ranks LAST after these refusals. An overloaded one may ask for more."""
+"""Seconds for which a node is expected to repeat these refusals. It may ask for more."""
+
+OVERLOAD_MEMORY_S: Final = 5.0
+"""Seconds for which a busy node still counts as overloaded after that. Such nodes refuse in
+bursts, so a node that has not refused for a moment rarely has spare capacity."""
 
 
 class HealthState(enum.IntEnum):
@@ -105,7 +110,9 @@ class NodeHealth:
     delay_until: float = -inf
     """The longest recent silence, and when it is forgotten."""
     refusing_until: float = -inf
-    """Until when the node is expected to refuse requests."""
+    """Until when the node is expected to refuse requests, for a reason other than load."""
+    shedding_until: float = -inf
+    """Until when it is expected to refuse requests because it is busy."""
     busy_until: float = -inf
     """When the node's last report that it is busy expires."""
     flags: int = 0
@@ -171,8 +178,11 @@ class NodeHealth:
         elif code is FailureCode.UNAVAILABLE:
             self.refusing_until = max(self.refusing_until, now + AVOID_UNAVAILABLE_S)
         elif code is FailureCode.OVERLOADED:
-            pause_s = max(AVOID_OVERLOADED_S, retry_after_s)
-            self.refusing_until = max(self.refusing_until, now + pause_s)
+            until = now + max(AVOID_OVERLOADED_S, retry_after_s)
+            if now < self.busy_until:
+                self.shedding_until = max(self.shedding_until, until)
+            else:  # for example, its replicator is stuck and the mailbox is full
+                self.refusing_until = max(self.refusing_until, until)
 
 
 class ResponseTimes:
@@ -263,20 +273,25 @@ def rank_nodes(nodes: Collection[NodeHealth], members: int, busy_until: float, n
         now: seconds on the client's clock.
     """
     median_s = _median(node.delay_at(now) for node in nodes)
+    outliers = {node for node in nodes if node.delay_at(now) > OUTLIER_RATIO * median_s}
+    overloaded = {node for node in nodes if now < node.shedding_until + OVERLOAD_MEMORY_S}
+    can_spare_overloaded = 2 * len(outliers | overloaded) <= len(nodes)
     degraded = [node for node in nodes if node.flags & DEGRADED]
     can_spare_degraded = 2 * len(degraded) < members and now >= busy_until
     expiries = [busy_until] if any(node.flags & (DEGRADED | DISTANT) for node in nodes) else []
     for node in nodes:
-        is_outlier = node.delay_at(now) > OUTLIER_RATIO * median_s
+        is_outlier = node in outliers
         node.is_avoided = can_spare_degraded and node in degraded
-        is_unfit = node.is_avoided or now < node.refusing_until
+        is_shedding = can_spare_overloaded and now < node.shedding_until
+        is_unfit = node.is_avoided or is_shedding or now < node.refusing_until
         if is_unfit or node.silent or (is_outlier and node.has_stalled(now)):
             node.rank = Rank.LAST
         elif is_outlier or node.health is not HealthState.RESPONSIVE:
             node.rank = Rank.COORDINATOR
         else:
             node.rank = Rank.FIRST
-        expiries += (node.delay_until, node.refusing_until)
+        expiries += (node.delay_until, node.refusing_until, node.shedding_until)
+    expiries += (node.shedding_until + OVERLOAD_MEMORY_S for node in overloaded)
     return min((each for each in expiries if each > now), default=inf)
 
 

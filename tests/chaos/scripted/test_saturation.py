@@ -46,7 +46,8 @@ async def test_far_more_calls_arrive_than_can_be_served_in_time(world):
 
         async with world.open_load(call) as load:
             world.limit_cpu("n*", 0.02)
-            capacity = await load.measure_capacity(callers=2)
+            # With the default duration, the result would be up to a third too low or too high.
+            capacity = await load.measure_capacity(callers=2, seconds=9)
             period = await load.run(rate=5 * capacity, seconds=12)
     # Answers come in bursts, so a few seconds say little about the rate.
     world.found(check_goodput(period.last(10).goodput, capacity, 5, world.now_s()))

@@ -10,6 +10,7 @@ from cluster.client.machine.health import (
     LATE_MAX_S,
     LATE_MIN_S,
     MEMORY_MAX_S,
+    OVERLOAD_MEMORY_S,
     HealthState,
     NodeHealth,
     Rank,
@@ -18,6 +19,9 @@ from cluster.client.machine.health import (
 )
 from cluster.client.machine.links import ClientLink
 from cluster.core.backoff import RetryDelays
+from cluster.core.messages.operations import FailureCode, Refused
+from cluster.errors import Overloaded
+from cluster.wire.client_messages import BUSY
 from tests.client.kit.fakes import address_of
 from tests.client.kit.world import World, cluster, key_of
 
@@ -193,12 +197,78 @@ def test_silence_leads_through_each_state_and_a_frame_ends_it():
     assert (link.health, link.delay_at(2.0)) == (HealthState.RESPONSIVE, 2.0)
 
 
-@pytest.mark.parametrize("until", [10.5, inf], ids=["overloaded", "draining"])
-def test_a_slowdown_does_not_excuse_a_node_that_refuses(until):
+def ranks_at(links, now):
+    rank_nodes(links, len(links), -inf, now)
+    return [link.rank for link in links]
+
+
+@pytest.mark.parametrize("code", [FailureCode.OVERLOADED, FailureCode.DRAINING])
+def test_a_slowdown_does_not_excuse_a_node_that_refuses(code):
     links = [NodeHealth(delay_s=1.0, delay_until=20.0) for _ in range(3)]
-    links[0].refusing_until = until
-    rank_nodes(links, 3, -inf, 10.2)
-    assert [link.rank for link in links] == [Rank.LAST, Rank.FIRST, Rank.FIRST]
+    links[0].note_refusal(code, 0.5, 10.0)
+    assert ranks_at(links, 10.2) == [Rank.LAST, Rank.FIRST, Rank.FIRST]
+
+
+def busy_nodes(count):
+    return [NodeHealth(busy_until=inf) for _ in range(count)]
+
+
+@pytest.mark.parametrize(("busy_until", "rank"), [(10.0, Rank.FIRST), (-inf, Rank.LAST)])
+def test_only_a_busy_node_keeps_its_share_if_it_refuses_and_another_is_slow(busy_until, rank):
+    slow = NodeHealth(delay_s=0.8, delay_until=10.0)
+    links = [NodeHealth(busy_until=busy_until), *busy_nodes(1), slow]
+    links[0].note_refusal(FailureCode.OVERLOADED, 1.0, 0.0)
+    assert ranks_at(links, 0.5) == [rank, Rank.FIRST, Rank.LAST]
+
+
+@pytest.mark.parametrize(
+    ("count", "shedding", "avoided"), [(1, 1, 0), (2, 1, 1), (3, 2, 0), (4, 2, 2), (4, 3, 0)]
+)
+def test_at_most_half_of_the_nodes_are_avoided_while_they_shed_load(count, shedding, avoided):
+    links = busy_nodes(count)
+    for link in links[:shedding]:
+        link.note_refusal(FailureCode.OVERLOADED, 1.0, 0.0)
+    assert ranks_at(links, 0.5).count(Rank.LAST) == avoided
+    assert rank_nodes(links, count, -inf, 0.5) == 1.0
+    assert ranks_at(links, 1.0) == [Rank.FIRST] * count
+
+
+def test_a_shedding_node_is_avoided_once_the_refusal_of_another_is_forgotten():
+    links = busy_nodes(3)
+    links[0].note_refusal(FailureCode.OVERLOADED, 1.0, 0.0)
+    forgotten_at = 1.0 + OVERLOAD_MEMORY_S
+    links[1].note_refusal(FailureCode.OVERLOADED, 1.0, forgotten_at - 0.5)
+    assert ranks_at(links, forgotten_at - 0.5) == [Rank.FIRST] * 3
+    assert rank_nodes(links, 3, -inf, forgotten_at - 0.5) == forgotten_at
+    assert ranks_at(links, forgotten_at) == [Rank.FIRST, Rank.LAST, Rank.FIRST]
+
+
+@pytest.mark.parametrize("code", [FailureCode.UNAVAILABLE, FailureCode.DRAINING])
+def test_an_overloaded_cluster_does_not_excuse_other_refusals(code):
+    links = busy_nodes(3)
+    for link in links:
+        link.note_refusal(FailureCode.OVERLOADED, 1.0, 0.0)
+    links[0].note_refusal(code, 0.0, 0.0)
+    assert ranks_at(links, 0.5) == [Rank.LAST, Rank.FIRST, Rank.FIRST]
+
+
+@pytest.mark.parametrize(
+    ("refusing", "flags", "expected"),
+    [
+        (["n1"], BUSY, {"n2", "n3"}),
+        (["n1", "n2"], BUSY, {"n1", "n2", "n3"}),
+        (["n1", "n2"], 0, {"n3"}),
+    ],
+)
+def test_refusals_move_requests_unless_most_nodes_shed_load(refusing, flags, expected):
+    world = World(cluster("n1", "n2", "n3"), [LATE])
+    keys = {name: key_of(world.core.view, name) for name in ("n1", "n2", "n3")}
+    for name in refusing:
+        node = world.nodes[address_of(name)]
+        node.health_flags = flags
+        node.script = lambda asked: Refused(asked.request_id, FailureCode.OVERLOADED, "busy", 1000)
+        assert type(world.set(keys[name], timeout=0.5).error) is Overloaded
+    assert {world.core._router.one(key).node_id for key in keys.values()} == expected
 
 
 def test_after_a_slowdown_of_all_nodes_reads_go_to_their_first_owner_again():
