@@ -220,7 +220,7 @@ class Router:
         for members, candidates in bundles:
             chunks = split(members, keys_max, sizes, bytes_max)
             for number, chunk in enumerate(chunks):
-                link = candidates[(self._turn + number) % len(candidates)]
+                link = candidates[(number - self._turn) % len(candidates)]
                 batches.append(NodeKeys(link, None if whole and len(chunk) == len(keys) else chunk))
         return batches
 
@@ -257,14 +257,12 @@ class Router:
         self, keys: Sequence[bytes], indices: Sequence[int], links: list[ClientLink], level: Level
     ) -> list[tuple[Sequence[int], list[ClientLink]]]:
         """Group keys that are sent together; returns each group with the nodes to choose from."""
-        start = self._turn % len(links)
-        rotated = links[start:] + links[:start]
         table = None if len(self._links) == 1 else self.table
         if table is None:
-            return [(indices, rotated)]
+            return [(indices, links)]
         rows, shift = table.rows, self._shift
         if len(table.group_sets) == 1:
-            return [(indices, nearest([x for x in rotated if x.node_id in rows[0]] or rotated))]
+            return [(indices, nearest([x for x in links if x.node_id in rows[0]] or links))]
         needs_owners = level is Level.ONE or self._has_near_cache()
         needs_owners = needs_owners or not all(link.takes_any_keys for link in links)
         left = {index: rows[hash_of(keys[index]) >> shift] for index in indices}
@@ -274,13 +272,14 @@ class Router:
         bundles: list[tuple[Sequence[int], list[ClientLink]]] = []
         while left:
             owned = Counter(chain.from_iterable(left.values()))
-            most = max(owned[link.node_id] for link in rotated)
-            best = [link for link in rotated if owned[link.node_id] == most]
+            most = max(owned[link.node_id] for link in links)
+            best = [link for link in links if owned[link.node_id] == most]
             is_any_owner_connected = most > 0
             if not needs_owners or not is_any_owner_connected or most == len(left):
                 return [*bundles, (list(left), best)]
-            taken = [index for index, owners in left.items() if best[0].node_id in owners]
-            bundles.append((taken, best[:1]))
+            chosen = best[self._turn % len(best)]
+            taken = [index for index, owners in left.items() if chosen.node_id in owners]
+            bundles.append((taken, [chosen]))
             for index in taken:
                 del left[index]
         return bundles

@@ -114,6 +114,22 @@ def test_a_batch_goes_to_one_coordinator_where_all_own_everything_and_rotates():
     assert Counter(map(len, world.asked().values())) == {4: 3}, "each node gets 4 requests"
 
 
+@pytest.mark.parametrize("level", [Level.QUORUM, Level.ONE])
+@pytest.mark.parametrize(
+    ("count", "factor", "healthy_count"),
+    [(2, 3, 2), (3, 3, 2), (3, 3, 3), (4, 4, 4), (4, 3, 4), (6, 3, 6), (6, 2, 6), (6, None, 6)],
+)
+def test_batches_are_spread_evenly_over_equally_good_nodes(count, factor, healthy_count, level):
+    names = [f"n{number}" for number in range(count)]
+    view = factor and ring_of(*names, replication_factor=factor)
+    router, _ = router_of(view, names, healthy=names[:healthy_count])
+    good = set(router.owners(b"key") or names).intersection(names[:healthy_count])
+    asked = Counter(
+        router.plan([b"key"], [0], (), 1000, level=level)[0].link.node_id for _ in range(60)
+    )
+    assert asked == dict.fromkeys(good, 60 // len(good))
+
+
 def test_a_large_batch_is_cut_and_shared_out():
     world = World(cluster("n1", "n2", "n3"), [address_of("n1")])
     keys = [b"key%d" % number for number in range(3 * CLIENT_REQUEST_KEYS_MAX)]

@@ -32,9 +32,10 @@ def test_a_write_after_one_with_a_faster_clock_is_stamped_again(links):
 
 
 def test_the_ack_of_an_owner_that_has_restarted_does_not_count():
-    steps = """hold c1 n2; hold c1 n3; set c1 x Q 1; kill n1; start n1; pull n1; free c1 n2
-        wait 400; suspect n3 n2; get n3 x"""
-    assert seen("", steps) == ["ok", 1]
+    """Only n2 has the write at the first read, which may miss it only if it is still pending."""
+    steps = """hold c1 n2; hold c1 n3; set c1 x Q 1; kill n1; start n1; pull n1; hold c1 n2 1
+        wait 400; suspect n3 n2; get n3 x; free c1 n2; free c1 n3; get n3 x"""
+    assert seen("", steps) == ["ok", None, 1]
 
 
 def test_a_write_of_a_dead_client_stays_once_it_was_read():
