@@ -130,6 +130,19 @@ def test_batches_are_spread_evenly_over_equally_good_nodes(count, factor, health
     assert asked == dict.fromkeys(good, 60 // len(good))
 
 
+def test_owners_take_turns_if_no_node_owns_the_whole_batch():
+    view = VIEWS[9, 3]
+    router, _ = router_of(view, [member.id for member in view.members])
+    owners = set(view.owners_of(b"key"))
+    candidates = (b"key%d" % number for number in range(100))
+    other = next(key for key in candidates if owners.isdisjoint(view.owners_of(key)))
+    asked_first = Counter(
+        router.plan([b"key", other], [0, 1], (), 1000, level=Level.ONE)[0].link.node_id
+        for _ in range(60)
+    )
+    assert asked_first == dict.fromkeys(owners.union(view.owners_of(other)), 10)
+
+
 def test_a_large_batch_is_cut_and_shared_out():
     world = World(cluster("n1", "n2", "n3"), [address_of("n1")])
     keys = [b"key%d" % number for number in range(3 * CLIENT_REQUEST_KEYS_MAX)]
