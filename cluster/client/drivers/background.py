@@ -23,9 +23,6 @@ JOIN_S: Final = 1.0
 CHECK_EVERY_S: Final = 1.0
 """Longest pause in seconds between two checks of idle connections."""
 
-CHECK_PAUSE_MIN_S: Final = 0.02
-"""Shortest pause in seconds between these checks."""
-
 
 def result_of(method: Coroutine[Any, Any, R]) -> R:
     """Run a method of a cache to its end in this thread, and return its result."""
@@ -144,9 +141,13 @@ class _StopSignal:
     def set(self) -> None:
         """Let the thread end, and wake it if it waits."""
         self.is_set = True
+        self.wake()
+
+    def wake(self) -> None:
+        """End the thread's current pause, or else its next one."""
         if os.getpid() != self._process:  # the thread and its sockets belong to the parent
             return
-        with self._lock:
+        with self._lock, suppress(BlockingIOError):  # it has enough wake-ups to read
             if self._ringer is not None:
                 self._ringer.send(b"\0")
 
@@ -159,6 +160,7 @@ class _StopSignal:
             bell, ringer = socket.socketpair()
         except OSError:
             return
+        ringer.setblocking(False)
         self._ringer = ringer
         try:
             while not self._is_set_within(bell, pause_s):
@@ -187,7 +189,7 @@ class IdleWatch:
 
     Args:
         look: handles events on the sockets, unless another thread does. Returns after how many
-            seconds it must be called again.
+            seconds it must be called again, which must be more than 0.
     """
 
     def __init__(self, look: Callable[[], float]) -> None:
@@ -224,6 +226,10 @@ class IdleWatch:
         else:
             self.is_running = True
 
+    def wake(self) -> None:
+        """Make the thread check the connections now, if it is running."""
+        self._is_over.wake()
+
     def pause(self) -> None:
         """End the thread until `resume` is called."""
         with self._lock:
@@ -255,4 +261,4 @@ class IdleWatch:
 
     def _check(self) -> float:
         """Check the connections; returns the seconds until the next check."""
-        return min(max(CHECK_PAUSE_MIN_S, self._look()), CHECK_EVERY_S)
+        return min(self._look(), CHECK_EVERY_S)

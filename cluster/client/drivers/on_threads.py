@@ -7,7 +7,9 @@ One lock guards all state. A thread that holds it puts each *change* of the stat
 `_begin_change` and `_end_change`. No thread holds it while it waits for an answer.
 
 While there are no calls, `IdleWatch` checks the sockets every second. After a pause the next caller
-first handles the events since then: nodes may have closed their connections.
+first handles the events since then: nodes may have closed their connections. While a probe is
+unanswered, the checks are more frequent, because the time until its answer is read counts as the
+node's distance.
 
 Ctrl-C, or any other exception of a signal handler, may be raised between any two steps. If it
 interrupts a change of the state, it is unknown how much of the change was done. The next caller
@@ -20,12 +22,13 @@ import threading
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
+from math import inf
 from types import MappingProxyType
 from typing import Any, Final
 
 from cluster.client.drivers import host
 from cluster.client.drivers.access import ClientAccess
-from cluster.client.drivers.background import CHECK_EVERY_S, Background, IdleWatch
+from cluster.client.drivers.background import Background, IdleWatch
 from cluster.client.drivers.client_connections import ClientConnections
 from cluster.client.drivers.leader_followers import CallingThread, LeaderFollowers, WakeQueue
 from cluster.client.drivers.plain_sockets import PlainSockets
@@ -34,12 +37,21 @@ from cluster.client.machine.core import ClientCore
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.output import AT_ONCE
 from cluster.client.machine.statistics import Statistics
+from cluster.core.distance import SIMILAR_RATIO
 from cluster.core.membership.home import Home
 from cluster.errors import Unavailable, WrongContext
 from cluster.wire.codec import CodecName
 
 CHECK_AFTER_S: Final = 0.05
 """Seconds since the last check of the sockets after which a caller checks them before it sends."""
+
+IDLE_PAUSE_MIN_S: Final = 0.02
+"""Shortest pause in seconds between checks of idle connections, unless a probe is unanswered."""
+
+PROBE_PAUSE_MIN_S: Final = 0.002
+PROBE_PAUSE_SHARE: Final = SIMILAR_RATIO - 1
+"""Shortest pause while a probe is unanswered, and the pause as a share of the probe's age. Nodes at
+the same distance then still count as equally near."""
 
 OTHER_NODES_WAIT_S: Final = 0.25
 """Seconds that a client waits for connections to further nodes after the first has answered."""
@@ -172,6 +184,8 @@ class ThreadsDriver:
         self._sockets, self._connections = self._new_session(members=members, home=home)
         self._checked_at = self.now()
         """When a thread last handled the events of the sockets, or took over to do so."""
+        self._watched_probe_at = -inf
+        """When the probe was sent for which `watch` was last woken."""
 
     # ---------------------------------------------------------------- what a cache asks for
 
@@ -314,7 +328,7 @@ class ThreadsDriver:
 
     def abandon(self) -> None:
         """Close after the cache was garbage-collected, which may happen at any step."""
-        if self._holds_lock():  # in `_check_while_idle`, since a caller would keep the cache alive
+        if self._holds_lock():  # in `_handle_idle_events`: a caller would keep the cache alive
             self._is_abandoned = True
         else:
             self.close()
@@ -353,6 +367,9 @@ class ThreadsDriver:
             is_leader_needed = threads.drop_leader()
             if is_leader_needed:
                 threads.choose_leader()
+            elif (probed_at := self._connections.core.awaited_probe_at) > self._watched_probe_at:
+                self._watched_probe_at = probed_at
+                self.watch.wake()
         elif threads.polls_until is not None and (
             threads.leader.done
             or self._connections.actions.wake_at < threads.polls_until
@@ -392,12 +409,18 @@ class ThreadsDriver:
 
     def _check_while_idle(self) -> float:
         """Handle events while there are no calls; returns the seconds until the next check."""
+        pause_s = max(IDLE_PAUSE_MIN_S, self._handle_idle_events())
+        probe_age_s = self.now() - self.core.awaited_probe_at
+        return min(pause_s, max(PROBE_PAUSE_MIN_S, PROBE_PAUSE_SHARE * probe_age_s))
+
+    def _handle_idle_events(self) -> float:
+        """Handle events unless a caller does; returns the seconds until more work is expected."""
         lock = self._lock  # `forked` may replace the field
         if self._threads.leader is not None or not lock.acquire(blocking=False):
-            return CHECK_EVERY_S
+            return inf
         try:
             if self._ending is not None:
-                return CHECK_EVERY_S
+                return inf
             self._check_sockets()
             if self._connections.is_opening:
                 return 0.0

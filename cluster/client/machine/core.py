@@ -191,6 +191,11 @@ class ClientCore:
         """Whether all connected nodes support shared near caches. Any thread may ask."""
         return all(link.request_tag_max >= POLL_TAG for link in self._links.up.copy().values())
 
+    @property
+    def awaited_probe_at(self) -> float:
+        """When the latest unanswered probe was sent, or -inf. Any thread may ask."""
+        return self._silence.awaited_probe_at
+
     def renew_session(self, session_id: int) -> None:
         """Take another session id, unless a write can be completed only with the present one."""
         assert not self._links.up, "all nodes know a client by the same id"

@@ -76,6 +76,8 @@ class SilenceJudge:
         self._judge_at = inf
         """When to judge the nodes that owe an answer."""
         self._judged_at = -inf
+        self.awaited_probe_at = -inf
+        """When the latest unanswered probe was sent, even if it was lost; -inf if there is none."""
 
     @property
     def due_at(self) -> float:
@@ -202,6 +204,8 @@ class SilenceJudge:
             self.probe([link])
         has_risen = took_s >= 2 * link.distance_s + NEAR_S
         link.measure_at = now + (CONFIRM_AFTER_S if has_risen else HEARTBEAT_S)
+        awaited = (each.probed_at for each in self._links.up.values() if each.measure_at == inf)
+        self.awaited_probe_at = max(awaited, default=-inf)
 
     # ---------------------------------------------------------------- probes
 
@@ -290,6 +294,7 @@ class SilenceJudge:
         link.probed_at = now
         if link.tells_ring:
             link.measure_at = inf
+            self.awaited_probe_at = now
             link.unanswered_since = min(link.unanswered_since, now)
             self.sent(link)
         else:  # a node without a ring does not answer, but the probe keeps firewalls open

@@ -1,9 +1,10 @@
-"""A cluster that moves to other addresses while a program sends no requests."""
+"""How a blocking client maintains its connections while the program makes no calls."""
 
 import errno
 import socket
 import sys
 import threading
+from math import inf
 
 import pytest
 
@@ -62,6 +63,48 @@ def test_a_client_that_nobody_uses_follows_nodes_that_move():
                 lambda: {link.address for link in core._links.up.values()} == set(town.addresses)
             )
         assert cache.get("k") == 1
+
+
+def test_the_answer_to_a_probe_is_read_before_the_next_call(monkeypatch):
+    """Otherwise the pause between two calls would count as the node's distance."""
+    monkeypatch.setattr(background, "CHECK_EVERY_S", 3600)
+    with nodes_beside(1) as town, connect(*town.addresses, timeout=PATIENCE_S) as cache:
+        driver = cache._driver
+        block_until(lambda: driver.watch._is_over._ringer is not None)
+        (link,) = driver.core._links.up.values()
+        link.distance_s = 0.05  # so the client probes the node after its next answer
+        cache.get("k")
+        block_until(lambda: link.distance_s == 0 and driver.core.awaited_probe_at == -inf)
+
+
+@pytest.mark.parametrize(
+    ("age_s", "is_called", "pause_s"),
+    [(0.0, False, 0.002), (0.08, False, 0.008), (0.08, True, 0.008), (inf, True, inf)],
+)
+def test_sockets_are_checked_often_while_a_probe_is_new(town, age_s, is_called, pause_s):
+    with connect(*town.addresses, timeout=PATIENCE_S) as cache:
+        driver = cache._driver
+        driver.watch.pause()
+        now = driver.now()
+        driver.now = lambda: now
+        driver.core._silence.awaited_probe_at = now - age_s
+        with pytest.MonkeyPatch.context() as patched:
+            patched.setattr(driver._threads, "leader", object() if is_called else None)
+            assert driver._check_while_idle() == pytest.approx(pause_s, abs=1e-6)
+
+
+def test_waking_a_thread_that_does_not_run_never_blocks():
+    is_stuck, may_go = threading.Event(), threading.Event()
+    watch = IdleWatch(lambda: is_stuck.set() or may_go.wait(PATIENCE_S))
+    watch.start()
+    block_until(lambda: watch.wake() or is_stuck.is_set())
+    ringer = watch._is_over._ringer
+    assert not ringer.getblocking()
+    with pytest.raises(BlockingIOError):
+        ringer.sendall(bytes(10_000_000))
+    watch.wake()
+    may_go.set()
+    watch.end()
 
 
 def test_a_closed_client_has_no_thread(town):
