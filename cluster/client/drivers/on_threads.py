@@ -185,7 +185,7 @@ class ThreadsDriver:
         self._checked_at = self.now()
         """When a thread last handled the events of the sockets, or took over to do so."""
         self._watched_probe_at = -inf
-        """When the probe was sent for which `watch` was last woken."""
+        """When the probe was sent for which `watch` was last woken. It needs no lock."""
 
     # ---------------------------------------------------------------- what a cache asks for
 
@@ -231,6 +231,7 @@ class ThreadsDriver:
         except BaseException:
             self._leave(operation)
             raise
+        self._watch_new_probe()
         return _DONE
 
     def statistics(self) -> Statistics:
@@ -248,6 +249,7 @@ class ThreadsDriver:
         with self._lock:
             if self._ending is None:
                 self._check_sockets()
+        self._watch_new_probe()
 
     def sleep(self, seconds: float) -> Awaitable[Any]:
         """Wait for some seconds, or until the client is closed."""
@@ -367,9 +369,6 @@ class ThreadsDriver:
             is_leader_needed = threads.drop_leader()
             if is_leader_needed:
                 threads.choose_leader()
-            elif (probed_at := self._connections.core.awaited_probe_at) > self._watched_probe_at:
-                self._watched_probe_at = probed_at
-                self.watch.wake()
         elif threads.polls_until is not None and (
             threads.leader.done
             or self._connections.actions.wake_at < threads.polls_until
@@ -406,6 +405,14 @@ class ThreadsDriver:
         if self._threads.leader is None:
             self._handle_events(self._sockets.wait(AT_ONCE))
         self._end_change()
+
+    def _watch_new_probe(self) -> None:
+        """Wake `watch` once for each probe that a caller leaves unanswered."""
+        probed_at = self._connections.core.awaited_probe_at
+        if probed_at > self._watched_probe_at:
+            assert not self._holds_lock(), "a signal handler takes the locks in the opposite order"
+            self._watched_probe_at = probed_at
+            self.watch.wake()
 
     def _check_while_idle(self) -> float:
         """Handle events while there are no calls; returns the seconds until the next check."""
