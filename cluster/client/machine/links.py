@@ -248,10 +248,11 @@ class Links:
     def lacking_since(self, owners: Sequence[str], level: Level) -> float:
         """Return since when fewer of these owners answer than a level needs; inf: enough do."""
         links = [self.up[node] for node in owners if node in self.up]
-        late = [link.unanswered_since for link in links if link.is_late]
+        late = sorted(link.unanswered_since for link in links if link.is_late)
         if not late:  # also while no ring is known, and so no owner
             return inf
-        return inf if len(owners) - len(late) >= level.needed(len(owners)) else max(late)
+        spare_count = len(owners) - level.needed(len(owners))
+        return late[spare_count] if len(late) > spare_count else inf
 
     def unreached(self) -> list[str]:
         """Return the ring members that are silent, or to which connecting has failed."""

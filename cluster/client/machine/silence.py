@@ -268,7 +268,8 @@ class SilenceJudge:
         if len(self._links.up) == 1 or not link.tells_ring:
             return False
         others_stall = any(x.has_stalled(now) for x in self._links.up.values() if x is not link)
-        if others_stall or now < self._links.busy_until:
+        # Until a stall probe is answered, writes must stay free to move to the degraded node.
+        if (others_stall or now < self._links.busy_until) and not link.has_stall_probe:
             return False
         if link.probed_at + STALLED_AFTER_S <= now:  # An earlier one may be lost.
             link.is_to_tell = True

@@ -179,6 +179,28 @@ async def test_calls_soon_fail_at_once_if_the_third_node_misses_both_others_too(
         assert trio.current_time() - began < 2.5
 
 
+@BOTH_PATHS
+@pytest.mark.parametrize(("timeout_s", "waits_max"), [(0.5, 3), (0.7, 2), (1, 2)])
+@pytest.mark.parametrize("batch_count", [0, 1])
+@virtual()
+async def test_only_the_first_writes_wait_if_only_a_degraded_node_answers(
+    direct, timeout_s, waits_max, batch_count
+):
+    """Writes wait until the other nodes are silent, after 1 s, and once for the degraded node."""
+    async with memory_cluster() as cluster, warm_client(cluster, direct=direct) as cache:
+        for _ in range(batch_count):  # this changes which node a held write moves to
+            await cache.get_many(["a", "b"])
+        cluster.network.faults.partition(("n1", "n2"), ("n3", "client-1"))
+        await trio.sleep(3)
+        for number in range(waits_max):
+            with pytest.raises((Timeout, Unavailable)):
+                await cache.set(f"k{number}", 1, timeout=timeout_s)
+        with trio.fail_after(0.3):
+            for number in range(waits_max, 8):
+                with pytest.raises(Unavailable):
+                    await cache.set(f"k{number}", 1, timeout=timeout_s)
+
+
 @virtual()
 async def test_a_call_that_fails_in_an_idle_client_is_listed_soon(traces, monkeypatch):
     monkeypatch.setitem(ClientCore.__init__.__kwdefaults__, "in_flight_max", 0)

@@ -97,8 +97,8 @@ class FailFast:
         If other nodes answer, this counts only if a request has failed at one of them since then:
         they may reach owners that this client cannot.
         """
-        if self.silent_since < inf or type(operation) is ControlOperation:
+        if type(operation) is ControlOperation:
             return self.silent_since
         owners = self._router.owners(operation.keys[index])
         since = self._links.lacking_since(owners, operation.level)
-        return since if since < self._failed_at() else inf
+        return min(self.silent_since, since if since < self._failed_at() else inf)
