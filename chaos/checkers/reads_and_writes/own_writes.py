@@ -41,7 +41,8 @@ def _explains(other: Operation, write: Operation, read: Operation) -> bool:
         return False
     is_recent = other.effect_end_s >= write.invoke_s
     if read.value is None and other.ttl_s is not None:
-        return is_recent or write.action is Action.INCR  # which keeps an earlier expiry
+        keeps_earlier_expiry = write.keep_ttl or write.action is Action.INCR
+        return is_recent or keeps_earlier_expiry
     if not (is_recent and other.is_write):
         return False
     if other.action is Action.INCR and other.outcome is OperationOutcome.UNKNOWN:

@@ -51,3 +51,14 @@ def test_a_connection_reads_its_write_and_nothing_older(write, left):
 )
 def test_only_what_may_follow_the_write_explains_another_answer(value, other, is_fine):
     assert (not found("set", value, other=other)) == is_fine
+
+
+@pytest.mark.parametrize(
+    ("ttl_s", "keep_ttl", "is_fine"), [(4, True, True), (4, False, False), (None, True, False)]
+)
+def test_a_value_expires_if_its_write_keeps_an_earlier_ttl(ttl_s, keep_ttl, is_fine):
+    make = Maker()
+    make.set("c2", "7", (0, 1), ttl_s=ttl_s)
+    make.set("c1", "mine", (2, 3), connection=1, keep_ttl=keep_ttl)
+    make.get("c1", None, (6, 7), level="ONE", connection=1)
+    assert (not own_writes.check(make.ordered())) == is_fine
