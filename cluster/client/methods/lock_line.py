@@ -17,6 +17,7 @@ has marked the holder: the gap grows with the block, and the number of attempts 
 
 After wall clocks were set back, the nodes' hybrid clock stands still. A waiter that sees this marks
 the lease even if it is not the first. The lease's new stamp gives later waiters higher numbers.
+The first place does not expire then, so waiters also time it with their own clocks.
 
 Clients up to release 0.3.0 ignore both the place and the mark, and wait for a reservation to end.
 """
@@ -123,6 +124,9 @@ class LockLine:
         """The reading of the nodes' clock from which the number was drawn."""
         self._place = _Place.UNKNOWN
         self._joins_at = inf
+        self._seen_place = b""
+        self._seen_place_at = inf
+        """The record of another waiter's first place, and when this waiter first saw it."""
         self.has_met_others = False
         """Whether this waiter has stood behind another one. More are then likely to follow it."""
         self._may_be_first = False
@@ -210,8 +214,7 @@ class LockLine:
         self._place = _Place.UNKNOWN
         try:
             is_written, other = await self._write_place(expected)
-            # Take the place from a later waiter, which has a higher number.
-            if other is not None and is_lease(other) and body_of(other) >= self._number:
+            if other is not None and is_lease(other) and self._may_take_over(other):
                 is_written, other = await self._write_place(body_of(other))
         except Overloaded:
             raise
@@ -222,6 +225,13 @@ class LockLine:
         elif other is not None and is_lease(other):
             self._place = _Place.BEHIND
             self.has_met_others = True
+
+    def _may_take_over(self, place: bytes) -> bool:
+        """Whether a later waiter has this place, or it has not been renewed for `PLACE_S`."""
+        now = self._driver.now()
+        if place != self._seen_place:
+            self._seen_place, self._seen_place_at = place, now
+        return body_of(place) >= self._number or now >= self._seen_place_at + PLACE_S
 
     async def _write_place(self, expected: bytes) -> tuple[bool, bytes | None]:
         """Write this waiter's number if the place holds `expected`; empty: if it is free.

@@ -17,7 +17,7 @@ from cluster.core.replicator.paxos.acceptor import STRIDE
 from cluster.core.storage.clock import ballot
 from cluster.core.storage.record import lease_body
 from cluster.core.values import COUNTER_BITS
-from cluster.errors import Contended, LockLost, Overloaded
+from cluster.errors import ClusterError, Contended, LockLost, Overloaded
 from tests.chaos.kit.playing import play
 from tests.client.kit.fake_cluster import (
     NODES,
@@ -125,6 +125,29 @@ def test_waiters_keep_their_order_between_two_renewals_after_clocks_were_set_bac
 
     play(scenario, seed=seed, flows=False)
     assert order == [*range(7)]
+
+
+@pytest.mark.slow
+def test_a_crashed_waiter_loses_its_place_after_clocks_were_set_back():
+    async def wait_and_crash(world):
+        async with world.cache() as cache:
+            with pytest.raises(ClusterError):
+                async with cache.lock("job", timeout=2):
+                    pytest.fail("the lock is held")
+
+    async def scenario(world):
+        async with world.cache() as cache:
+            async with cache.lock("job", ttl=30), trio.open_nursery() as nursery:
+                nursery.start_soon(wait_and_crash, world)
+                await trio.sleep(1)
+                world.partition("c2", world.nodes)
+                for node in world.nodes:
+                    world.jump(node, -60_000)
+            began = trio.current_time()
+            async with cache.lock("job", timeout=20):
+                assert 0.5 < trio.current_time() - began < PLACE_S + 1
+
+    play(scenario, seed=1, flows=False)
 
 
 # With a ttl of 3, each block of 1.01 s ends just after a renewal.
