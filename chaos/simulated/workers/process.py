@@ -19,6 +19,7 @@ import attrs
 import trio
 
 from chaos.simulated.cluster import SimulatedCluster
+from chaos.simulated.workers.escapes import Escape
 from chaos.simulated.workers.points import Point, format_stack
 from chaos.simulated.workers.watchdog import Hung, Watchdog, WorkerHung
 from chaos.world import World
@@ -39,6 +40,7 @@ class Simulation:
 
     Attributes:
         points: the first visits of fault points, each with its client's name.
+        escapes: the first distinct real services and threads that workers have used undeclared.
         on_point: may inject a fault at a point, and returns whether it did.
         start_delay_s: varies the order in which workers start.
         near_memories: the shared near caches, as if all workers were on one host.
@@ -48,6 +50,7 @@ class Simulation:
     cluster: SimulatedCluster
     nursery: trio.Nursery
     points: list[tuple[str, Point]] = attrs.field(factory=list)
+    escapes: list[Escape] = attrs.field(factory=list)
     on_point: Callable[[str, Point], bool] | None = None
     start_delay_s: Callable[[str], float] | None = None
     near_memories: dict[Hashable, PlainMemory] = attrs.field(factory=dict)
