@@ -2,7 +2,7 @@
 
 The actor's task handles up to `BATCH` messages, or as many as fit in `batch_s`. It then calls
 `settled` and yields, so that other tasks do not starve. A crash is stored in `failure` instead of
-being raised, so no actor's exception reaches its supervisor's nursery.
+being raised. Only an `Exception` is a crash: anything else propagates and ends the system.
 
 The task is shielded, so outside cancellation reaches only the supervisors, which then stop their
 children gracefully. An actor that exceeds its grace period is cancelled.
@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import trio
 
-from actors._errors import NoReply, StartFailed
+from actors._errors import NoReply, StartFailed, single
 from actors._messaging.current_actor import ACTIVE, NOBODY, Active, origin
 from actors._messaging.dead_letters import DeadReason
 from actors._messaging.envelope import ControlItem, Directive, Envelope, FromIncarnation, Tick
@@ -77,13 +77,18 @@ class Incarnation:
     async def run(self, on_ready: Callable[[], None]) -> None:
         """Run until the actor stops or crashes. A crash is stored in `failure`, not raised."""
         ACTIVE.set(self._active)
+        escaped: BaseException | None = None
         try:
             with self._scope:
                 await self._live_with_helpers(on_ready)
         except Exception as error:  # noqa: BLE001  # stored for the supervisor
             # `_live_with_helpers` does not catch exception groups that also contain a cancellation.
             self.crash(error)
-        self._end()
+        except BaseException as error:
+            escaped = single(error)
+            raise
+        finally:
+            self._end(escaped or self.failure)
 
     async def _live_with_helpers(self, on_ready: Callable[[], None]) -> None:
         async with trio.open_nursery() as self._nursery:
@@ -116,10 +121,10 @@ class Incarnation:
         await self._stop_children()
         await awaitable_of("stopping", self._behaviour.stopping(self._context))
 
-    def _end(self) -> None:
+    def _end(self, error: BaseException | None) -> None:
         cell = self._cell
-        if self.failure is not None:
-            outcome = type(self.failure).__name__
+        if error is not None:
+            outcome = type(error).__name__
         else:
             outcome = "killed" if self._scope.cancelled_caught else "normal"
         cell.system.timers.cancel_all(cell)
@@ -132,8 +137,10 @@ class Incarnation:
         if self.failure is None:
             self.failure = error
             self._cell.handle_now = None
-            self._cell.crashed(error)
-            self._nursery.cancel_scope.cancel(f"{self._cell.path} crashed")
+            try:
+                self._cell.crashed(error)
+            finally:  # the hook `on_crash` may raise a `BaseException`
+                self._nursery.cancel_scope.cancel(f"{self._cell.path} crashed")
         if ACTIVE.get() is self._active:
             self._dead_letter_current(DeadReason.CRASHED)
         self._fail_deferred_asks()
@@ -276,6 +283,10 @@ class Incarnation:
         except Exception as error:  # noqa: BLE001  # stored for the supervisor
             self.crash(error)
             return
+        except BaseException as error:  # noqa: BLE001  # it ends this actor, not the caller
+            self._nursery.start_soon(_raise, error, name=path)
+            self._nursery.cancel_scope.cancel(f"{path} raised {type(error).__name__}")
+            return
         finally:
             ACTIVE.reset(token)
         cell.handle_now = handle_now
@@ -370,3 +381,7 @@ class Incarnation:
         failure = await group.incarnate(lambda: None)
         if failure is not None:
             self.crash(failure)
+
+
+async def _raise(error: BaseException) -> None:
+    raise error

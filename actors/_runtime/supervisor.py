@@ -5,6 +5,7 @@ order on each run. Every child therefore runs in a shielded task that reports it
 raising, and only its supervisor stops it. `RestartPolicy` decides what follows an exit.
 
 Outside cancellation, a requested stop and an escalation all shut the group down in the same way.
+So does an exception that is not an `Exception`, such as `SystemExit`, which the group then raises.
 """
 
 import contextlib
@@ -147,18 +148,20 @@ class Supervisor:
         await slot.begun.wait()
 
     async def _host(self, slot: Slot, run: int) -> None:
-        """Run one incarnation of a child in this task, and report its exit instead of raising."""
+        """Run one incarnation of a child in this task, and report its stop or crash."""
         ACTIVE.set(NOBODY)
 
         def on_ready() -> None:
             slot.ready = True
             slot.begun.set()
 
-        with trio.CancelScope(shield=True):
-            slot.failure = await slot.child.incarnate(on_ready)
-        slot.running = False
-        slot.begun.set()
-        slot.over.set()
+        try:
+            with trio.CancelScope(shield=True):
+                slot.failure = await slot.child.incarnate(on_ready)
+        finally:
+            slot.running = False
+            slot.begun.set()
+            slot.over.set()
         self._exits_in.send_nowait((slot, run))
 
     async def _serve(self) -> None:
@@ -283,11 +286,17 @@ class Supervisor:
         )
 
     async def _stop_all(self) -> None:
-        for slot in reversed(tuple(self._slots)):
-            await self._stop(slot, final=self._final)
-            if self._final:
-                slot.child.close()
-                slot.gone.set()
+        # The stack continues after an exception, such as Ctrl-C. Otherwise the remaining children,
+        # which are shielded, would run forever.
+        async with contextlib.AsyncExitStack() as in_reverse:
+            for slot in self._slots:
+                in_reverse.push_async_callback(self._stop_with_group, slot)
+
+    async def _stop_with_group(self, slot: Slot) -> None:
+        await self._stop(slot, final=self._final)
+        if self._final:
+            slot.child.close()
+            slot.gone.set()
 
     async def _stop(self, slot: Slot, *, final: bool) -> None:
         """Stop a child if it is running, wait for it, and mark its exit as handled."""
