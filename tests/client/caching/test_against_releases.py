@@ -1,4 +1,4 @@
-"""Programs that 0.5.0 or 0.6.0 cached correctly run their functions no more often today."""
+"""Programs that earlier releases cached correctly run their functions no more often today."""
 
 import json
 from pathlib import Path
@@ -8,12 +8,16 @@ import trio
 
 from cluster.launch import launch_cluster
 from tests.client.caching.keys.test_keys_of_programs import RELEASE_0_5, RELEASE_0_6
-from tests.process.cluster.test_rolling_upgrade import ROOT, lay_out, python_with
+from tests.process.cluster.test_rolling_upgrade import LAST_RELEASE, ROOT, lay_out, python_with
 
 pytestmark = [pytest.mark.process, pytest.mark.nightly]
 
 IMPORTED = ("-c", "import sys; sys.path.append('.'); import programs; programs.main()")
-EXCEPTIONS = {RELEASE_0_5: {"a_connection by_call", "result: stored hash"}, RELEASE_0_6: set()}
+EXCEPTIONS = {
+    RELEASE_0_5: {"a_connection by_call", "result: stored hash"},
+    RELEASE_0_6: set(),
+    LAST_RELEASE: set(),
+}
 """docs/operating/upgrading.md lists these, with the wrong results that they prevent."""
 
 
@@ -47,7 +51,8 @@ async def test_programs_that_cached_correctly_still_do(tmp_path, start):
             lay_out(tmp_path / release, release)
             earlier = await outcomes_of(tmp_path / release / "earlier", start, address, release)
             assert earlier["none above"] == [2, 0]
-            assert earlier["result: named offset"] == ["wrong result"] * 2
+            if release != LAST_RELEASE:
+                assert earlier["result: named offset"] == ["wrong result"] * 2
             correct = {name: sum(each) for name, each in earlier.items() if is_correct(each)}
             worse[release] = {name for name, runs in correct.items() if sum(present[name]) > runs}
     assert worse == EXCEPTIONS

@@ -31,6 +31,7 @@ RELEASE_WITH_TYPES = "09a92d19"
 RELEASE_WITH_CLAIMS = "d251ea40"
 RELEASE_WITH_VOID_MEMBERS = "9ba68ede"
 RELEASE_0_6 = "68fb1495"
+RELEASE_0_7 = "2df046d5"
 LAST_RELEASE = "3d62ef34"
 CALLERS = 6
 TASK = b'{"properties": {"delivery_tag": "t"}}'
@@ -273,6 +274,7 @@ async def assert_this_release_imports(backup, node):
         pytest.param(RELEASE_WITH_CLAIMS, marks=pytest.mark.nightly),
         pytest.param(RELEASE_WITH_VOID_MEMBERS, marks=pytest.mark.nightly),
         pytest.param(RELEASE_0_6, marks=pytest.mark.nightly),
+        pytest.param(RELEASE_0_7, marks=pytest.mark.nightly),
         LAST_RELEASE,
     ],
 )
