@@ -15,8 +15,9 @@ If the cluster cannot count a hit, each client enforces the limit on the hits th
 failing cache neither stops the service nor lets a flood through.
 """
 
+import sys
 from collections.abc import Callable, Coroutine
-from functools import partial
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, overload
 
 import attrs
@@ -24,6 +25,7 @@ import attrs
 from cluster.client.adapters.hit_counter import Rule, counter_of
 from cluster.client.adapters.runtimes import CacheSource, cache_from, run_with
 from cluster.client.methods import cache as _cache
+from cluster.client.methods.error_log import warn
 from cluster.client.values import (
     Duration,
     Key,
@@ -55,8 +57,27 @@ follows this suffix. Otherwise the limits `api` and `api:user` could share a cou
 """
 
 
+class _Uses:
+    """Notices a hit that is used in two ways. `_use` is not a field, so `Hit` does not show it."""
+
+    __slots__ = ("_use",)
+
+    def _note(self, use: str) -> None:
+        if getattr(self, "_use", use) != use:
+            _warn_once_of_both_uses()
+        object.__setattr__(self, "_use", use)
+
+
+@lru_cache
+def _warn_once_of_both_uses() -> None:
+    warn(
+        "a Hit was both truth-tested and asked for is_allowed. A refused Hit is false, so "
+        "`if hit and not hit.is_allowed` never refuses: write `hit is not None` instead of `hit`"
+    )
+
+
 @attrs.frozen
-class Hit:
+class Hit(_Uses):
     """The result of a hit, which is true if the hit is allowed.
 
     Attributes:
@@ -70,7 +91,16 @@ class Hit:
     retry_after_s: float = 0.0
 
     def __bool__(self) -> bool:
+        self._note("truth")
         return self.is_allowed
+
+    if not TYPE_CHECKING:  # type checkers would accept any attribute
+
+        def __getattribute__(self, name: str) -> object:
+            # Its own methods, such as `repr` and `==`, read the field too.
+            if name == "is_allowed" and not isinstance(sys._getframe(1).f_locals.get("self"), Hit):  # noqa: SLF001 - documented
+                self._note("field")
+            return object.__getattribute__(self, name)
 
 
 class RateLimit(Generic[H]):

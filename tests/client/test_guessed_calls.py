@@ -1,8 +1,13 @@
 """Calls that users of redis-py, `limits` and Django would guess are correct, raise or warn."""
 
+import copy
+import pickle
+
+import attrs
 import pytest
 
-from cluster.client.limiting import RateLimit
+from cluster.client import Stamp, limiting
+from cluster.client.limiting import Hit, RateLimit
 from cluster.client.methods import error_log
 from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.errors import InvalidKey, InvalidValue
@@ -14,6 +19,7 @@ LOGGED = []
 @pytest.fixture(autouse=True)
 def unthrottled_log(monkeypatch):
     LOGGED.clear()
+    limiting._warn_once_of_both_uses.cache_clear()
     monkeypatch.setattr(LogThrottle, "suffix", lambda *_: "")
     monkeypatch.setattr(error_log._logger, "warning", lambda *line, **_: LOGGED.append(line))
 
@@ -42,6 +48,50 @@ async def test_results_are_true_if_the_call_succeeded(town):
         assert warnings() == 0
         assert await cache.delete("k")
         assert warnings() == 1
+
+
+@in_time
+async def test_delete_returns_a_plain_stamp(town):
+    async with town.client("a") as cache:
+        stamp = await cache.delete("k")
+    assert type(stamp) is Stamp
+    assert pickle.dumps(stamp) == pickle.dumps(Stamp(stamp))
+    assert Stamp(stamp)
+    assert not Stamp()
+    assert warnings() == 0
+
+
+def test_a_result_of_delete_that_0_8_0_pickled_loads_as_a_stamp():
+    stamp = pickle.loads(
+        b"\x80\x04\x95J\x00\x00\x00\x00\x00\x00\x00\x8c\x1bcluster.client.methods.data\x94\x8c\x0f"
+        b"_TombstoneStamp\x94\x93\x94C\x100123456789abcdef\x94\x85\x94\x81\x94."
+    )
+    assert (type(stamp), stamp) == (Stamp, b"0123456789abcdef")
+
+
+@pytest.mark.parametrize(
+    ("is_allowed", "check"),
+    [
+        (True, lambda hit: hit and not hit.is_allowed),
+        (False, lambda hit: hit.is_allowed or bool(hit)),
+    ],
+)
+def test_a_hit_that_is_truth_tested_and_asked_is_reported_once(is_allowed, check):
+    for expected in (1, 0):
+        check(Hit(is_allowed, left=0))
+        assert warnings() == expected
+
+
+def test_a_hit_that_is_used_in_one_way_is_a_plain_value():
+    tested, asked = Hit(is_allowed=False, left=0), Hit(is_allowed=False, left=0)
+    for _ in range(2):
+        assert not tested
+        assert not asked.is_allowed
+    assert tested == asked == copy.copy(tested) == pickle.loads(pickle.dumps(tested))
+    assert hash(tested) == hash(asked)
+    assert repr(tested) == "Hit(is_allowed=False, left=0, retry_after_s=0.0)"
+    assert attrs.asdict(asked) == {"is_allowed": False, "left": 0, "retry_after_s": 0.0}
+    assert warnings() == 0
 
 
 @in_time

@@ -5,7 +5,7 @@ from math import inf
 from typing import Any, Final, overload
 
 from cluster.client.drivers.time_check import check_time
-from cluster.client.entry import Entry, Stamp
+from cluster.client.entry import Entry, Stamp, watch_truth
 from cluster.client.machine.operation import (
     DeleteOperation,
     ExpireOperation,
@@ -44,17 +44,15 @@ def _warn(what: str) -> None:
     warn(what)
 
 
-class _TombstoneStamp(Stamp):
-    """The result of an unconditional delete, which users of Redis and Django tend to test."""
+def _warn_of_tested_delete() -> None:
+    _warn(
+        "the result of delete is true even if the key did not exist: to consume a key once, "
+        "call get_entry and test delete(key, expected=entry.stamp)"
+    )
 
-    __slots__ = ()
 
-    def __bool__(self) -> bool:
-        _warn(
-            "the result of delete is true even if the key did not exist: to consume a key once, "
-            "call get_entry and test delete(key, expected=entry.stamp)"
-        )
-        return True
+_TombstoneStamp: Final = Stamp
+"""The class name in pickles of what `delete` returned in 0.8.0."""
 
 
 class DataCache(Calls):
@@ -242,7 +240,7 @@ class DataCache(Calls):
             level, deadline = self._level_and_deadline(consistency, timeout)
             operation = DeleteOperation(level, deadline, [encode_key(key, self._prefix)])
             await self._runner.run(operation, "delete")
-            return _TombstoneStamp(single(operation.outcomes))
+            return watch_truth(Stamp(single(operation.outcomes)), _warn_of_tested_delete)
         if consistency is not None:
             raise InvalidValue("delete with `expected` is always LINEARIZABLE: omit consistency")
         condition = has_stamp(expected)
