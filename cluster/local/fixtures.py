@@ -5,12 +5,9 @@ Pytest loads this file in every run of an environment that has the package, and 
 before a fixture is used, and all its fixtures begin with `hypercache`.
 """
 
-import os
-import sys
 import warnings
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from importlib import import_module
-from importlib.machinery import ModuleSpec, PathFinder
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -28,27 +25,13 @@ TIMEOUT_S: Final = 30.0
 """For each call of the client: a busy machine must not fail a test."""
 
 
-class _PlainImports:
-    """Finds the modules of this distribution before pytest's own finder does.
+def pytest_load_initial_conftests(early_config: "pytest.Config") -> None:
+    """Keep pytest from rewriting the assertions in our packages, which takes seconds.
 
-    Pytest rewrites the assertions in all modules of a distribution that has a plugin. For ours that
-    takes seconds, even in a project that uses only the client.
+    It marks all packages of a distribution that has a plugin, and has no public way to undo that.
     """
-
-    _root: Final = Path(__file__).parents[__name__.count(".")].as_posix()
-    _folders: Final = (f"{_root}/actors/", f"{_root}/chaos/", f"{_root}/cluster/")
-
-    def find_spec(self, name: str, path: Sequence[str] | None, *_: object) -> ModuleSpec | None:
-        if path and any(f"{each}/".replace(os.sep, "/").startswith(self._folders) for each in path):
-            return PathFinder.find_spec(name, path)
-        return None
-
-
-def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
-    """Keep our modules as they are, before a `conftest.py` imports any."""
-    finder = _PlainImports()
-    sys.meta_path.insert(0, finder)
-    early_config.add_cleanup(lambda: sys.meta_path.remove(finder))
+    hook = getattr(early_config.pluginmanager, "rewrite_hook", None)
+    getattr(hook, "_must_rewrite", set()).difference_update(("actors", "chaos", "cluster"))
 
 
 @pytest.fixture

@@ -26,6 +26,7 @@ import pytest
 def test_nothing_is_loaded_before_a_fixture_is_used():
     ours = [name for name in sys.modules if name.split(".")[0] in ("cluster", "trio", "attrs")]
     assert ours == []
+    assert [each for each in sys.meta_path if "hypercache" in type(each).__module__] == []
 
 
 @pytest.mark.parametrize("tool", ["freezegun.freeze_time", "time_machine.travel"])
@@ -78,7 +79,7 @@ def test_no_node_is_left_and_no_module_of_the_package_was_rewritten():
 """
 
 
-def run_pytest(project, site, code=0):
+def run_pytest(project, site, *arguments, code=0):
     """Run the tests of a project, with the files of the wheel in a directory of their own."""
     wheel = PROJECT["tool"]["hatch"]["build"]["targets"]["wheel"]
     for source, name in wheel["force-include"].items():
@@ -88,7 +89,7 @@ def run_pytest(project, site, code=0):
     (project / "pytest.ini").write_text("[pytest]\nfilterwarnings = error\n")
     plugin = PROJECT["project"]["entry-points"]["pytest11"]["hypercache"]
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", plugin],
+        [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", plugin, *arguments],
         env={**os.environ, "PYTHONPATH": os.pathsep.join([str(site), *sys.path]),
              "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
         cwd=project, capture_output=True, text=True, timeout=PATIENCE_S, check=False,
@@ -100,9 +101,9 @@ def run_pytest(project, site, code=0):
 def test_a_project_has_the_fixtures_and_pays_only_if_it_uses_them(tmp_path, tmp_path_factory):
     (tmp_path / "test_project.py").write_text(TESTS)
     # As pytest does for a distribution that is installed with a plugin.
-    marking = "import pytest; pytest.register_assert_rewrite('cluster.assembly')"
-    (tmp_path / "conftest.py").write_text(marking)
-    assert "8 passed" in run_pytest(tmp_path, tmp_path_factory.mktemp("site"))
+    marking = "import pytest; pytest.register_assert_rewrite('cluster')"
+    (tmp_path / "marking.py").write_text(marking)
+    assert "8 passed" in run_pytest(tmp_path, tmp_path_factory.mktemp("site"), "-p", "marking")
 
 
 @pytest.mark.parametrize("name", ["cluster", "actors"])
