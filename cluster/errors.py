@@ -35,6 +35,7 @@ __all__ = [
     "ProtocolError",
     "StoreFull",
     "Timeout",
+    "TransientError",
     "Unauthorized",
     "Unavailable",
     "ValueTooLarge",
@@ -81,7 +82,15 @@ class ClusterError(Exception):
         return self
 
 
-class Unavailable(ClusterError):
+class TransientError(ClusterError):
+    """The base class of the errors that faults, overload and other clients can cause.
+
+    Catch it to handle an outage without hiding a mistake such as `InvalidValue`. Check `effect`
+    before you retry a write.
+    """
+
+
+class Unavailable(TransientError):
     """No node is reachable, or too few replicas for the consistency level.
 
     It is also raised if contention on the key prevented the operation. The operation had no effect,
@@ -89,7 +98,7 @@ class Unavailable(ClusterError):
     """
 
 
-class Timeout(ClusterError):
+class Timeout(TransientError):
     """The deadline passed.
 
     A write may or may not have taken effect; read it back or write again.
@@ -98,7 +107,7 @@ class Timeout(ClusterError):
     effect = Effect.UNKNOWN
 
 
-class Contended(ClusterError):
+class Contended(TransientError):
     """The operation timed out while other clients were using the key.
 
     Other clients held the lock, kept changing the key, or were loading it. Nothing was done; try
@@ -106,7 +115,7 @@ class Contended(ClusterError):
     """
 
 
-class LockLost(ClusterError):
+class LockLost(TransientError):
     """A lock was lost before its block finished.
 
     It could not be renewed in time, or its key was deleted. An async block is cancelled, and
@@ -116,7 +125,7 @@ class LockLost(ClusterError):
     effect = Effect.UNKNOWN
 
 
-class Overloaded(ClusterError):
+class Overloaded(TransientError):
     """A node reached a limit and rejected the request.
 
     Nothing was attempted; retry after `retry_after_s`.
@@ -127,7 +136,7 @@ class Overloaded(ClusterError):
         self.retry_after_s = retry_after_s
 
 
-class ClockSkew(ClusterError):
+class ClockSkew(TransientError):
     """A clock was further ahead than `--clock-offset-max`.
 
     Nothing was attempted; synchronize the nodes' clocks. Callers usually get a `Timeout` instead,
@@ -135,11 +144,11 @@ class ClockSkew(ClusterError):
     """
 
 
-class Draining(ClusterError):
+class Draining(TransientError):
     """The node is shutting down. Nothing was attempted; another node can take the request."""
 
 
-class NotOwner(ClusterError):
+class NotOwner(TransientError):
     """The node and the sender disagree about the ring.
 
     Nothing was attempted. Callers usually get a `Timeout` instead, as for `ClockSkew`.
@@ -192,7 +201,7 @@ class WrongContext(ClusterError):
     """
 
 
-class InternalError(ClusterError):
+class InternalError(TransientError):
     """A node failed while processing the request. A write may or may not have taken effect."""
 
     effect = Effect.UNKNOWN
@@ -223,7 +232,7 @@ class Forbidden(ClusterError):
     """The client is authenticated but lacks permission. Nothing was attempted."""
 
 
-class ConnectionLost(ClusterError):
+class ConnectionLost(TransientError):
     """A connection ended. Raised inside the transport; users see `Timeout` or `Unavailable`."""
 
     effect = Effect.UNKNOWN
@@ -246,7 +255,7 @@ class NodeFailed(ClusterError):
 
 
 class BatchError(ClusterError):
-    """Some keys of a batch failed.
+    """Some keys of a batch failed. It is also a `TransientError` if all of their errors are.
 
     Attributes:
         results: the successful results, by key.
@@ -254,6 +263,14 @@ class BatchError(ClusterError):
     """
 
     effect = Effect.UNKNOWN
+
+    def __new__(cls, *arguments: Any, **named: Any) -> Any:
+        """Choose the class by the errors of the keys."""
+        if cls is not BatchError:
+            return super().__new__(cls, *arguments)
+        errors = arguments[2] if arguments[2:] else named.get("errors", {})
+        is_transient = errors and all(isinstance(each, TransientError) for each in errors.values())
+        return super().__new__(_TransientBatchError if is_transient else cls, *arguments)
 
     def __init__(
         self, message: str, results: Mapping[Any, Any], errors: Mapping[Any, ClusterError]
@@ -265,6 +282,13 @@ class BatchError(ClusterError):
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (str(self), self.results, self.errors), vars(self)
+
+
+class _TransientBatchError(BatchError, TransientError):
+    """Some keys of a batch failed."""
+
+
+_TransientBatchError.__name__ = "BatchError"  # call outcomes and logs are named after the class
 
 
 _BY_CODE: dict[FailureCode, type[ClusterError]] = {

@@ -5,7 +5,15 @@ import pickle
 import pytest
 
 from cluster.core.messages.operations import FailureCode, FailureDetail
-from cluster.errors import BatchError, ClusterError, Effect, Timeout, error_for
+from cluster.errors import (
+    BatchError,
+    ClusterError,
+    Effect,
+    InvalidValue,
+    Timeout,
+    TransientError,
+    error_for,
+)
 
 
 @pytest.mark.parametrize("code", FailureCode)
@@ -32,6 +40,23 @@ def test_an_error_of_a_program_may_have_other_bases():
 def test_a_batch_error_can_pass_between_processes():
     error = pickle.loads(pickle.dumps(BatchError("why", {"a": 1}, {"b": Timeout()})))
     assert (str(error), error.results, type(error.errors["b"])) == ("why", {"a": 1}, Timeout)
+
+
+def test_only_failures_that_can_pass_by_themselves_are_transient():
+    codes = {code.name for code in FailureCode if isinstance(error_for(code, ""), TransientError)}
+    assert codes == {
+        "CLOCK_SKEW", "DRAINING", "INTERNAL", "NOT_OWNER", "OVERLOADED", "TIMEOUT", "TOO_OLD",
+        "UNAVAILABLE", "WARMING",
+    }  # fmt: skip
+
+
+@pytest.mark.parametrize("other", [Timeout, InvalidValue])
+def test_a_batch_error_is_transient_if_all_of_its_errors_are(other):
+    errors = {"a": Timeout(), "b": other()}
+    error = BatchError("why", {}, errors)
+    for each in (error, BatchError("why", {}, errors=errors), pickle.loads(pickle.dumps(error))):
+        assert isinstance(each, TransientError) == (other is Timeout)
+        assert (isinstance(each, BatchError), type(each).__name__) == (True, "BatchError")
 
 
 def test_a_batch_with_results_was_done_in_part():
