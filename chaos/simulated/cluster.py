@@ -220,6 +220,8 @@ class SimulatedCluster:
         """Longest time that an access to a disk takes; each new disk draws its own."""
         self.emit_span: Callable[[EndedSpan], None] | None = None
         """Takes the spans of nodes that are started from then on; None: they emit none."""
+        self.skipped_s = 0.0
+        """The virtual time that fast-forwarding has skipped."""
         self._carried = hashlib.blake2b()
         self._heartbeats: int | None = None  # None until asked for: decoding is slow
         self._nursery = nursery

@@ -8,7 +8,7 @@ The nodes have timers of their own, so a scenario that waits for ever is no dead
 `Stuck` if nothing has happened for long, and none of its tasks waits for time to pass.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import combinations
 from typing import Final, TypeVar
 
@@ -24,6 +24,7 @@ from chaos.world.gauges import gauges_of
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.ring.waiting import is_in_pause
 from cluster.core.storage.merkle import LEAVES
+from cluster.core.storage.record import expiry_of, has_value
 from cluster.services.messages.peers import GetMembers
 from cluster.services.messages.replicator import GetReplicatorStatistics
 from cluster.services.replicator.replicator import Replicator
@@ -165,6 +166,27 @@ def holds_any(life: Life, keys: Sequence[str]) -> bool:
     return any(table.get(key) or table.retired_registers.of(key) for key in map(str.encode, keys))
 
 
+def expiries_s(cluster: SimulatedCluster) -> Iterator[float]:
+    """Yield the virtual time at which each replica of a value with a TTL expires."""
+    for life in cluster.lives.values():
+        if replicator := behaviour_of(life, "replicator", Replicator):
+            table = replicator._table  # noqa: SLF001 - see the module
+            start_s = life.node.wall_ms() / 1000 - cluster.clock.current_time()
+            for partition in range(table.partitions):
+                values = filter(has_value, table.partition(partition).values())
+                yield from (ms / 1000 - start_s for ms in map(expiry_of, values) if ms)
+
+
+def is_idle(cluster: SimulatedCluster) -> bool:
+    """Whether no frame is under way, and no node is working on a request."""
+    network = cluster.network
+    return network.frames_sent == network.frames_carried + network.frames_lost and not any(
+        replicator._coordinator.pending  # noqa: SLF001 - see the module
+        for life in cluster.lives.values()
+        if (replicator := behaviour_of(life, "replicator", Replicator))
+    )
+
+
 def sample_of(cluster: SimulatedCluster, name: str, *, quiet: bool = False) -> GaugeSample:
     """Sample the gauges of one node.
 
@@ -231,6 +253,8 @@ def counters_of(cluster: SimulatedCluster) -> dict[str, float]:
         "frames_carried": cluster.network.frames_carried,
         "frames_lost": cluster.network.frames_lost,
     }
+    if cluster.skipped_s:
+        totals["skipped_s"] = cluster.skipped_s
     for name, count in cluster.network.faults.counters.items():
         totals[f"faults_{name}"] = count
     for life in [*cluster.past, *cluster.lives.values()]:

@@ -43,6 +43,7 @@ class MemoryNetwork:
 
     Attributes:
         faults: the active faults; may change at any time.
+        frames_sent: number of frames that are under way, delivered or lost.
         frames_carried: number of delivered frames.
         frames_lost: number of lost frames.
     """
@@ -73,6 +74,7 @@ class MemoryNetwork:
         self._hosts: dict[str, MemoryTransport] = {}
         self._processors: dict[str, Processor] = {}
         self._numbers = 0
+        self.frames_sent = 0
         self.frames_carried = 0
         self.frames_lost = 0
 
@@ -123,6 +125,7 @@ class MemoryNetwork:
 
     def booked(self, end: MemoryConnection, frame: bytes) -> None:
         """A frame of `end` is on its way."""
+        self.frames_sent += 1
         end.booked(frame)
 
     def deliver(self, end: MemoryConnection, frame: bytes) -> None:
