@@ -18,12 +18,17 @@ ESSENTIAL_ACTORS: Final = {"status": _CORE, "report": _CORE, "members": ("peers"
 """The topics that have partial answers, and the actors without which checks cannot use these."""
 
 
+def has_partial_answer(topic: str, error: ClusterError) -> bool:
+    """Whether asking again with `partial=1` avoids this error."""
+    return error.detail == FailureDetail.ACTOR_STALLED and topic in ESSENTIAL_ACTORS
+
+
 async def ask_or_partial(topic: str, ask: Callable[..., Awaitable[Any]]) -> Any:
     """Call `ask`, and again with `partial=1` if the node reports a stalled actor."""
     try:
         return await ask()
     except ClusterError as error:
-        if error.detail != FailureDetail.ACTOR_STALLED or topic not in ESSENTIAL_ACTORS:
+        if not has_partial_answer(topic, error):
             raise
     return await ask(partial=1)
 

@@ -12,7 +12,7 @@ import shlex
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 import trio
 from loguru import logger
@@ -57,8 +57,8 @@ from cluster.gateway.access.permissions import permission_of_page
 from cluster.gateway.access.turns import ClientTurns
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import EVENT_NUMBER_MAX, error_body, stamp_text
-from cluster.management.control.api import ControlAccess
-from cluster.management.diagnosis.answers import ask_or_partial
+from cluster.management.control.api import DELAYED_SHARE, ControlAccess
+from cluster.management.diagnosis.answers import has_partial_answer
 from cluster.management.http.batch_endpoints import (
     DELETE_MANY_PATH,
     GET_MANY_PATH,
@@ -108,6 +108,8 @@ millisecond each."""
 LARGE_BYTES: Final = 16 * 1024
 """Larger answers count towards `KeptBytes` until the client has taken them."""
 RETRY_AFTER_S: Final = 1.0
+SLOW_ACTOR_SHARE: Final = 0.65
+"""Share of its time limit for which a status route waits again, unless the actor is stuck."""
 CHAIN_HEADER: Final = "x-hypercache-chain"
 
 DECIDED: Final = ("change", "cancel")
@@ -252,12 +254,21 @@ class _ControlEndpoints:
             posted = endpoint.method == "POST"
             given = await arguments_of(request) if posted else query_of(request)
 
-            async def ask(**more: int) -> object:
+            async def ask(limit_s: float, **more: int) -> Any:
                 return await self._control.answer_to(
-                    request.state.principal, endpoint.topic, {**more, **given}, timeout_s
+                    request.state.principal, endpoint.topic, {**given, **more}, limit_s
                 )
 
-            return JSONResponse(await ask_or_partial(endpoint.topic, ask))
+            try:
+                return JSONResponse(await ask(timeout_s))
+            except ClusterError as error:
+                if not has_partial_answer(endpoint.topic, error):
+                    raise
+                known: Mapping[str, Any] = {}
+                with suppress(ClusterError):  # the first error names the cause
+                    known = await ask(timeout_s, partial=1)
+                    return JSONResponse(await ask(timeout_s * SLOW_ACTOR_SHARE / DELAYED_SHARE))
+                return _error(error, known)
 
         return page
 
@@ -563,14 +574,14 @@ def _answered(page: Page, timeout_s: float, log: ThrottledLog) -> Page:
     return answered
 
 
-def _error(error: ClusterError) -> Response:
+def _error(error: ClusterError, known: Mapping[str, Any] | None = None) -> Response:
     status = STATUS_BY_ERROR.get(type(error), 500)
     headers = {CHAIN_HEADER: f"{error.chain:x}"} if error.chain else {}
     if isinstance(error, Unauthorized):
         headers["www-authenticate"] = 'Bearer realm="hypercache"'
     if isinstance(error, Overloaded):
         headers["retry-after"] = f"{max(1, round(error.retry_after_s))}"
-    return JSONResponse(error_body(error), status, headers)
+    return JSONResponse({**(known or {}), **error_body(error)}, status, headers)
 
 
 async def _refused(request: Request, error: Exception) -> Response:

@@ -110,7 +110,9 @@ def see_unhealthy_actors(browser, folder):
     for actor in ("hint_queue", "history", "ring_keeper", "peers", "replicator"):
         inject("freeze", actor)
         page.get_by_text(f"{actor} is stuck").first.wait_for()
-        assert page.request.get(f"{browser.url}dist/report").json()["unanswered"] == [actor]
+        assert page.request.get(f"{browser.url}dist/report?partial=1").json()["unanswered"] == [
+            actor
+        ]
         page.screenshot(path=folder / f"{actor}.png")
         if actor != "replicator":
             inject("thaw", actor)
