@@ -117,16 +117,18 @@ def stats_body(registry: Registry, replicator: Mapping[str, int]) -> dict[str, A
 def latency_body(registry: Registry) -> dict[str, Any]:
     """Latencies by operation, over all levels and outcomes.
 
-    Each operation has `bounds_s`, `counts`, `p50_s`, `p95_s` and `p99_s` of the whole calls that
-    this node coordinated. `replica` has the same fields for its handling of direct requests. These
-    are sampled, so each timed one counts for `EVERY` requests.
+    `call` has `bounds_s`, `counts`, `p50_s`, `p95_s` and `p99_s` of the whole calls that this node
+    coordinated. `replica` has the same fields for its handling of direct requests. These are
+    sampled, so each timed one counts for `EVERY` requests. The operation repeats the fields of
+    `call`, or those of `replica` if it has no calls.
     """
     calls = _by_op(registry.find(OPERATION_SECONDS), 1)
     direct = _by_op(registry.find(DIRECT_OPERATION_SECONDS), EVERY)
-    return {
-        op: _histogram_body(calls[op]) | {"replica": _histogram_body(direct[op])}
-        for op in sorted({*calls, *direct})
-    }
+    body = {}
+    for op in sorted({*calls, *direct}):
+        call, replica = _histogram_body(calls[op]), _histogram_body(direct[op])
+        body[op] = (call if any(call["counts"]) else replica) | {"call": call, "replica": replica}
+    return body
 
 
 def _by_op(family: Any, weight: int) -> Mapping[str, Histogram]:

@@ -127,7 +127,7 @@ async def test_latency_histograms_estimate_the_direct_calls_of_each_operation():
         bodies = [await cluster.ask(name, "latency") for name in cluster.names]
     for op, requests in {"set": 300, "get": 200, "delete": 300}.items():
         counted = sum(sum(body[op]["replica"]["counts"]) for body in bodies if op in body)
-        assert sum(sum(body[op]["counts"]) for body in bodies if op in body) <= 1
+        assert sum(sum(body[op]["call"]["counts"]) for body in bodies if op in body) <= 1
         assert requests / 2 < counted < requests * 2
 
 

@@ -191,8 +191,8 @@ def _totals(overview: Mapping[str, Any]) -> str:
             f"requests {_rate(now['requests_per_s'])}/s",
             f"failed {_rate(now['failures_per_s'])}/s",
             f"hits {ratio}",
-            f"call p50 {_duration(now['p50_s'])}",
-            f"p99 {_duration(now['p99_s'])}",
+            f"call p50 {_duration(_figure(now, 'call_p50_s'))}",
+            f"p99 {_duration(_figure(now, 'call_p99_s'))}",
             f"replica p99 {_duration(now.get('replica_p99_s'))}",
             f"memory {size_text(now['memory_bytes'])}",
             f"evicted {_rate(now['evicted_per_s'])}/s",
@@ -232,6 +232,11 @@ def _ring_change(change: Mapping[str, Any] | None) -> str:
     return "\n".join(filter(None, (progress, readable(waiting_line(change)))))
 
 
+def _figure(sample: Mapping[str, Any], field: str) -> Any:
+    """Return a field of a sample. Nodes up to 0.8.0 send call latency without its prefix."""
+    return sample.get(field, sample.get(field.removeprefix("call_")))
+
+
 def _curves(history: Sequence[Mapping[str, Any]], now_ms: int, width: int) -> str:
     """Return the last ten minutes of all nodes together, one line for each figure."""
     chars = max(1, min(CURVE_CHARS, width - CURVE_ROOM))
@@ -240,8 +245,8 @@ def _curves(history: Sequence[Mapping[str, Any]], now_ms: int, width: int) -> st
         highest: dict[int, float] = {}  # by character, counted from the right
         for sample in history:
             at = max(0, now_ms - sample["at_ms"]) * chars // CURVE_MS
-            if sample.get(field) is not None and at < chars:
-                highest[at] = max(sample[field], highest.get(at, 0))
+            if (value := _figure(sample, field)) is not None and at < chars:
+                highest[at] = max(value, highest.get(at, 0))
         if highest:
             top = max(highest.values())
             bars = "".join(_bar(highest.get(at), top) for at in reversed(range(chars)))
@@ -324,7 +329,7 @@ def _clock(at_ms: int) -> str:
 
 CURVES: Final[Sequence[tuple[str, str, Callable[[Any], str]]]] = (
     ("requests/s", "requests_per_s", _rate),
-    ("call p99", "p99_s", _duration),
+    ("call p99", "call_p99_s", _duration),
     ("busy", "busy", _percent),
     ("refused/s", "shed_per_s", _rate),
     ("memory", "memory_bytes", size_text),

@@ -89,8 +89,16 @@ class Sample:
         return self.requests + self.direct_reads / quorum(owners) + self.direct_writes / owners
 
 
+def row_of_sample(sample: Sample) -> dict[str, Any]:
+    """A sample as a node sends it: without calls, `latency` falls back on direct requests."""
+    latency = sample.latency or sample.replica_latency
+    return attrs.asdict(sample) | {"latency": latency, "call_latency": sample.latency}
+
+
 def sample_of(row: Mapping[str, Any]) -> Sample:
     """A sample as a node has sent it; other releases may send more or fewer fields."""
+    if "call_latency" in row:
+        row = {**row, "latency": row["call_latency"]}
     fields = {name: row[name] for name in attrs.fields_dict(Sample) if name in row}
     for name in ("latency", "replica_latency", "waits", "syncs"):
         fields[name] = tuple((bucket, count) for bucket, count in row.get(name, ()))

@@ -14,7 +14,7 @@ from cluster.core.identity.identity import Identity, Scope
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.reserved_keys import INNER_PREFIXES
 from cluster.core.telemetry.busiest_clients import BusiestClients
-from cluster.core.telemetry.history import STEP_S, Sample
+from cluster.core.telemetry.history import STEP_S, Sample, row_of_sample
 from cluster.core.telemetry.metrics import Gauge, MetricFamily, Registry
 from cluster.errors import ClusterError, Timeout
 from cluster.gateway.arguments import Arguments
@@ -108,7 +108,7 @@ class LiveTopics:
         samples: Sequence[Sample] = ()
         if self._node.refs.history is not None and "history" not in skipped:
             samples = await ask(self._node.refs.history, GetHistory(after), timeout_s)
-        body["history"] = {"step_s": STEP_S, "samples": [attrs.asdict(each) for each in samples]}
+        body["history"] = {"step_s": STEP_S, "samples": [row_of_sample(each) for each in samples]}
         body["actors"] = {}
         for name in SUBSYSTEMS:  # the whole tree is expensive: it has an actor per client
             with suppress(NoSuchActor):  # it is disabled

@@ -19,7 +19,6 @@ from cluster.client.control.answers import replicas_per_key
 from cluster.core.telemetry.history import (
     SAMPLES_MAX,
     STEP_S,
-    Buckets,
     Sample,
     added_up,
     percentile,
@@ -293,16 +292,22 @@ def shown(sample: Sample, replicas: int) -> dict[str, Any]:
         "failures_per_s": round(sample.failures / seconds, 2),
         "evicted_per_s": round(sample.evicted / seconds, 1),
         "hit_ratio": round(sample.hits / reads, 4) if reads else None,
-        "p50_s": percentile(sample.latency, 0.5),
-        "p99_s": percentile(sample.latency, 0.99),
-        "replica_p50_s": percentile(sample.replica_latency, 0.5),
-        "replica_p99_s": percentile(sample.replica_latency, 0.99),
+        **_latency_fields([sample], 50),
+        **_latency_fields([sample], 99),
         "repaired_per_s": round(sample.repaired / seconds, 1),
         "hints": sample.hints,
         "memory_bytes": sample.memory_bytes,
         "resident_bytes": sample.resident_bytes,
         **_load_fields([sample]),
     }
+
+
+def _latency_fields(samples: Sequence[Sample], percent: int) -> dict[str, float | None]:
+    """A percentile of calls, one of direct requests, and whichever exists, preferring calls."""
+    call = percentile(tuple(x for each in samples for x in each.latency), percent / 100)
+    replica = percentile(tuple(x for each in samples for x in each.replica_latency), percent / 100)
+    name, either = f"p{percent}_s", replica if call is None else call
+    return {name: either, f"call_{name}": call, f"replica_{name}": replica}
 
 
 def _load_fields(samples: Sequence[Sample]) -> dict[str, float | None]:
@@ -396,7 +401,6 @@ def row_of(
         return body
     status = answer.body["status"]
     recent = list(samples)[-RECENT:]
-    latency: Buckets = tuple(each for sample in recent for each in sample.latency)
     seconds = sum(each.seconds for each in recent)
     requests = sum(each.asked(replicas_per_key(ring)) for each in recent)
     metrics = NodeAnswers(row["id"], status, {}, {}, answer.body["stats"])
@@ -406,8 +410,7 @@ def row_of(
         "memory_bytes": memory_of(status),
         "hints": answer.body.get("hints", {}).get("total"),
         "requests_per_s": round(requests / seconds, 1) if seconds else None,
-        "p99_s": percentile(latency, 0.99),
-        "replica_p99_s": percentile(tuple(x for s in recent for x in s.replica_latency), 0.99),
+        **_latency_fields(recent, 99),
         **_load_fields(recent),
         "resident_bytes": int(metrics.metric("resident_memory_bytes")) or None,
         "container_bytes": int(metrics.metric("container_memory_bytes")) or None,

@@ -84,6 +84,13 @@ def test_the_page_begins_with_the_figures_of_all_nodes_and_with_what_is_wrong():
     assert "no data yet" in page(view(node("n1")), "node", 200)
 
 
+def test_direct_requests_are_not_shown_as_calls():
+    direct = step(1.0) | {"call_p50_s": None, "call_p99_s": None, "replica_p99_s": 1.5}
+    text = page(view(node("n1"), history=[direct] * 3), "node", 200)
+    assert "call p50 -   p99 -   replica p99 1.5 s" in text
+    assert "call p99" not in text
+
+
 def test_a_curve_shows_the_greatest_rate_of_each_part_of_the_last_ten_minutes():
     rates = {0: 9.0, 540_000: 40.0, 545_000: 20.0, 595_000: 80.0, 600_000: 10.0}
     history = [step(rate, at_ms=300_000 + at_ms) for at_ms, rate in rates.items()]

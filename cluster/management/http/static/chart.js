@@ -34,7 +34,7 @@ export class Charts {
   constructor() {
     this.charts = [
       new Chart(this, "Requests/s", [{ label: "total", of: (each) => each.requests_per_s }, { label: "failed", of: (each) => each.failures_per_s, class: "bad", quietAt: 0 }, { label: "refused", of: (each) => each.shed_per_s, class: "second", quietAt: 0 }], { format: number }),
-      new Chart(this, "Call latency", [{ label: "p50", of: (each) => each.p50_s }, { label: "p99", of: (each) => each.p99_s, class: "second" }], { format: seconds, logarithmic: true, none: "No coordinated calls" }),
+      new Chart(this, "Call latency", [{ label: "p50", of: (each) => each.call_p50_s }, { label: "p99", of: (each) => each.call_p99_s, class: "second" }], { format: seconds, logarithmic: true, none: "No coordinated calls" }),
       new Chart(this, "Replica latency", [{ label: "p50", of: (each) => each.replica_p50_s }, { label: "p99", of: (each) => each.replica_p99_s, class: "second" }], { format: seconds, logarithmic: true, none: "No direct requests" }),
       new Chart(this, "Hit ratio", [{ label: "hits", of: (each) => each.hit_ratio }], { format: percent, top: 1 }),
       new Chart(this, "Busy", [{ label: "busy", of: (each) => each.busy }], { format: percent, top: 1, none: "Not measured" }),

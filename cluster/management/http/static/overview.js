@@ -131,7 +131,7 @@ const COLUMNS = [
   { label: "Disk", means: "Size of the journal in --data-dir. Without one, the node keeps its records in memory only.", number: true, sort: (row) => row.disk?.bytes, of: diskOf },
   { label: "Requests/s", means: "Client requests that the node answered, averaged over the last minute.", number: true, sort: (row) => row.requests_per_s, of: (row) => number(row.requests_per_s) },
   REFUSED,
-  { label: "Call p99", means: "The 99th percentile of the whole calls that this node coordinated.", number: true, sort: (row) => row.p99_s, of: (row) => seconds(row.p99_s) },
+  { label: "Call p99", means: "The 99th percentile of the whole calls that this node coordinated.", number: true, sort: (row) => row.call_p99_s, of: (row) => seconds(row.call_p99_s) },
   { label: "Replica p99", means: "The 99th percentile of its handling time for direct requests.", number: true, sort: (row) => row.replica_p99_s, of: (row) => seconds(row.replica_p99_s) },
   BUSY,
   { label: "Hints", means: "Writes that other nodes have missed. The node keeps them until they are delivered.", number: true, sort: (row) => row.hints, of: (row) => number(row.hints) },
