@@ -11,6 +11,7 @@ from actors.testing._fake_context import FakeRef, FakeReply, HarnessError, Told
 from actors.testing._harness import Harness
 from actors.testing._probe import Probe, running
 from actors.testing._scheduler import seeded_scheduler
+from actors.testing._signals import postponed_signals
 from actors.testing._stuck import StuckDetector, describe_tasks
 from actors.testing._virtual import (
     Deadlock,
@@ -36,6 +37,7 @@ __all__ = [
     "Told",
     "VirtualClock",
     "describe_tasks",
+    "postponed_signals",
     "run_virtual",
     "running",
     "seeded_scheduler",

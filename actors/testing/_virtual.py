@@ -25,6 +25,7 @@ import attrs
 import trio
 
 from actors.testing._scheduler import seeded_scheduler
+from actors.testing._signals import PostponedSignals, postponed_signals
 from actors.testing._stuck import describe_tasks
 
 P = ParamSpec("P")
@@ -164,6 +165,7 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
         self._passes = 0
         self._idle = 0
         self._scope: trio.CancelScope | None = None
+        self._signals = PostponedSignals()
 
     # Called by trio.
 
@@ -205,6 +207,8 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
     def before_io_wait(self, timeout: float) -> None:  # noqa: ARG002  # trio's signature
         """Count event loop iterations at the same instant, to detect tasks or timers that spin."""
         self._passes += 1
+        if self._signals.error is not None:
+            self._fail_once(self._signals.error)
         if self._passes == SPIN_PASSES:
             what = f"still busy at {self._now:.6f} s after {SPIN_PASSES} passes of the event loop"
             self._fail_once(Spinning(f"{what}:\n{describe_tasks()}"))
@@ -242,9 +246,9 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
         self.interrupted = True
         self._horizon_s = min(self._horizon_s, self._now + INTERRUPTED_S)
 
-    def guard(self, scope: trio.CancelScope) -> None:
-        """Set the scope to cancel if the run must be aborted."""
-        self._scope = scope
+    def guard(self, scope: trio.CancelScope, signals: PostponedSignals | None = None) -> None:
+        """Set the scope to cancel if the run must be aborted, or a signal handler has raised."""
+        self._scope, self._signals = scope, signals or self._signals
 
     def _fire(self, handle: TimerHandle) -> None:
         fn, handle.fn = handle.fn, None
@@ -254,7 +258,7 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
         except Exception as error:  # noqa: BLE001  # no task is running; `run_virtual` raises it
             self._fail_once(error)
 
-    def _fail_once(self, failure: Exception) -> None:
+    def _fail_once(self, failure: BaseException) -> None:
         if self.failure is None:
             self.failure = failure
             if self._scope is not None:
@@ -285,17 +289,17 @@ def run_virtual(
 
     This seeds trio's scheduler and disables the garbage collector, whose timing varies. Derive all
     other randomness from the seed. Raises `Deadlock`, `HorizonPassed` or `Spinning` if the run is
-    stuck. Ctrl-C always raises a bare `KeyboardInterrupt`, even if it caused other errors.
+    stuck. Ctrl-C always raises a bare `KeyboardInterrupt`, even if it caused other errors. The
+    exception of another signal handler, such as a test timeout, cancels the run and is then raised.
     """
     clock = VirtualClock(horizon_s=horizon_s)
     interrupts = InterruptWatch(clock.interrupt)
     was_gc_enabled = gc.isenabled()
     gc.disable()
     try:
-        with seeded_scheduler(seed):
-            return trio.run(
-                _guarded, clock, async_fn, args, clock=clock, instruments=[clock, interrupts]
-            )
+        with postponed_signals() as signals, seeded_scheduler(seed):
+            main = functools.partial(_guarded, clock, signals, async_fn, args)
+            return trio.run(main, clock=clock, instruments=[clock, interrupts])
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # re-raised with a note of the seed
@@ -316,10 +320,13 @@ def _is_interrupt(error: BaseException) -> bool:
 
 
 async def _guarded(
-    clock: VirtualClock, async_fn: Callable[..., Awaitable[R]], args: tuple[object, ...]
+    clock: VirtualClock,
+    signals: PostponedSignals,
+    async_fn: Callable[..., Awaitable[R]],
+    args: tuple[object, ...],
 ) -> R:
     with trio.CancelScope() as scope:
-        clock.guard(scope)
+        clock.guard(scope, signals)
         try:
             result = await async_fn(*args)
         except Exception as error:

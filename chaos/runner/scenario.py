@@ -14,6 +14,7 @@ import math
 import re
 import shlex
 import sys
+import threading
 import traceback
 import warnings
 from collections.abc import Awaitable, Callable, Iterator, Mapping
@@ -26,7 +27,7 @@ import trio
 from loguru import logger
 
 from actors import CrashReport
-from actors.testing import Deadlock, HorizonPassed, Spinning, run_virtual
+from actors.testing import Deadlock, HorizonPassed, Spinning, postponed_signals, run_virtual
 from chaos.errors import ScenarioError
 from chaos.history.result import Run, Verdict, verdict_of
 from chaos.history.violation import NO_CRASH, Violation
@@ -37,6 +38,7 @@ from chaos.runner.node_options import by_field
 from chaos.runner.program import program
 from chaos.simulated.cluster import SimulatedCluster
 from chaos.simulated.watch import Stuck, counters_of, replicator_counters
+from chaos.simulated.workers.patches import current_process
 from chaos.simulated.workers.points import is_users
 from chaos.simulated.workers.watchdog import WorkerHung
 from chaos.simulated.world import DISK_LATENCY_S, SimulatedWorld, checked_options, crash_text
@@ -157,12 +159,15 @@ def run_simulated(
         flows: keep frames, for the report.
         buggify_sites: the buggify sites to enable.
         horizon_s: the time limit of the run, in virtual seconds.
-        on_error: receives the exception that ended the run, if any.
+        on_error: receives the exception that ended the run, if any. That of a signal handler, such
+            as a test timeout, says nothing about the scenario, and is raised instead.
     """
     stage = _SimulatedStage(
         scenario, seed, nodes, options, buggify_sites, keep_frames=flows, keep_records=trace
     )
-    if (error := stage.play(horizon_s)) is not None and on_error is not None:
+    with postponed_signals():
+        error = stage.play(horizon_s)
+    if error is not None and on_error is not None:
         on_error(error)
     run = stage.result()
     if trace_dir is not None and (trace or stage.is_worth_keeping(run)):
@@ -294,6 +299,7 @@ class _SimulatedStage(ScenarioStage):
         self.end_s = math.inf
         """The time at which the scenario ended and the nodes were cancelled."""
         self.world: SimulatedWorld | None = None
+        self._thread = threading.current_thread()
         self._buggify_sites = buggify_sites
         self._keep_frames = keep_frames
         self._keep_records = keep_records
@@ -302,7 +308,8 @@ class _SimulatedStage(ScenarioStage):
 
     def log(self, message: Any) -> None:
         """Record a node's log line. This is a loguru sink."""
-        if self.cluster is not None and len(self.lines) < LOG_LINES_KEPT:
+        is_ours = threading.current_thread() is self._thread or current_process() is not None
+        if is_ours and self.cluster is not None and len(self.lines) < LOG_LINES_KEPT:
             record = message.record
             node = record["extra"].get("node", "")
             level = record["level"].name.lower()

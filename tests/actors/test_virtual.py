@@ -55,7 +55,7 @@ def test_the_same_seed_gives_the_same_trace_bytes_in_any_process():
 
 
 def test_trio_still_has_the_names_that_make_its_scheduler_deterministic():
-    assert isinstance(trio_run._r, random.Random)
+    assert isinstance(trio_run._r.generator, random.Random)  # wrapped by conftest.py
     assert trio_run._ALLOW_DETERMINISTIC_SCHEDULING in {True, False}
 
 

@@ -31,6 +31,8 @@ STEP_S: Final = 0.001
 """The shortest sleep, so that virtual time advances in a polling loop."""
 UNWIND_ATTEMPTS: Final = 1000
 """A thread that catches `RunOver` this often stays blocked for good."""
+ABANDON_S: Final = 0.25
+"""Real seconds to wait for an interrupted thread, which may be blocked for good."""
 
 
 class RunOver(BaseException):
@@ -82,8 +84,18 @@ class WorkerThread(threading.Thread):
             return self._poll()
         except Hung:
             error = WorkerHung(self.name, self._stack())
-            interrupt(self, RunOver)
+            self._abandon()
             raise error from None
+        except BaseException:  # Ctrl-C or another signal
+            self._abandon()
+            raise
+
+    def _abandon(self) -> None:
+        """End a thread that is running, or blocked in something real, without serving it again."""
+        for _ in range(UNWIND_ATTEMPTS):
+            self._replies.put(outcome.Error(RunOver()))
+        interrupt(self, RunOver)
+        self.join(ABANDON_S)
 
     def _poll(self) -> Callable[[], Any] | None:
         """Wait in slices, between which the watchdog's exception can arrive."""
