@@ -2,9 +2,11 @@
 
 supervisor   starts, kills and restarts the workers of a world
 clients      gives each process its own clients, on the simulated network
+clocks       gives workers, the scenario and fixtures one clock
 django       schedules ORM queries, and rolls back the transactions of killed processes
 escapes      detects real connections, subprocesses and threads
-patches      redirects clocks, randomness and threads while a simulation runs
+in_place     replaces C functions, including stored references to them
+patches      redirects randomness and threads while a simulation runs
 threads      runs blocking code in threads, one at a time
 process      a group of tasks that can be paused and killed
 points       the places in application code where faults can strike

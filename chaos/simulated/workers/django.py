@@ -5,7 +5,6 @@ between queries. A query that waited for another worker's lock would stop the si
 made to fail at once, and retried in virtual time.
 """
 
-import datetime as dt
 import sqlite3
 from collections.abc import Callable
 from contextlib import suppress
@@ -19,10 +18,9 @@ from django.core.signals import got_request_exception
 from django.db import OperationalError, connections
 from django.db.backends.signals import connection_created
 from django.test.signals import template_rendered
-from django.utils import timezone
 
 from chaos.errors import NotPossible
-from chaos.simulated.workers.patches import Patches, current_process, wall_s
+from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import BEFORE_QUERY, is_importing, point_here
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.threads import STEP_S, WorkerThread, wait_at
@@ -42,19 +40,8 @@ def simulate_django(patches: Patches) -> None:
         )
     connection_created.connect(_connected)
     patches.callback(connection_created.disconnect, _connected)
-    patches.set(timezone, "datetime", _Datetime)
     for signal in (got_request_exception, template_rendered):
         patches.redirect(signal, "connect", _connect_in_process)
-
-
-class _Datetime(dt.datetime):
-    """The clock of `timezone.now`, which models may have stored as a default."""
-
-    @classmethod
-    def now(cls, tz: dt.tzinfo | None = None) -> Any:
-        if (process := current_process()) is None:
-            return dt.datetime.now(tz)  # noqa: TID251 - outside the simulation
-        return dt.datetime.fromtimestamp(wall_s(process), tz)
 
 
 def _connect_in_process(

@@ -1,4 +1,4 @@
-"""Redirects clocks, randomness and threads to the simulation for the duration of a run.
+"""Redirects randomness and threads to the simulation for the duration of a run.
 
 A replacement acts only in the simulation's own threads, and calls the original anywhere else. So a
 module that is imported during a run can keep a replacement without harm.
@@ -6,22 +6,20 @@ module that is imported during a run can keep a replacement without harm.
 
 import asyncio
 import os
-import random
 import sys
 import threading
-import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from contextvars import copy_context
 from functools import partial, update_wrapper
-from types import ModuleType
+from types import BuiltinFunctionType, ModuleType
 from typing import Any, Final
 
 import outcome
 import trio
 
 from chaos.errors import NotPossible
-from chaos.simulated.cluster import WALL_START_MS
+from chaos.simulated.workers.in_place import replace_builtin
 from chaos.simulated.workers.points import (
     IN_SLEEP,
     NO_PLACE,
@@ -30,13 +28,10 @@ from chaos.simulated.workers.points import (
     point_here,
 )
 from chaos.simulated.workers.process import OWNER, Process
-from chaos.simulated.workers.threads import WorkerThread, wait_at
+from chaos.simulated.workers.threads import WorkerThread
 
-NS_PER_S: Final = 10**9
-UPTIME_S: Final = 100_000.0
-"""The start of the monotonic clock. Programs commonly take 0 for a time long ago."""
-KEEP_ORIGINALS: Final = (NOT_THE_USERS | {"_pytest", "freezegun", "time_machine"}) - {"trio"}
-"""Packages in which names such as `from time import monotonic` are not replaced."""
+KEEP_ORIGINALS: Final = NOT_THE_USERS - {"trio"}
+"""Packages in which names such as `from trio import sleep` are not replaced."""
 
 _loop_thread: Final = threading.local()
 
@@ -94,6 +89,14 @@ class Patches(ExitStack):
         else:
             self.set(owner, name, method if isinstance(owner, type) else redirected)
 
+    def redirect_builtin(self, owner: object, name: str, simulated: Callable[..., Any]) -> None:
+        """Like `redirect` for a C function, including the references that were stored earlier."""
+        function = getattr(owner, name)
+        if type(function) is BuiltinFunctionType:
+            replace_builtin(self, function, partial(_Redirected, simulated=simulated))
+        else:  # a mock
+            self.redirect(owner, name, simulated)
+
     def replace_imported(self, replacements: dict[int, object]) -> None:
         """Replace the objects with these ids wherever a module has imported them by name."""
         for name, module in list(sys.modules.items()):
@@ -106,18 +109,14 @@ class Patches(ExitStack):
 def simulate_runtime(patches: Patches, scenario: Process) -> None:
     """Redirect the standard library and trio."""
     patches.set(_loop_thread, "scenario", scenario)
+    patches.redirect_builtin(os, "urandom", _urandom)
     table: list[tuple[object, str, Callable[..., Any]]] = [
-        (time, "time", wall_s),
-        (time, "time_ns", lambda process, _: round(wall_s(process) * NS_PER_S)),
-        (time, "monotonic", _uptime_s),
-        (time, "monotonic_ns", lambda process, _: round(_uptime_s(process) * NS_PER_S)),
-        (time, "perf_counter", _perf_counter),
-        (time, "sleep", _sleep),
-        (os, "urandom", _urandom),
-        (random, "_urandom", _urandom),  # for SystemRandom and secrets
         (trio, "sleep", _trio_sleep),
         (trio.to_thread, "run_sync", _run_in_thread),
-        (threading.Thread, "start", partial(_refuse, "start threads: use several workers")),
+        (trio.from_thread, "run", _run_on_loop),
+        (trio.from_thread, "run_sync", _call_on_loop),
+        (trio.from_thread, "check_cancelled", _check_cancelled),
+        (threading.Thread, "start", _start_thread),
         (trio, "run", partial(_refuse, "call trio.run: make the async function the worker")),
         (asyncio.BaseEventLoop, "run_forever", partial(_refuse, "run asyncio: use real nodes")),
     ]
@@ -127,26 +126,6 @@ def simulate_runtime(patches: Patches, scenario: Process) -> None:
         patches.redirect(owner, name, simulated)
         replacements[id(original)] = getattr(owner, name)
     patches.replace_imported(replacements)
-
-
-def wall_s(process: Process, _original: object = None) -> float:
-    """Return the simulated wall clock, which agrees with those of the nodes."""
-    return WALL_START_MS / 1000 + process.simulation.world.now_s()
-
-
-def _uptime_s(process: Process, _original: object = None) -> float:
-    return UPTIME_S + process.simulation.world.now_s()
-
-
-def _perf_counter(process: Process, original: Callable[[], float]) -> float:
-    return _uptime_s(process) if is_application() else original()
-
-
-def _sleep(process: Process, original: Callable[[float], None], seconds: float) -> None:
-    if is_application() and seconds >= 0:
-        wait_at(process, point_here(IN_SLEEP), seconds)
-    else:
-        original(seconds)
 
 
 def _trio_sleep(process: Process, original: Callable[[float], Any], seconds: float) -> Any:
@@ -168,6 +147,26 @@ def _refuse(
     return original(*args, **kwargs)
 
 
+def _start_thread(process: Process, start: Callable[..., None], thread: threading.Thread) -> None:
+    __tracebackhide__ = True
+    if process.environment is None:  # the scenario
+        start(thread)
+    else:
+        _refuse("start threads: use several workers", process, start, thread)
+
+
+class _TrioThread(WorkerThread):
+    """A thread of `trio.to_thread.run_sync`.
+
+    Attributes:
+        cancelled: what the task that waits for this thread has been cancelled with.
+        call: the scope of the thread's latest `trio.from_thread.run`.
+    """
+
+    cancelled: trio.Cancelled | None = None
+    call: trio.CancelScope | None = None
+
+
 async def _run_in_thread(
     process: Process,
     _original: object,
@@ -178,7 +177,7 @@ async def _run_in_thread(
     limiter: trio.CapacityLimiter | None = None,
 ) -> Any:
     """Simulate `trio.to_thread.run_sync`."""
-    thread = WorkerThread(process, partial(function, *arguments), copy_context())
+    thread = _TrioThread(process, partial(function, *arguments), copy_context())
     thread.name = thread_name or thread.name
     slots = limiter or process.local(trio.CapacityLimiter, _default_limiter)
     results, done = [], trio.Event()
@@ -190,9 +189,54 @@ async def _run_in_thread(
 
     await slots.acquire_on_behalf_of(thread)
     process.spawn(serve)
-    with trio.CancelScope(shield=not abandon_on_cancel):
+    try:
         await done.wait()
+    except trio.Cancelled as cancelled:
+        thread.cancelled = cancelled
+        if thread.call is not None:
+            thread.call.cancel()
+        if abandon_on_cancel:
+            raise
+        with trio.CancelScope(shield=True):
+            await done.wait()
     return results[0].unwrap()
+
+
+def _run_on_loop(
+    _: Process, original: Callable[..., Any], function: Any, *arguments: Any, **options: Any
+) -> Any:
+    """Simulate `trio.from_thread.run`, which is cancelled with the task that waits."""
+    thread = threading.current_thread()
+    if not isinstance(thread, _TrioThread):
+        return original(function, *arguments, **options)
+
+    async def run() -> "outcome.Outcome[Any]":
+        with trio.CancelScope() as thread.call:
+            if thread.cancelled is not None:
+                thread.call.cancel()
+            return outcome.Value(await function(*arguments))
+        assert thread.cancelled is not None, "only the waiting task cancels the call"
+        return outcome.Error(thread.cancelled)
+
+    return thread.ask(run).unwrap()
+
+
+def _call_on_loop(
+    _: Process, original: Callable[..., Any], function: Any, *arguments: Any, **options: Any
+) -> Any:
+    """Simulate `trio.from_thread.run_sync`."""
+    thread = threading.current_thread()
+    if not isinstance(thread, _TrioThread):
+        return original(function, *arguments, **options)
+    return thread.ask(partial(outcome.capture, function, *arguments)).unwrap()
+
+
+def _check_cancelled(_: Process, original: Callable[[], None]) -> None:
+    thread = threading.current_thread()
+    if not isinstance(thread, _TrioThread):
+        original()
+    elif thread.cancelled is not None:
+        raise thread.cancelled
 
 
 def _default_limiter() -> trio.CapacityLimiter:

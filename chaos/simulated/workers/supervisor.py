@@ -13,6 +13,7 @@ import trio
 from chaos.errors import ScenarioError
 from chaos.simulated.cluster import WALL_START_MS
 from chaos.simulated.workers.clients import simulate_clients
+from chaos.simulated.workers.clocks import simulate_clock
 from chaos.simulated.workers.patches import Patches, simulate_runtime
 from chaos.simulated.workers.process import Gates, Process, Simulation
 from chaos.simulated.workers.threads import WorkerThread
@@ -126,6 +127,7 @@ class WorkerSupervisor:
             self.patches.push(scenario.at_exit)
             trio.lowlevel.add_instrument(Gates(self.patches.enter_context(Watchdog())))
             simulate_runtime(self.patches, scenario)
+            simulate_clock(self.patches, self.simulation.world.now_s)
             simulate_clients(self.patches)
         if "django.conf" in sys.modules and not self._has_django:
             from chaos.simulated.workers.django import simulate_django  # noqa: PLC0415 - optional
