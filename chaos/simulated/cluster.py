@@ -8,7 +8,9 @@ happens when, and checkers what must hold.
 """
 
 import hashlib
+import io
 import math
+import pickle
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
@@ -577,13 +579,16 @@ class SimulatedCluster:
     # ------------------------------------------------------------------ what is left
 
     def trace(self) -> bytes:
-        """Return the trace rings of all lives, and the digest of all frames.
+        """Return the digests of all lives' trace rings and of all frames.
 
         The numbers of the records are left out: a run that keeps full traces has further records.
         """
         lives = *self.past, *self.lives.values()
-        rings = [repr([record[1:] for record in life.ring]) for life in lives]
-        return "\n".join([*rings, self._carried.hexdigest()]).encode()
+        pickler = pickle.Pickler(buffer := io.BytesIO(), protocol=5)
+        pickler.fast = True  # without a memo, the bytes depend on values and not on identities
+        pickler.dump([[record[1:] for record in life.ring] for life in lives])
+        rings = hashlib.blake2b(buffer.getbuffer())
+        return f"{rings.hexdigest()}\n{self._carried.hexdigest()}".encode()
 
 
 def _is_heartbeat(frame: bytes) -> bool:

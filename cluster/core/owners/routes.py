@@ -252,9 +252,11 @@ class Routes:
         bitmaps = {node: bits.to_bytes(size, "little") for node, bits in self._recovering.items()}
         for partition in partitions:
             base = view.groups[partition]
-            owners, _ = view.owner_sets[base]
             byte, bit = divmod(partition, 8)
-            recovering = tuple(n for n in owners if n in bitmaps and bitmaps[n][byte] >> bit & 1)
+            recovering: tuple[NodeId, ...] = ()
+            for node in view.owner_sets[base][0]:
+                if node in bitmaps and bitmaps[node][byte] >> bit & 1:
+                    recovering += (node,)
             if recovering and (base, recovering) not in self._refined_numbers:
                 self._refined_numbers[base, recovering] = len(view.owner_sets) + len(self._refined)
                 self._refined.append((base, recovering))

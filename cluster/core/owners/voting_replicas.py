@@ -127,8 +127,9 @@ def is_enough(others: int, heard: Iterable[PulledFrom], gone: int = 0) -> bool:
         gone: number of other owners that are not waited for.
     """
     said = list(heard)
-    voters = sum(not each.recovering for each in said)
-    return voters >= sources_needed(others + 1) or len(said) + gone >= others
+    if len(said) + gone >= others:
+        return True
+    return sum(not each.recovering for each in said) >= sources_needed(others + 1)
 
 
 def bits_of(bits: int) -> Iterator[int]:

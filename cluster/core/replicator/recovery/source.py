@@ -164,18 +164,23 @@ class TransferSource:
             readings = self._watermarks_of(partition)
             promises = promised.get(partition, ()) if not after else ()
             retired = table.retired_registers.in_partition(partition)
-            size = len(readings) + sum(len(key) + ITEM_BYTES for key, _ in (*promises, *retired))
+            size = len(readings)
+            for key, _ in (*promises, *retired):
+                size += len(key) + ITEM_BYTES
             if done and size > page.left:
                 return done, b""
             page.left -= size
-            page.promise(partition, promises)
+            if promises:
+                page.promise(partition, promises)
             is_same = False
             # Watermarks go with all keys: the receiver may have got others since its digest.
             if root and not after and not readings:
                 looked += to_look_at(table, partition)
                 is_same = root == root_of(table, partition)
                 self.same += is_same
-            if not is_same:
+            if not table.size_of(partition):
+                after = b""
+            elif not is_same:
                 sums = message.sums[done] if done < len(message.sums) and not readings else b""
                 remaining, after = _behind(table.partition(partition), after)
                 complete, after = page.fill(_different(table, partition, sums, remaining), after)
