@@ -16,7 +16,7 @@ from chaos.clients.ordered.client import FIRST_ORDERED, OrderedClient, Sending
 from chaos.clients.ordered.keys import Piece
 from chaos.clients.redis.client import SCRIPT, TRANSACTION
 from chaos.clients.redis.link import Command, ErrorReply, RedisLink
-from chaos.clients.redis.subscriber import PING_S, SILENT_S
+from chaos.clients.redis.subscriber import PING_S, SILENT_S, subscribe
 from cluster.config.redis_ports import PortKind
 from cluster.errors import ClusterError, Unavailable
 
@@ -150,10 +150,7 @@ class EventSubscriber:
         first = FIRST_ORDERED if self._link.port is PortKind.ORDERED else 0
         prefix = f"__keyspace@{self._database - first}__:{STAMP}"
         pattern = self._rng.choice((f"{prefix}*", f"__keyspace*:{STAMP}*", WIDE_PATTERN))
-        (answer,) = await self._link.ask([["PSUBSCRIBE", pattern]], 2 * SILENT_S)
-        if isinstance(answer, ErrorReply) and answer.text.startswith("OOM "):
-            raise Unavailable(answer.text)  # it tries again; at rest, it has to hear the events
-        assert answer == ["psubscribe", pattern, 1], answer
+        await subscribe(self._link, "PSUBSCRIBE", pattern, 2 * SILENT_S)
         self.own = subscription = EventSubscription(client=self._name, since_s=self._now_s())
         self._history.subscriptions.append(subscription)
         try:

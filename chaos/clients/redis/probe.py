@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from chaos.clients.redis.link import Command, RedisLink
 from chaos.clients.redis.stream import RESP_PORT
+from chaos.clients.redis.subscriber import subscribe
 from cluster.errors import ClusterError
 
 TIMEOUT_S: Final = 5.0
@@ -36,7 +37,7 @@ async def fault_at(node: str, link: RedisLink, subscriber: RedisLink) -> str:
     try:
         await link.open(node)
         await subscriber.open(node)
-        await subscriber.ask([["SUBSCRIBE", key]], TIMEOUT_S)
+        await subscribe(subscriber, "SUBSCRIBE", key, TIMEOUT_S)
         answers = await link.ask([command for command, _ in dialogue], TIMEOUT_S)
         for (command, wanted), answer in zip(dialogue, answers, strict=True):
             if answer != wanted:

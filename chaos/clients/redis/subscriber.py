@@ -7,14 +7,26 @@ import trio
 
 from chaos.checkers.channels import CUT_OFF_S, Subscription
 from chaos.clients.recorder import Recorder
-from chaos.clients.redis.link import RedisLink
-from cluster.errors import ClusterError
+from chaos.clients.redis.link import ErrorReply, RedisLink
+from cluster.errors import ClusterError, Unavailable
 
 CHANNEL: Final = "news"
 PING_S: Final = 1.0
 """How long a subscriber waits for a message before it asks whether its connection still works."""
 SILENT_S: Final = 8.0
 """How long it waits for an answer: longer than most faults last, so that it sees their effect."""
+
+
+async def subscribe(link: RedisLink, verb: str, channel: str, timeout_s: float) -> None:
+    """Send the first SUBSCRIBE or PSUBSCRIBE of a connection.
+
+    Raises:
+        ClusterError: the connection has ended, or the node has no memory for the subscription.
+    """
+    (answer,) = await link.ask([[verb, channel]], timeout_s)
+    if isinstance(answer, ErrorReply) and answer.text.startswith("OOM "):
+        raise Unavailable(answer.text)
+    assert answer == [verb.lower(), channel, 1], answer
 
 
 class Subscriber:
@@ -36,11 +48,9 @@ class Subscriber:
     async def listen(self, stopping: trio.Event) -> None:
         """Listen until the event is set, and then until it is seen what became of each message."""
         while not stopping.is_set():
-            with suppress(ClusterError):  # the connection has ended, which is always allowed
+            with suppress(ClusterError):  # a node may always refuse or disconnect a subscriber
                 await self._link.open()
-                (answer,) = await self._link.ask([self._command], SILENT_S)
-                verb, channel = self._command
-                assert answer == [verb.lower(), channel, 1], answer
+                await subscribe(self._link, *self._command, SILENT_S)
                 subscription = Subscription(client=self._name, since_s=self._recorder.now_s())
                 self._recorder.subscriptions.append(subscription)
                 await self._hear(subscription, stopping)
