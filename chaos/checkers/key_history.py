@@ -59,6 +59,16 @@ def is_of_register(stamp: str) -> bool:
     return stamp >= _BALLOT
 
 
+def first_end_s(one: Operation, clock_error_s: float) -> float:
+    """Return the earliest time at which the TTL that an operation gives can run out."""
+    return math.inf if one.ttl_s is None else one.invoke_s + one.ttl_s - clock_error_s
+
+
+def may_change_expiry(one: Operation, clock_error_s: float) -> bool:
+    """Whether an operation may have found a value: it reports none if its own TTL has passed."""
+    return one.found is not False or first_end_s(one, clock_error_s) <= one.complete_s
+
+
 @attrs.define(eq=False)
 class KeyHistory:
     """The operations of one key, in order of invocation."""
@@ -81,6 +91,8 @@ class KeyHistory:
     """By the number of a possible set, the highest version that its value can have had."""
     _mortal: list[Operation] = attrs.field(init=False)
     """Sets that may have taken effect and whose value may expire."""
+    _absent_from_s: float = attrs.field(init=False)
+    """The earliest time at which a value can have been deleted or have expired."""
     _deleted_from: list[float] = attrs.field(init=False)
     _deleted_up_to: list[str] = attrs.field(init=False)
     """For each delete, the highest version among the deletes invoked up to it."""
@@ -90,7 +102,9 @@ class KeyHistory:
         self.sets = {one.value: one for one in self.operations if one.action is Action.SET}
         self.deletes = [one for one in possible if one.action is Action.DELETE]
         self.touches = [
-            one for one in possible if one.action in LIFE and self._may_change_expiry(one)
+            one
+            for one in possible
+            if one.action in LIFE and may_change_expiry(one, self.clock_error_s)
         ]
         self._expires = [one for one in self.touches if one.action is Action.EXPIRE]
         self._possible_sets = [one for one in reversed(possible) if one.action is Action.SET]
@@ -100,6 +114,8 @@ class KeyHistory:
         ]
         self._highest_stamps = self._highest_versions()
         self._deleted_from = [one.invoke_s for one in self.deletes]
+        ends_s = (first_end_s(one, self.clock_error_s) for one in (*self._mortal, *self._expires))
+        self._absent_from_s = min((*self._deleted_from, *ends_s), default=math.inf)
         stamps = (one.stamp or UNKNOWN_STAMP for one in self.deletes)
         self._deleted_up_to = list(accumulate(stamps, max))
 
@@ -116,7 +132,7 @@ class KeyHistory:
     def may_be_forgotten(self, earlier: Operation, later: Operation) -> bool:
         """Whether all owners may have purged the key between two operations."""
         is_long = later.complete_s - earlier.complete_s > FORGOTTEN_S
-        return is_long and is_of_register(earlier.stamp) and bool(self.deletes or self._mortal)
+        return is_long and is_of_register(earlier.stamp) and self._absent_from_s < later.complete_s
 
     def highest_of(self, read: Operation) -> str:
         """Return the highest version that the value answered by a read can have had."""
@@ -205,13 +221,13 @@ class KeyHistory:
         for one in (write, *expires):
             if one.effect_end_s < final_s:
                 continue  # a later expire replaced this expiry
-            first_s = self._first_end_s(one)
+            first_s = first_end_s(one, self.clock_error_s)
             last_s = self._last_end_s(one)
             for touch in touches:
                 if touch.effect_end_s > one.invoke_s:
                     last_s = max(last_s, self._last_end_s(touch))
                     if touch.number in certain and touch.invoke_s > one.effect_end_s:
-                        first_s = max(first_s, self._first_end_s(touch))
+                        first_s = max(first_s, first_end_s(touch, self.clock_error_s))
             yield first_s, last_s
 
     def _touches_of(self, write: Operation, read: Operation) -> list[Operation]:
@@ -242,14 +258,8 @@ class KeyHistory:
         is_alone = weight_of(earlier) == ONE_OWNER
         return meets(earlier, later) and (not is_alone or self.outlives(earlier, later))
 
-    def _first_end_s(self, one: Operation) -> float:
-        return math.inf if one.ttl_s is None else one.invoke_s + one.ttl_s - self.clock_error_s
-
     def _last_end_s(self, one: Operation) -> float:
         return math.inf if one.ttl_s is None else one.effect_end_s + one.ttl_s + self.clock_error_s
-
-    def _may_change_expiry(self, one: Operation) -> bool:
-        return one.found is not False or self._first_end_s(one) <= one.complete_s
 
 
 def histories(

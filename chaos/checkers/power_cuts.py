@@ -11,7 +11,8 @@ judged as always. But a session that has seen a lost write gets a miss at ONE in
 value.
 
 An expire gives a value a new version, which can be lost like a write. A near cache or a single
-owner may still return that version after the crash. Such a read is judged by its value alone.
+owner may still return that version after the crash. Such a read is judged as if it had returned the
+previous version of the same value, so it still counts as older than any newer value.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -112,13 +113,15 @@ def _choices(operations: Sequence[Operation], doubt: Doubt) -> Iterator[list[Ope
         writes.sort(key=lambda one: one.stamp)
     else:
         writes.sort(key=lambda one: one.complete_s)
-    lost_versions = _lost_versions(operations, doubt)
+    previous = _previous_versions(operations, doubt)
     for gone in _lost_writes(writes, _likeliest(operations, writes, doubt)):
         lost = {one.number for one in gone}
         lost_values = {one.value for one in gone} - {None}
         has_lost_delete = any(one.action is Action.DELETE for one in gone)
         clients_ahead = {
-            one.client for one in operations if doubt.covers(one) or one.value in lost_values
+            one.client
+            for one in operations
+            if doubt.covers(one) or one.value in lost_values or one.number in previous
         }
         choice = []
         for one in operations:
@@ -131,22 +134,32 @@ def _choices(operations: Sequence[Operation], doubt: Doubt) -> Iterator[list[Ope
             )
             may_show_loss = may_miss if one.value is None else one.value in lost_values
             if not (_is_weak_read(one) and may_show_loss):
-                choice.append(attrs.evolve(one, stamp="") if one.stamp in lost_versions else one)
+                choice.append(previous.get(one.number, one))
         yield choice
 
 
-def _lost_versions(operations: Sequence[Operation], doubt: Doubt) -> set[str]:
-    """Return the versions that an expire within the span may have created and the crash lost."""
+def _previous_versions(operations: Sequence[Operation], doubt: Doubt) -> dict[int, Operation]:
+    """Return, by number, the weak reads that may show a lost expire, with the version before it.
+
+    That is the highest version of the value that was confirmed by then, or else its lowest one.
+    """
     expires = (one for one in operations if one.action is Action.EXPIRE and doubt.covers(one))
     if all(one.outcome is OperationOutcome.FAILED or one.found is False for one in expires):
-        return set()
-    values = {one.value for one in operations if one.invoke_s < doubt.until_s} - {None}
+        return {}
     confirmed = {
         one.stamp
         for one in operations
         if one.is_write or not (doubt.covers(one) or _is_weak_read(one))
     }
-    return {one.stamp for one in operations if one.value in values} - confirmed
+    reads = {}
+    for value in {one.value for one in operations if one.invoke_s < doubt.until_s} - {None}:
+        stamped = [one for one in operations if one.value == value and one.stamp]
+        for read in (one for one in stamped if one.stamp not in confirmed):
+            earlier = {one.stamp for one in stamped if one.invoke_s < read.complete_s}
+            below = (stamp for stamp in earlier & confirmed if stamp < read.stamp)
+            lowest = min(one.stamp for one in stamped)
+            reads[read.number] = attrs.evolve(read, stamp=max(below, default=lowest))
+    return reads
 
 
 def _lost_writes(writes: Sequence[Operation], likeliest: int) -> Iterator[Sequence[Operation]]:

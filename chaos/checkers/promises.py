@@ -143,7 +143,7 @@ def _found(
     yield from linearizability.check(atomic, clock_error_s=clock_error_s)
     yield from fencing.check(operations)
     yield from watches.check(operations)
-    yield from own_writes.check(operations)
+    yield from own_writes.check(operations, clock_error_s)
     by_key = histories(simple, clock_error_s, restarts_s)
     timed = [violation for check in _TIMED for history in by_key for violation in check(history)]
     yield from timed

@@ -28,6 +28,7 @@ from collections.abc import Sequence
 
 import attrs
 
+from chaos.checkers.key_history import first_end_s, may_change_expiry
 from chaos.checkers.levels import LINEARIZABLE_LEVEL, ONE_OWNER, share_of
 from chaos.checkers.linearizable.held import ABSENT, HeldValue
 from chaos.history.counter_values import is_countable, recurs, sum_of
@@ -208,8 +209,8 @@ def _may_have_set_expiry(one: Operation, clock_error_s: float) -> bool:
     """Whether a touch or expire may have changed an expiry, though no answer proves that."""
     if one.action not in LIFE:
         return False
-    if one.found is False:  # also the answer if the expiry that it gave has passed meanwhile
-        return _earliest_s(one, clock_error_s) <= one.complete_s
+    if one.found is False:
+        return may_change_expiry(one, clock_error_s)
     return not _makes_step(one)
 
 
@@ -256,7 +257,7 @@ def _add_expiries(steps: Sequence[SearchStep], clock_error_s: float) -> None:
             step.expiry = Expiry.SETS
         if step.amount:  # the search takes equal unknown increments as interchangeable
             one = first_of_kind.setdefault((one.amount, one.ttl_s), one)
-        earliest_s = _earliest_s(one, clock_error_s)
+        earliest_s = first_end_s(one, clock_error_s)
         if earliest_s <= last_s:
             step.earliest_s = earliest_s
     can_expire = any(step.is_mortal for step in giving if step.operation.action is not Action.TOUCH)
@@ -267,7 +268,3 @@ def _add_expiries(steps: Sequence[SearchStep], clock_error_s: float) -> None:
             step.earliest_s = math.inf
     for step in steps:
         step.clock_error_s = clock_error_s
-
-
-def _earliest_s(one: Operation, clock_error_s: float) -> float:
-    return math.inf if one.ttl_s is None else one.invoke_s + one.ttl_s - clock_error_s

@@ -51,15 +51,18 @@ def check(history: KeyHistory) -> list[Violation]:
 def _missed(history: KeyHistory) -> Iterator[tuple[Operation, Operation]]:
     """Yield the last write of a key, if alone and at ONE, with each final read that missed it."""
     writes = [one for one in history.operations if one.is_write]
-    if not writes or history.is_mortal or weight_of(writes[-1]) != ONE_OWNER:
+    if not writes or weight_of(writes[-1]) != ONE_OWNER:
         return
     last = writes[-1]
-    if any(one.effect_end_s + ALONE_S > last.invoke_s for one in writes[:-1]):
+    rivals = writes[:-1] + (history.touches if history.is_mortal else [])
+    if any(one.effect_end_s + ALONE_S > last.invoke_s for one in rivals):
         return
     for read in history.operations:
         is_final = _share_of_final_read(read) == EVERY_OWNER and read.outcome is OperationOutcome.OK
         is_later = read.invoke_s > last.complete_s  # clients may go on during the final reads
-        if is_final and is_later and read.value != last.value and history.outlives(last, read):
+        has_expired = read.value is None and history.may_have_ended(last, read)
+        is_missed = read.value != last.value and not has_expired
+        if is_final and is_later and is_missed and history.outlives(last, read):
             yield last, read
 
 

@@ -11,7 +11,7 @@ import pytest
 from chaos.checkers.power_cuts import Doubt
 from chaos.checkers.promises import check_history
 from chaos.history.operations import History
-from chaos.history.violation import FENCING, NEAR_READS, NO_INVENTED_VALUE
+from chaos.history.violation import FENCING, NEAR_READS, NO_INVENTED_VALUE, SESSION_GUARANTEES
 from tests.chaos.checkers.kit.histories import Maker, kinds
 
 CUT = Doubt(9.0, 10.0)  # the span, in seconds, whose writes a power cut may have lost
@@ -154,3 +154,36 @@ def test_a_near_cache_may_return_the_version_of_a_lost_expire(value, stamp, expe
 
 def test_an_expire_from_before_the_span_keeps_its_version():
     assert violated(expired_before_the_cut(expire_at=(5, 6)), CUT) == [NEAR_READS]
+
+
+@pytest.mark.parametrize("known_stamp", ["20", ""], ids=["stamped write", "Redis write"])
+def test_the_version_of_a_lost_expire_is_still_older_than_a_newer_value(known_stamp):
+    make = Maker()
+    make.set("c1", "old", (1, 2), known_stamp)
+    make.add("expire", "c1", (9.5, 9.6), ttl_s=100, found=True)
+    make.set("c1", "new", (20, 21), "30")
+    make.get("c2", "new", (22, 23), "30")
+    make.get("c2", "old", (24, 25), "21", level="ONE")
+    assert violated(make, CUT) == [SESSION_GUARANTEES]
+
+
+def test_the_version_of_a_lost_expire_is_not_older_than_that_of_a_saved_one():
+    make = Maker()
+    make.set("c1", "value", (1, 2), "20")
+    make.add("expire", "c1", (3, 4), ttl_s=100, found=True)
+    make.get("c2", "value", (5, 6), "21")
+    make.add("expire", "c1", (9.5, 9.6), ttl_s=100, found=True)
+    make.get("c2", "value", (10.1, 10.11), "22", near_s=0.3)
+    make.get("c2", "value", (20, 21), "21", near_s=0.3)
+    assert violated(make, CUT) == []
+
+
+@pytest.mark.parametrize(("stamp", "is_excused"), [("21", True), ("20", False)])
+def test_a_session_that_saw_a_lost_expire_may_get_a_miss_at_one(stamp, is_excused):
+    make = Maker()
+    make.set("c1", "value", (1, 2), "20")
+    make.add("expire", "c1", (9.5, 9.6), ttl_s=100, found=True)
+    make.get("c2", "value", (11, 12), stamp, level="ONE")
+    make.get("c3", "value", (20, 21), "20")
+    make.get("c2", None, (22, 23), level="ONE")
+    assert (violated(make, CUT) == []) is is_excused

@@ -16,11 +16,13 @@ from chaos.history.violation import (
     LIVENESS,
     PLANNED_SHARES,
     REGULAR_READS,
+    SESSION_GUARANTEES,
 )
 from chaos.swarm.outage import LATE, NEVER, Outage, play_outage
 from cluster.services.journal.memory_files import _File
 from tests.chaos.planted import disk_bugs as bugs
-from tests.chaos.scripted.kit import attempt, client_at, during, shows
+from tests.chaos.planted.bugs import sessions_that_forget
+from tests.chaos.scripted.kit import NO_REPAIR, attempt, client_at, during, lose, shows
 
 pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
 
@@ -123,3 +125,21 @@ async def test_clients_of_a_clone_delete_a_key(world):
         await world.sleep(3)
     async with world.client() as client:
         await client.get("key")
+
+
+@shows_on_disks({sessions_that_forget: SESSION_GUARANTEES}, no_read_repair=True, **NO_REPAIR)
+async def test_a_session_reads_a_replaced_value_whose_expire_was_in_doubt(world):
+    async with world.client(level="ONE") as reader, world.client() as writer:
+        await write(world, "old")
+        await world.sleep(2 * SAVED_S)
+        await writer.expire("key", 3500)
+        await world.outage()
+        await world.sleep(8)
+        await writer.expire("key", 3400, level="ALL")  # a version that only a weak read will show
+        lose(world, "ReplicaWrite", "*", "n3")
+        async with client_at(world, "n1") as other:
+            await other.set("key", "new")
+        await reader.get("key", level="QUORUM")
+        world.partition([reader.name, "n3"], ["n1", "n2"])
+        await world.sleep(4)
+        await attempt(reader.get, "key")

@@ -6,6 +6,7 @@ that property as violated. Without a bug, they have to report nothing.
 
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -21,6 +22,7 @@ from chaos.clients.redis.client import (
 )
 from chaos.clients.redis.subscriber import Subscriber
 from chaos.history import violation
+from cluster.gateway.access.buffer_limit import KeptBytes
 from tests.chaos.planted import redis_bugs as bugs
 from tests.chaos.scripted.kit import NO_REPAIR, REDIS, attempt, client_at, lose, shows, under_way
 
@@ -150,6 +152,46 @@ async def test_a_client_deletes_a_key_that_only_its_node_still_has(world):
         await client.get("key")
 
 
+KEYS = [f"key{number}" for number in range(8)]
+"""Enough keys that other nodes coordinate the writes of some."""
+shows_forgotten_writes = shows(
+    {bugs.own_replica_forgets_writes: violation.SESSION_GUARANTEES},
+    read_consistency="ONE",
+    **REDIS,
+    **NO_REPAIR,
+)
+
+
+@asynccontextmanager
+async def n3_misses_writes(world):
+    """Yield a Python client of n1, and a Redis client of n3."""
+    async with client_at(world, "n1") as other, redis_at(world, "n3") as client:
+        lose(world, "ReplicaWrite", "n*", "n3")
+        lose(world, "RegisterAccept", "n*", "n3")
+        yield other, client
+
+
+@shows_forgotten_writes
+async def test_a_client_keeps_a_ttl_that_is_far_from_over(world):
+    async with n3_misses_writes(world) as (other, client):
+        for key in KEYS:
+            await other.set(key, other.new_value(), 3600)
+            await client.update(key, client.new_value, 3600)
+            await client.get(key)
+
+
+@shows_forgotten_writes
+async def test_a_client_increments_a_counter_whose_ttl_was_removed(world):
+    async with n3_misses_writes(world) as (other, client):
+        for key in KEYS:
+            await other.incr(key, ttl_s=2)
+            await other.expire(key, None, level="LINEARIZABLE")
+        await world.sleep(3)
+        for key in KEYS:
+            await client.incr(key)
+            await client.get(key)
+
+
 LITTLE_ROOM = {"client_memory_max_bytes": 5_000, **REDIS}
 """One watched key fits, or a transaction of six small commands."""
 
@@ -170,3 +212,12 @@ async def test_a_watch_makes_room_for_a_transaction_that_writes_its_key(world):
         under_way(watcher.add, "key", "watched", for_s=WATCHING_S / 2),
     ):
         await other.set_many({"key": "first", "other": "second"})
+
+
+@shows({}, **REDIS)
+async def test_a_subscriber_tries_again_if_its_node_has_no_memory(world):
+    room = iter([False])
+    with patch.object(KeptBytes, "make_room", lambda *_: next(room, True)):
+        async with subscriber_at(world, "n1"):
+            assert not list(room)
+            assert len(world._recorder.subscriptions) == 1

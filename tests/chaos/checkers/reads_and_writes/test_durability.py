@@ -109,3 +109,32 @@ def test_a_final_read_need_not_show_a_later_write_at_one():
     make.get("c2", "early", (30, 31), "0001", level="ALL", final=True)
     make.set("c1", "late", (32, 33), "0002", level="ONE")
     assert found_by(durability, make.operations) == []
+
+
+@pytest.mark.parametrize(
+    ("ttl_s", "value", "is_lost"),
+    [(None, None, True), (3600, None, True), (5, None, False), (5, "early", True)],
+)
+def test_a_last_write_at_one_is_excused_only_by_its_own_expiry(ttl_s, value, is_lost):
+    make = Maker()
+    make.set("c1", "early", (0, 1), "8001", level="LINEARIZABLE", ttl_s=3600)
+    make.set("c2", "late", (30, 31), "0002", level="ONE", ttl_s=ttl_s)
+    make.get("c3", value, (50, 51), "8001" if value else "", level="ALL", final=True)
+    assert ([2, 3] in [numbers(one) for one in check(make)]) is is_lost
+
+
+def test_a_later_expire_may_renew_the_value_before_a_write_at_one():
+    make = Maker()
+    make.set("c1", "early", (0, 1), "0001")
+    make.set("c2", "late", (30, 31), "0002", level="ONE")
+    make.add("expire", "c1", (32, 33), ttl_s=3600, found=True, level="LINEARIZABLE")
+    make.get("c3", "early", (50, 51), "8001", level="ALL", final=True)
+    assert check(make) == []
+
+
+@pytest.mark.parametrize(("ttl_s", "is_lost"), [(5, False), (3600, True)])
+def test_versions_start_again_only_if_a_register_can_have_expired(ttl_s, is_lost):
+    make = Maker()
+    make.set("c1", "early", (0, 1), "8001", level="LINEARIZABLE", ttl_s=ttl_s)
+    make.set("c2", "late", (100, 101), "0002")
+    assert kinds(check(make)) == ([DURABILITY] if is_lost else [])
