@@ -48,6 +48,8 @@ _TASK_QUEUE_PREFIXES: Final = (
     b"huey.redis.",
     b"bull:",
 )
+_DJANGO_KEY: Final = re.compile(rb"[^:]*:\d+:")
+"""Django's keys begin with `KEY_PREFIX` and a version."""
 _NEEDS_ORDER: Final = "needs an ordered database: import with --database 16, or --ordered"
 MEMBER_BYTES: Final = 1024
 """Guessed size of a member, by which the values are divided that Redis has to hold ready."""
@@ -178,6 +180,11 @@ class RedisCopy:
         is_ordered = self._target in ORDERED
         if not is_ordered and key.startswith(_TASK_QUEUE_PREFIXES):
             self.advice.add(f"the task queue in database {self._database} {_NEEDS_ORDER}")
+        if self._target and not is_ordered and _DJANGO_KEY.match(key):
+            self.advice.add(
+                f"only Redis clients find these keys in database {self._target}: for HyperCache's "
+                f"Django backend, end the URL with /{self._database} and add --database 0"
+            )
         bytes_max = LONG_KEY_BYTES_MAX if is_ordered else KEY_BYTES_MAX
         size = len(key if is_ordered else name)
         if size > bytes_max or not name:

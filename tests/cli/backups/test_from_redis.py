@@ -299,3 +299,16 @@ async def test_a_url_in_the_wrong_place_does_not_show_its_password(line):
         said = str(error)
     assert "@old" in said
     assert "sesame" not in said
+
+
+@pytest.mark.slow
+@virtual()
+async def test_an_import_says_how_django_can_find_the_keys_of_a_numbered_database(monkeypatch):
+    Redis(monkeypatch, {1: {b":1:k": (b"string", b"value", -1)}})
+    async with memory_cluster(1) as cluster, cluster.client() as cache:
+        ran = await run(cluster, "import", f"{URL}/1")
+        assert (ran.code, "--database 0" in ran.err) == (0, True)
+        assert not await cache.exists(":1:k")
+        ran = await run(cluster, "import", f"{URL}/1", "--database", "0")
+        assert (ran.code, ran.err) == (0, "")
+        assert await cache.exists(":1:k")
