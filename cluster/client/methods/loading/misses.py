@@ -50,20 +50,34 @@ class Miss:
     latency_s: float = 0.0
 
     async def store(self, body: bytes, ttl_s: float | None, timeout_s: float | None = None) -> bool:
-        """Store a value if the key still has this state; returns whether it had."""
+        """Store a value if the key still has this state; returns whether it had.
+
+        After a timeout or a cancellation, a paused node may still store the value, and its TTL
+        would start only then. Ending the claim prevents that, even if another caller made it.
+        """
         kind = AtomicKind.ADD if self.record is None else AtomicKind.REPLACE
-        stamp, _ = await self._calls._decide(
-            self._key, kind, body=body, condition=self._condition, ttl=ttl_s, timeout=timeout_s
-        )
+        try:
+            stamp, _ = await self._calls._decide(
+                self._key, kind, body=body, condition=self._condition, ttl=ttl_s, timeout=timeout_s
+            )
+        except BaseException as error:
+            is_refused = isinstance(error, ClusterError) and error.executed is False
+            is_claim = self.record is not None and not has_value(self.record)
+            if is_claim and ttl_s is not None and not is_refused:
+                await self._calls._driver.finish(self._delete, ABANDON_WAIT_S)
+            raise
         return bool(stamp)
 
     async def abandon(self, *, deletes_old: bool = False) -> None:
         """End this caller's claim, and optionally the old value: there is no value to store."""
         if self.has_claimed or (deletes_old and has_value(self.record)):
-            with suppress(ClusterError):  # then the next caller uses the claim, or it expires
-                await self._calls._decide(
-                    self._key, AtomicKind.DELETE, condition=self._condition, timeout=ABANDON_WAIT_S
-                )
+            await self._delete()
+
+    async def _delete(self) -> None:
+        with suppress(ClusterError):  # then the next caller uses the claim, or it expires
+            await self._calls._decide(
+                self._key, AtomicKind.DELETE, condition=self._condition, timeout=ABANDON_WAIT_S
+            )
 
     @property
     def _condition(self) -> bytes:
