@@ -92,6 +92,7 @@ class BaseNearCache(ABC, Generic[S]):
         rest_every: int,
     ) -> None:
         self._near = near
+        self.is_shared: Final = bool(near.shared)
         self._driver = driver
         self._decode = decode
         self._now = now

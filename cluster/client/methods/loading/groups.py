@@ -73,12 +73,26 @@ class Groups:
         """The claims of members that have just joined, until their loads take them."""
 
     async def read_nearby(self, member: Loading) -> Any:
-        """Return a known member's fresh value from the near cache, else `MISSED`."""
-        joined = self._joined.get(member.encoded)
-        if joined is None or self._calls._near is None:
+        """Return a member's fresh value from the near cache, else `MISSED`.
+
+        A shared cache also has the memberships of other clients. Its entries differ in age, so the
+        value may still be the one that was deleted when the member joined. Its stamp shows that.
+        """
+        near = self._calls._near
+        known, joined_at = self._joined.get(member.encoded, (None, b""))
+        if near is None or not (known or near.is_shared):
             return MISSED
-        is_current = await self._stored.read_nearby(self._request(member)) == joined[0]
-        return await self._stored.read_nearby(member) if is_current else MISSED
+        token = await self._stored.read_nearby(self._request(member))
+        if token is MISSED or not (token == known or near.is_shared):
+            return MISSED
+        if token != known:
+            membership = token
+            if suffix := _membership_suffix(token, member):
+                membership = await self._stored.read_nearby(self._request(member, suffix))
+            if membership is MISSED:
+                return MISSED
+            joined_at = self._remember(member, token, membership)
+        return await self._stored.read_nearby(member, joined_at)
 
     async def read(self, member: Loading) -> tuple[Loading, StoredValue | None]:
         """Join the group if necessary, and read a member's value; raises `ClusterError`.
@@ -96,18 +110,23 @@ class Groups:
         elif (token := current.value) == known and found and found.is_fresh:
             return first, found
         membership = token
-        if not token.endswith(_digest(member.encoded)):
-            suffix = ":" + _digest(token + member.encoded).hex()
+        if suffix := _membership_suffix(token, member):
             request = self._request(member, suffix, has_value=found is not None)
             is_new = token != known and (known is not None or found is None)
             membership = await self._load(attrs.evolve(request, expects_miss=is_new))
         member = attrs.evolve(member, joined_at=membership[:STAMP_BYTES])
         is_claimed = member.encoded in self.claims
         (found,) = [None] if is_claimed else await self._stored.read_together(member)
+        self._remember(member, token, membership)
+        return member, found
+
+    def _remember(self, member: Loading, token: bytes, membership: bytes) -> bytes:
+        """Note that a member has joined under a token, and return the stamp at which it did."""
         if len(self._joined) >= MEMBERS_REMEMBERED:
             self._joined.clear()
-        self._joined[member.encoded] = token, member.joined_at
-        return member, found
+        joined_at = membership[:STAMP_BYTES]
+        self._joined[member.encoded] = token, joined_at
+        return joined_at
 
     async def _claim(self, key: bytes) -> bytes | None:
         """Return the stamp of a new claim; None if the key has a value or another claim."""
@@ -158,6 +177,12 @@ class Groups:
             refresher=prolong,
             needs_cluster=True,
         )
+
+
+def _membership_suffix(token: bytes, member: Loading) -> str:
+    """Return what a membership key adds to the group key; empty if the token names the member."""
+    is_first = token.endswith(_digest(member.encoded))
+    return "" if is_first else ":" + _digest(token + member.encoded).hex()
 
 
 def _digest(data: bytes) -> bytes:

@@ -1,6 +1,5 @@
 """The cluster as loads use it: its errors are counted, and reach only callers that want them."""
 
-from functools import partial
 from typing import TYPE_CHECKING, Any, AnyStr, Final
 
 import attrs
@@ -57,14 +56,19 @@ class StoredValues:
         self._warned: Final = set[str]()
         self._refused: Final = set[bytes]()
 
-    async def read_nearby(self, wanted: Loading) -> Any:
-        """Return the value if it is fresh and in the near cache, else `MISSED`."""
+    async def read_nearby(self, wanted: Loading, joined_at: bytes = b"") -> Any:
+        """Return the near cache's value if it is fresh and not below `joined_at`, else `MISSED`."""
         calls = self._calls
         near = calls._near
         if near is None:
             return MISSED
         codec = wanted.codec or _PLAIN
-        decode = partial(codec.decode, calls._values)
+
+        def decode(record: bytes) -> Any:
+            if stamp_of(record) < joined_at:
+                raise InvalidValue("the value is older than its invalidation group")
+            return codec.decode(calls._values, record)
+
         key = calls._prefix + wanted.encoded
         if near.is_upkeep_due(key):
             await near.upkeep(min(calls._timeout_s, wanted.wait_s))
