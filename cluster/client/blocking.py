@@ -50,7 +50,7 @@ from cluster.client.methods.arguments import (
 from cluster.client.methods.cache import LOCK_TTL_S, WAIT_S, WATCH_EVERY_S
 from cluster.client.methods.lock import Lock, LockBlock
 from cluster.client.near.options import Near
-from cluster.client.values import ConsistencyOrName, Duration, Key
+from cluster.client.values import OMITTED, ConsistencyOrName, Duration, Key
 from cluster.core.membership.home import Home
 from cluster.errors import InvalidValue
 from cluster.net.tcp import dns_threads
@@ -249,7 +249,7 @@ class Cache:
         self,
         key: Key,
         loader: Callable[[], T],
-        ttl: Duration | None = None,
+        ttl: Duration | None = OMITTED,
         stale: Duration = 0.0,
         *,
         timeout: Duration = WAIT_S,

@@ -233,6 +233,15 @@ def seconds_of(time: Duration) -> float:
     return seconds
 
 
+class _Omitted:
+    def __repr__(self) -> str:
+        return "None"
+
+
+OMITTED: Final[Any] = _Omitted()
+"""The default of a `ttl`. It means None, but shows that the caller did not choose that."""
+
+
 def optional_seconds(time: Duration | None) -> float | None:
     """Like `seconds_of`, for a time that may be None."""
     return None if time is None else seconds_of(time)

@@ -170,6 +170,8 @@ async def test_a_load_whose_timeout_looks_like_a_ttl_is_reported(town):
         return 1
 
     async with town.client("a") as cache:
-        for options, count in (({}, 0), ({"timeout": 300, "ttl": 9}, 0), ({"timeout": 300}, 1)):
+        for options in ({}, {"timeout": 300, "ttl": 9}, {"timeout": 300, "ttl": None}):
             await cache.get_or_load("k", load, **options)
-            assert warnings() == count
+            assert warnings() == 0
+        await cache.get_or_load("k", load, timeout=300)
+        assert warnings() == 1

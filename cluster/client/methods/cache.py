@@ -24,6 +24,7 @@ from cluster.client.methods.lock import Lock, LockBlock, hold
 from cluster.client.methods.lock_line import LockLine, place_key
 from cluster.client.methods.retry_pauses import Waiting
 from cluster.client.values import (
+    OMITTED,
     ConsistencyOrName,
     Duration,
     Key,
@@ -134,7 +135,7 @@ class Cache(AtomicCache):
         self,
         key: Key,
         loader: Callable[[], Awaitable[T]],
-        ttl: Duration | None = None,
+        ttl: Duration | None = OMITTED,
         stale: Duration = 0.0,
         *,
         timeout: Duration = WAIT_S,  # noqa: ASYNC109 - part of the interface
@@ -169,8 +170,9 @@ class Cache(AtomicCache):
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
             InvalidValue: `loader`, `ttl`, `stale` or `timeout` is not allowed.
         """
-        wanted = Loading(key, loader, ttl, stale, strict, check_timeout(timeout))
-        if ttl is None and wanted.wait_s > WAIT_S:
+        chosen_ttl = None if ttl is OMITTED else ttl
+        wanted = Loading(key, loader, chosen_ttl, stale, strict, check_timeout(timeout))
+        if ttl is OMITTED and wanted.wait_s > WAIT_S:
             self._warn_if_meant_as_ttl(timeout)
         value: T = await self._loads.get(wanted)
         return value
