@@ -21,7 +21,8 @@ from typing import Final
 
 import attrs
 
-from chaos.checkers.levels import ONE_OWNER, share_of
+from chaos.checkers.key_history import is_of_register
+from chaos.checkers.levels import ONE_OWNER, share_of, weight_of
 from chaos.history.operations import LIFE, Action, Operation, OperationOutcome
 from chaos.history.violation import NO_INVENTED_VALUE, Violation
 
@@ -141,7 +142,8 @@ def _choices(operations: Sequence[Operation], doubt: Doubt) -> Iterator[list[Ope
 def _previous_versions(operations: Sequence[Operation], doubt: Doubt) -> dict[int, Operation]:
     """Return, by number, the weak reads that may show a lost expire, with the version before it.
 
-    That is the highest version of the value that was confirmed by then, or else its lowest one.
+    That is the highest version of the value that was confirmed by then, or else its lowest one. An
+    atomic expire may overtake writes that a majority lacks, so there the version stays unknown.
     """
     expires = (one for one in operations if one.action is Action.EXPIRE and doubt.covers(one))
     if all(one.outcome is OperationOutcome.FAILED or one.found is False for one in expires):
@@ -151,14 +153,19 @@ def _previous_versions(operations: Sequence[Operation], doubt: Doubt) -> dict[in
         for one in operations
         if one.is_write or not (doubt.covers(one) or _is_weak_read(one))
     }
+    writes = (one for one in operations if one.is_write)
+    may_overtake = any(
+        weight_of(one) <= ONE_OWNER and one.outcome is not OperationOutcome.FAILED for one in writes
+    )
     reads = {}
     for value in {one.value for one in operations if one.invoke_s < doubt.until_s} - {None}:
         stamped = [one for one in operations if one.value == value and one.stamp]
         for read in (one for one in stamped if one.stamp not in confirmed):
             earlier = {one.stamp for one in stamped if one.invoke_s < read.complete_s}
             below = (stamp for stamp in earlier & confirmed if stamp < read.stamp)
-            lowest = min(one.stamp for one in stamped)
-            reads[read.number] = attrs.evolve(read, stamp=max(below, default=lowest))
+            previous = max(below, default=min(one.stamp for one in stamped))
+            is_unknown = may_overtake and is_of_register(read.stamp) != is_of_register(previous)
+            reads[read.number] = attrs.evolve(read, stamp="" if is_unknown else previous)
     return reads
 
 

@@ -187,3 +187,14 @@ def test_a_session_that_saw_a_lost_expire_may_get_a_miss_at_one(stamp, is_excuse
     make.get("c3", "value", (20, 21), "20")
     make.get("c2", None, (22, 23), level="ONE")
     assert (violated(make, CUT) == []) is is_excused
+
+
+@pytest.mark.parametrize(("level", "is_excused"), [("ONE", True), ("QUORUM", False)])
+def test_an_atomic_expire_may_lift_its_value_above_a_write_that_a_majority_lacks(level, is_excused):
+    make = Maker()
+    make.set("c1", "old", (1, 2), "10")
+    make.add("expire", "c1", (9.5, 9.6), ttl_s=100, found=True)
+    make.set("c2", "new", (20, 21), "20", level=level)
+    make.add("expire", "c1", (22, 23), ttl_s=100, found=True, level="LINEARIZABLE")
+    make.get("c2", "old", (24, 25), "8001", level="ONE")
+    assert (violated(make, CUT) == []) is is_excused
