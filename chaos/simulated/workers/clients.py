@@ -17,6 +17,7 @@ import attrs
 import trio
 
 from chaos.simulated.cluster import PORT
+from chaos.simulated.workers.descriptions import key_text, request_text, result_text
 from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import (
     AFTER_REQUEST,
@@ -28,6 +29,7 @@ from chaos.simulated.workers.points import (
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.threads import WorkerThread, block_on, on_loop, wait_at
 from cluster.client import Cache, blocking, caching
+from cluster.client import asyncio as asyncio_client
 from cluster.client import trio as trio_client
 from cluster.client.adapters.location import Location
 from cluster.client.caching.results.codec import ResultCodec
@@ -47,6 +49,7 @@ from cluster.client.machine.operation import (
 from cluster.client.methods import error_log
 from cluster.client.methods.arguments import URL_VARIABLE, CacheSettings, near_cache, near_identity
 from cluster.client.near.shared_table import PlainMemory
+from cluster.core.storage.record import FIXED_EXPIRY
 from cluster.core.telemetry.calls import Call
 from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.core.values import MS_PER_S
@@ -55,6 +58,8 @@ from cluster.errors import WrongContext
 
 PLACEHOLDER: Final = f"simulated.invalid:{PORT}"
 """The address of applications that have none. It is never dialled."""
+SUBJECTS_MAX: Final = 100
+"""How many keys of a batch are searched for conflicts in a failure report."""
 _REPLIES: Final = {
     AtomicOperation: ("AtomicReply",),
     DeleteOperation: ("WriteReply", "ReplicaWriteReply"),
@@ -74,6 +79,7 @@ def simulate_clients(patches: Patches) -> None:
     patches.redirect(blocking.Cache, "_start", _start)
     patches.redirect(blocking.Cache, "_session", _session)
     patches.redirect(blocking, "elsewhere", _only_in_workers)
+    patches.redirect(asyncio_client, "elsewhere", _no_asyncio)
     patches.redirect(Location, "begin_call", _begin_call)
     patches.set(caching._Results, "_codec", _CodecPerProcess())  # noqa: SLF001 - see the module
     patches.set(error_log, "_lines", LogThrottle())
@@ -101,8 +107,12 @@ async def _request(
     reach: Callable[[Point], bool],
     send: Callable[[], Awaitable[object]],
 ) -> None:
+    ttl_ms = getattr(operation, "ttl_ms", 0)
+    ttl_s = ttl_ms / MS_PER_S if ttl_ms < FIXED_EXPIRY else 0.0
     point = attrs.evolve(
         here,
+        call=request_text(name, operation, ttl_s),
+        subjects=tuple(map(key_text, operation.keys[:SUBJECTS_MAX])),
         request=name,
         key=operation.keys[0] if isinstance(operation, _WRITES) else b"",
         replies=next((each for kind, each in _REPLIES.items() if isinstance(operation, kind)), ()),
@@ -116,8 +126,8 @@ async def _request(
     outcome = operation.outcomes[0] if point.key else None
     stamp = outcome[0] if isinstance(outcome, tuple) else outcome
     has_written = isinstance(stamp, bytes) and bool(stamp)
-    ttl_s = getattr(operation, "ttl_ms", 0) / MS_PER_S if has_written else None
-    if reach(attrs.evolve(point, moment=AFTER_REQUEST, ttl_s=ttl_s)):
+    point = attrs.evolve(point, moment=AFTER_REQUEST, result=result_text(operation))
+    if reach(attrs.evolve(point, ttl_s=ttl_s) if has_written else point):
         await trio.lowlevel.cancel_shielded_checkpoint()
 
 
@@ -125,6 +135,13 @@ def _only_in_workers(process: Process, *_: object) -> Exception:
     error = WrongContext(
         "this client needs a worker of its kind: use `await world.run_worker(function)`, with a "
         "plain function for the blocking client"
+    )
+    return process.simulation.refuse(error)
+
+
+def _no_asyncio(process: Process, *_: object) -> Exception:
+    error = WrongContext(
+        "the asyncio client cannot run in a simulated worker: use the trio or the blocking client"
     )
     return process.simulation.refuse(error)
 

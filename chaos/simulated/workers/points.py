@@ -14,10 +14,15 @@ import attrs
 BEFORE_REQUEST: Final = "before a cache request"
 AFTER_REQUEST: Final = "after a cache request"
 BEFORE_QUERY: Final = "before a database query"
+AFTER_QUERY: Final = "after a database query"
 IN_SLEEP: Final = "in a sleep"
 
 NO_PLACE: Final = "the client's own code"
 NOT_THE_USERS: Final = sys.stdlib_module_names | {"actors", "chaos", "cluster", "outcome", "trio"}
+ROOTS: Final = ("unrolled_run", "WorkerThread.run")
+"""The functions below a task and a thread. Frames beyond them belong to pytest or its plugins."""
+PLUMBING: Final = ("django.core.cache.", "django.db.", "django.utils.")
+"""Modules that only pass on the calls of a library, and so are not shown as its line."""
 
 
 @attrs.frozen
@@ -35,6 +40,11 @@ class Point:
         timeout_s: the time until its deadline.
         ttl_s: after a successful write, the TTL that it has set, or 0; otherwise None.
         at_s: the time of the visit.
+        library: the line of an installed package that the application has called, if any.
+        library_source: the text of that line.
+        call: the request or query, with its keys and values.
+        subjects: its keys or tables.
+        result: its outcome, once it has ended.
     """
 
     moment: str
@@ -47,11 +57,20 @@ class Point:
     timeout_s: float = 0.0
     ttl_s: float | None = None
     at_s: float = attrs.field(default=0.0, eq=False)
+    library: str = attrs.field(default="", eq=False)
+    library_source: str = attrs.field(default="", eq=False)
+    call: str = attrs.field(default="", eq=False)
+    subjects: tuple[str, ...] = attrs.field(default=(), eq=False)
+    result: str = attrs.field(default="", eq=False)
 
 
 def is_users(frame: FrameType) -> bool:
     """Whether a frame belongs to the application or to one of its libraries."""
-    return frame.f_globals.get("__name__", "").partition(".")[0] not in NOT_THE_USERS
+    return _module(frame).partition(".")[0] not in NOT_THE_USERS
+
+
+def _module(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__", ""))
 
 
 def format_stack(frames: Iterable[tuple[FrameType, int]]) -> str:
@@ -61,19 +80,32 @@ def format_stack(frames: Iterable[tuple[FrameType, int]]) -> str:
 
 
 def point_here(moment: str) -> Point:
-    """Describe the caller's innermost line of application code, or else of library code."""
-    frames = []
-    for frame, _ in traceback.walk_stack(sys._getframe()):  # noqa: SLF001 - documented
-        if frame.f_code.co_name == "unrolled_run":  # trio's loop, below the current task
+    """Describe the caller's place in the application."""
+    return point_in(moment, traceback.walk_stack(sys._getframe()))  # noqa: SLF001 - documented
+
+
+def point_in(moment: str, stack: Iterable[tuple[FrameType, int]]) -> Point:
+    """Describe the innermost lines of application and library code; the stack starts there."""
+    own, libraries = None, []
+    for frame, line in stack:
+        if frame.f_code.co_qualname in ROOTS:
             break
         if is_users(frame):
-            frames.append(frame)
-    if not frames:
+            if "-packages" not in frame.f_code.co_filename:
+                own = frame, line
+                break
+            libraries.append((frame, line))
+    if own is None and not libraries:
         return Point(moment, NO_PLACE, "")
-    frame = next((each for each in frames if "-packages" not in each.f_code.co_filename), frames[0])
-    file, line = frame.f_code.co_filename, frame.f_lineno
+    inner = next((each for each in libraries if not _module(each[0]).startswith(PLUMBING)), None)
+    library, source = _located(*inner) if inner else ("", "")
+    return Point(moment, *_located(*own or libraries[0]), library=library, library_source=source)
+
+
+def _located(frame: FrameType, line: int) -> tuple[str, str]:
+    file = frame.f_code.co_filename
     name = file.rpartition("-packages" + os.sep)[2].removeprefix(f"{Path.cwd()}{os.sep}")
-    return Point(moment, f"{name}:{line}", linecache.getline(file, line).strip())
+    return f"{name}:{line}", linecache.getline(file, line).strip()
 
 
 def is_importing() -> bool:
