@@ -7,12 +7,14 @@
 * `swarm` runs random fault plans, `table` runs the failure matrix, and `explore` looks for races.
 
 See `docs/chaos/scenarios.md` for how to write a scenario, and `python -m chaos` for the commands.
-Only `chaos.test`, `chaos.world` and the names of the scenarios are public.
+Only the names below, `chaos.world` and the names of the scenarios are public.
 """
 
 from typing import TYPE_CHECKING
 
-__all__ = ["test"]
+from chaos.errors import SimulationWarning
+
+__all__ = ["SimulationWarning", "test"]
 
 if TYPE_CHECKING:
     from chaos.search.pytest_runs import test

@@ -2,7 +2,12 @@
 
 command        `python -m chaos run`
 pytest_runs    `chaos.test`, together with `pytest_plugin`
+fixture_cache  the cache that a simulated test's fixtures use
 findings       replays, shrinks and describes a failure
+timeline       lists the calls and steps of a failed run
 trials         runs one seed
+observer       notes what one run tests
+tally          adds that up, and finds reasons to doubt a pass
 faults         `World.random_faults`
+ttls           the TTLs that those faults aim at
 """

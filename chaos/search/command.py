@@ -13,10 +13,10 @@ import sys
 import tempfile
 from collections.abc import Callable
 from contextlib import closing, redirect_stderr, redirect_stdout
-from functools import partial
+from functools import cache, partial
 from io import StringIO
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import attrs
 from loguru import logger
@@ -33,10 +33,16 @@ from chaos.runner.command import (
 )
 from chaos.runner.scenario import Scenario, load
 from chaos.search.findings import SearchFinding, is_repeatable, shrink
+from chaos.search.tally import Tally
 from chaos.search.trials import SeedTrial, TrialResult, format_faults, parse_faults, play_trial
 from chaos.swarm.pool import Lost, Pool
 from cluster.cli.terminal.quoting import harmless
 from cluster.unix import IS_UNIX
+
+INTERFERED: Final = (
+    "seed {} failed in parallel with others, but passes alone. If runs share a file or a database, "
+    "pass --jobs 1. Otherwise, something outside the simulation decides the result"
+)
 
 
 def add_run_parser(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
@@ -95,11 +101,25 @@ def _run(arguments: argparse.Namespace) -> int:
     run, faults = finding.result.run, finding.result.faults
     if finding.found_with or arguments.faults is not None:
         run = attrs.evolve(run, command=f"{run.command} --faults {format_faults(faults)}")
+    tally, notes = finding.result.tally, [*finding.lines()]
+    has_application = bool(tally.workers or tally.has_random_faults)
+    if finding.result.has_held and tally.error:
+        run = attrs.evolve(run, verdict=Verdict.USAGE, error=tally.error)
+    has_held = run.verdict is Verdict.HELD
+    warnings = [*(tally.doubts() if has_held and has_application else tally.surprises())]
+    if has_held and (has_application or tally.seeds > 1):
+        notes.append(f"tested: {tally.summary()}")
+    if finding.result.has_held and finding.warning:
+        warnings.append(finding.warning)
     if arguments.json:
-        more = {"random_faults": [*map(attrs.asdict, faults)], "replay_warning": finding.warning}
+        more: dict[str, object] = {
+            "random_faults": [*map(attrs.asdict, faults)],
+            "replay_warning": finding.warning,
+        }
+        more |= {"tested": tally.as_json() if run.simulated else None, "warnings": warnings}
         sys.stdout.write(f"{json.dumps(run.as_json() | more, indent=1)}\n")
     else:
-        show(run, arguments.report, finding.lines())
+        show(run, arguments.report, [*notes, *(f"warning: {each}" for each in warnings)])
     if arguments.report is not None:
         from chaos.report.page import write  # noqa: PLC0415 - only where there is a report to write
 
@@ -131,10 +151,19 @@ def _find(arguments: argparse.Namespace) -> SearchFinding:
     arguments.folder = first.run.trace_dir
     pool = _pool(_play_quietly, arguments, jobs=1)
 
+    @cache
     def play(trial: SeedTrial) -> TrialResult:
         [(_, result)] = pool.run(partial(next, iter([trial]), None))
         return _checked(result)
 
+    if _jobs(arguments) > 1 and play(SeedTrial(first.run.seed)).has_held:
+        warning = INTERFERED.format(first.run.seed)
+        if arguments.jobs:
+            return SearchFinding(first, len(first.faults), warning)
+        sys.stderr.write(f"chaos: seed {first.run.seed} passes alone; trying one seed at a time\n")
+        arguments.jobs, arguments.folder = 1, ""
+        finding = _find(arguments)
+        return attrs.evolve(finding, warning=finding.warning or warning)
     finding = shrink(first, play)
     if finding.result is first and first.run.trace_dir:  # its traces must not be overwritten
         return attrs.evolve(finding.confirmed_by(play(SeedTrial(first.run.seed))), result=first)
@@ -142,13 +171,12 @@ def _find(arguments: argparse.Namespace) -> SearchFinding:
 
 
 def _search(arguments: argparse.Namespace) -> TrialResult:
-    """Return the result of the lowest seed that fails, or else of the last seed."""
+    """Return the lowest seed that fails, or else the last one with the tally of all."""
     seeds = range(arguments.seed, arguments.seed + arguments.seeds)
     trials = (SeedTrial(seed, is_final=seed == seeds[-1] or arguments.processes) for seed in seeds)
-    jobs = 1 if arguments.processes else arguments.jobs or os.cpu_count() or 1
-    results = _pool(_play, arguments, jobs).run(partial(next, trials, None))
+    results = _pool(_play, arguments, _jobs(arguments)).run(partial(next, trials, None))
     early: dict[int, TrialResult | str | Lost] = {}
-    held = 0
+    held, tally = 0, Tally()
     with closing(results):
         for seed in seeds:
             while seed not in early:
@@ -156,12 +184,18 @@ def _search(arguments: argparse.Namespace) -> TrialResult:
                 early[trial.seed] = done
             if not (result := _checked(early.pop(seed))).has_held:
                 break
-            held += 1
+            held, tally = held + 1, tally + result.tally
     if held and not arguments.json:
         sys.stdout.write(
             f"seeds that held: {held}; the {'last' if result.has_held else 'next'} one:\n"
         )
-    return result
+    return attrs.evolve(result, tally=tally) if result.has_held else result
+
+
+def _jobs(arguments: argparse.Namespace) -> int:
+    """Return how many seeds run at the same time."""
+    wanted = 1 if arguments.processes else arguments.jobs or os.cpu_count() or 1
+    return min(wanted, arguments.seeds or 1)
 
 
 def _pool(

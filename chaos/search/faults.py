@@ -11,9 +11,9 @@ outlasts a TTL that the worker has set, and replies are lost until the request t
 
 import math
 import random
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable
-from contextlib import asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from contextvars import Context
 from functools import partial
 from typing import Final
@@ -22,12 +22,16 @@ import attrs
 import trio
 
 from chaos.errors import NotPossible, ScenarioError
+from chaos.search.ttls import Ttls
+from chaos.simulated.fast_forward import fast_forward
+from chaos.simulated.workers.descriptions import key_text
 from chaos.simulated.workers.points import (
     AFTER_REQUEST,
     BEFORE_QUERY,
     BEFORE_REQUEST,
     IN_SLEEP,
     Point,
+    point_here,
 )
 from chaos.simulated.world import SimulatedWorld
 from chaos.swarm import kinds as swarm
@@ -35,6 +39,8 @@ from chaos.world.base import UP
 from cluster.environment import random_stream
 
 KINDS: Final = ("pause", "crash", "isolate", "lose_replies", "network", "nodes")
+WORKER_KINDS: Final = ("pause", "crash")
+"""The kinds that affect a worker even if it does not use the cache."""
 THEMES: Final[tuple[tuple[str, tuple[str, ...]], ...]] = (
     ("", ()),
     ("pause", (BEFORE_REQUEST, BEFORE_QUERY, IN_SLEEP)),
@@ -56,8 +62,10 @@ FAULTS_MAX: Final = 12
 """The limit for one block. A fault that outlasts a TTL also counts once per `COUNTED_S`."""
 COUNTED_S: Final = 2.0
 OUTLAST_SHARE: Final = 0.8
-OUTLASTED_S_MAX: Final = 60.0
-"""Longer TTLs and timeouts are not aimed at, since idle nodes cost CPU time too."""
+LOST_S_MAX: Final = 60.0
+"""Longer timeouts are not aimed at, since idle nodes cost CPU time too."""
+EXPIRED_S: Final = 5.0
+"""How long an extended pause continues after the TTL, so that the other workers can act."""
 LATE_S_MAX: Final = 0.05
 RECOVERY_S: Final = 30.0
 RECONNECT_S: Final = 2.0
@@ -65,12 +73,21 @@ RECONNECT_S: Final = 2.0
 
 @attrs.frozen
 class InjectedFault:
-    """A random fault that has struck. Its `id` selects it in a replay of the same seed."""
+    """A random fault that has struck. Its `id` selects it in a replay of the same seed.
+
+    The fields from `place` on, and `source`, are those of its `Point`.
+    """
 
     id: str
     at_s: float
     text: str
     source: str
+    kind: str
+    place: str
+    library: str
+    library_source: str
+    call: str
+    result: str
 
 
 class RandomFaults:
@@ -79,32 +96,74 @@ class RandomFaults:
     Args:
         world: where to inject them.
         only: the ids of the faults that strike; None: they are drawn.
+
+    Attributes:
+        event_numbers: the events of the world that these faults have caused.
+        is_used: whether the scenario has entered a block.
+        ttls: those that clients have set in a block.
+        outlasted_s: the longest TTL for which a pause was extended.
     """
 
     def __init__(self, world: SimulatedWorld, only: Collection[str] | None) -> None:
         self.injected: Final[list[InjectedFault]] = []
+        self.event_numbers: Final = set[int]()
+        self.is_used = False
+        self.ttls: Final = Ttls()
+        self.outlasted_s = 0.0
         self._world: Final = world
         self._only: Final = only
         self._round: Final = (world.seed - 1) // len(THEMES)
         self._main_kind, self._moments = THEMES[world.seed % len(THEMES)]
         self._visits: Final = Counter[tuple[str, ...]]()
         self._hits: Final = Counter[tuple[str, ...]]()
-        self._ttls_s: Final = defaultdict[str, dict[bytes, float]](dict)
-        """For each client, the short-lived keys that it has written, such as its locks."""
+        self._may_extend = False
+        self._struck: Final[list[tuple[str, Point, int]]] = []
+        """For each injected fault: the client, the point, and the number of visits until then."""
+        self._unentered: Final[list[Point]] = []
         self._left = 0
         self._ending = trio.Event()
         self._repairs: Final[list[trio.Event]] = []
         self._needs_recovery = False
         self._is_crashing = False
 
-    @asynccontextmanager
-    async def block(self, kinds: Iterable[str], without: Iterable[str]) -> AsyncIterator[None]:
+    def block(
+        self, kinds: Iterable[str], without: Iterable[str], max_ttl: float | None
+    ) -> AbstractAsyncContextManager[None]:
         """Implement `World.random_faults`."""
         __tracebackhide__ = True
+        if max_ttl is not None and not (type(max_ttl) in (int, float) and max_ttl >= 0):
+            raise ScenarioError(f"random_faults: max_ttl must be 0 or more, not {max_ttl!r:.80}")
+        chosen = _chosen([*kinds], [*without])
+        self._unentered.append(here := point_here(""))
+        return self._block(chosen, max_ttl, here)
+
+    def check_entered(self) -> None:
+        """Raise if the scenario has asked for a block without entering it."""
+        if self._unentered:
+            raise ScenarioError(
+                f"the random faults at {self._unentered[0].place} never started: write "
+                "`async with world.random_faults():`"
+            )
+
+    def with_results(self) -> tuple[InjectedFault, ...]:
+        """After the run, return the faults with the outcomes of the calls that they hit."""
+        points = self._world.supervisor.simulation.points
+        return tuple(
+            _with_result(fault, client, point, points[number:])
+            for fault, (client, point, number) in zip(self.injected, self._struck, strict=True)
+        )
+
+    @asynccontextmanager
+    async def _block(
+        self, kinds: list[str], max_ttl_s: float | None, place: Point
+    ) -> AsyncIterator[None]:
+        __tracebackhide__ = True
+        self._unentered.remove(place)
         simulation, visits = self._world.supervisor.simulation, self._visits.total()
         if simulation.on_point is not None:
             raise NotPossible("random_faults blocks cannot overlap")
-        simulation.on_point = partial(self._visit, _chosen([*kinds], [*without]))
+        simulation.on_point = partial(self._visit, kinds)
+        self.is_used, self._may_extend, self.ttls.max_s = True, True, max_ttl_s
         simulation.start_delay_s = self._start_delay_s
         self._left, self._ending = FAULTS_MAX, trio.Event()
         try:
@@ -129,10 +188,7 @@ class RandomFaults:
             await trio.sleep(RECONNECT_S)
 
     def _visit(self, kinds: list[str], client: str, point: Point) -> bool:
-        if point.ttl_s is not None:
-            self._ttls_s[client].pop(point.key, None)
-            if 0 < point.ttl_s <= OUTLASTED_S_MAX:
-                self._ttls_s[client][point.key] = point.ttl_s
+        self.ttls.note(client, point)
         line = client, point.source, point.moment
         site = *line, point.request
         self._visits[site] += 1
@@ -146,6 +202,7 @@ class RandomFaults:
         is_due = is_drawn if self._only is None else fault_id in self._only
         if not (is_due and self._is_possible(kind, client, point)):
             return False
+        events = len(self._world.events)
         try:  # in an empty context, or the fault's tasks would belong to the worker
             what = Context().run(self._inject, kind, client, point, rng)
         except NotPossible:  # such as pausing a node that is down
@@ -153,13 +210,21 @@ class RandomFaults:
         self._left -= 1
         self._hits[line] += 1
         text = f"{what} at {point.place}, {point.moment}"
-        self.injected.append(InjectedFault(fault_id, self._world.now_s(), text, point.source))
+        self.injected.append(
+            InjectedFault(
+                fault_id, self._world.now_s(), text, point.source, kind, point.place,
+                point.library, point.library_source, point.call, point.result,
+            )
+        )  # fmt: skip
+        self._struck.append((client, point, len(self._world.supervisor.simulation.points)))
+        self.event_numbers.update(range(events, len(self._world.events)))
         return True
 
     def _rate_at(self, client: str, point: Point) -> float:
         """Return the probability of a fault at the first visit of a point."""
         rate = RATES[self._round % len(RATES)]
-        if self._ttls_s[client] and point.moment in (IN_SLEEP, BEFORE_QUERY):
+        is_holder = self.ttls.short_s(client) or self.ttls.long_s(client, self._living())
+        if is_holder and point.moment in (IN_SLEEP, BEFORE_QUERY):
             return rate
         victim = self._victim()
         if victim and (client != victim or point.moment not in self._moments):
@@ -167,10 +232,13 @@ class RandomFaults:
         # An earlier pause would spoil the seeds that aim at the victim's first write.
         return rate if point.key else FACTORS[point.moment] * (1 - rate if victim else rate)
 
+    def _living(self) -> list[str]:
+        workers = self._world.supervisor.workers
+        return [name for name, worker in workers.items() if worker.process.is_alive]
+
     def _victim(self) -> str:
         """Return the worker that this seed pauses while the others run, if there is one."""
-        workers = self._world.supervisor.workers
-        living = [name for name, worker in workers.items() if worker.process.is_alive]
+        living = self._living()
         return living[self._round % len(living)] if living and self._moments else ""
 
     def _start_delay_s(self, worker: str) -> float:
@@ -193,23 +261,49 @@ class RandomFaults:
         if kind == "crash":
             world.supervisor.workers[client].will_restart = True
             world.kill_client(client)
-            self._ttls_s[client].clear()
+            self.ttls.forget(client)
             self._run(self._restart_after, seconds, client)
             return f"{client} was killed (and restarted after {seconds:g} s)"
         self._needs_recovery = True
         if kind in SWARM_KINDS:
             return f"{self._inject_in_cluster(kind, scene)} when {client} was"
         if kind == "lose_replies":
-            seconds = min(max(point.timeout_s, 0.0), OUTLASTED_S_MAX)
+            seconds = min(max(point.timeout_s, 0.0), LOST_S_MAX)
             for reply in point.replies:  # the connections stay healthy, so that a retry works
                 drop = world.drop("n*", client, 1, message=reply)
                 self._run(self._stop_after, seconds, drop.stop)
             return f"{client} lost its replies for {seconds:.3g} s"
-        if self._ttls_s[client] and rng.random() < OUTLAST_SHARE:
-            seconds = rng.uniform(1.1, 1.5) * rng.choice([*self._ttls_s[client].values()])
+        if (ttls_s := self.ttls.short_s(client)) and rng.random() < OUTLAST_SHARE:
+            seconds = rng.uniform(1.1, 1.5) * rng.choice(ttls_s)
             self._left -= int(seconds / COUNTED_S)
-        self._run(self._stop_after, seconds, getattr(world, kind)(client).stop)
+        stop = getattr(world, kind)(client).stop
+        if kind == "pause":
+            self._run(self._end_pause, seconds, stop, client, len(self.injected), rng)
+        else:
+            self._run(self._stop_after, seconds, stop)
         return f"{client} was {kind}d for {seconds:.3g} s"
+
+    async def _end_pause(
+        self, seconds: float, stop: Callable[[], None], client: str, number: int, rng: random.Random
+    ) -> None:
+        """End a pause, unless it is the one of this block that is extended past a long TTL."""
+        await self._stop_after(seconds, lambda: None)
+        targets = self.ttls.long_s(client, self._living())
+        is_possible = targets and self._may_extend and not self._ending.is_set()
+        if is_possible and rng.random() < OUTLAST_SHARE:
+            key, ttl_s = rng.choice(targets)
+            self._may_extend, self.outlasted_s = False, max(self.outlasted_s, ttl_s)
+            fault, more_s = self.injected[number], ttl_s + EXPIRED_S
+            longer = (
+                f"{seconds + more_s:,.0f} s (past the TTL of {key_text(key)}; others oversleep)"
+            )
+            text = fault.text.replace(f"{seconds:.3g} s", longer, 1)
+            self.injected[number] = attrs.evolve(fault, text=text)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._stop_after, math.inf, nursery.cancel_scope.cancel)
+                await fast_forward(self._world, more_s)
+                nursery.cancel_scope.cancel()
+        stop()
 
     def _inject_in_cluster(self, kind: str, scene: swarm.Scene) -> str:
         world = self._world
@@ -248,9 +342,23 @@ class RandomFaults:
         await self._world.restart(name)
 
     async def _crash_node(self, seconds: float, node: str) -> None:
+        self.event_numbers.add(len(self._world.events))
         await self._world.crash(node)
         await self._restart_after(seconds, node)
         self._is_crashing = False
+
+
+def _with_result(
+    fault: InjectedFault, client: str, hit: Point, later: list[tuple[str, Point]]
+) -> InjectedFault:
+    if hit.moment not in (BEFORE_REQUEST, BEFORE_QUERY):
+        return fault
+    if fault.kind == "crash":
+        return attrs.evolve(fault, result="never sent")
+    for name, end in later:
+        if end.result and (name, end.place) == (client, hit.place) and hit.call in ("", end.call):
+            return attrs.evolve(fault, call=end.call, result=end.result)
+    return fault
 
 
 def _chosen(kinds: list[str], without: list[str]) -> list[str]:

@@ -9,12 +9,12 @@ import attrs
 
 from chaos.checkers.phrases import counted
 from chaos.history.result import Verdict
+from chaos.search.timeline import conflicts
 from chaos.search.trials import SeedTrial, TrialResult
 from chaos.swarm.shrink import RUNS_MAX, minimize
 
 SHRINKING_S_MAX: Final = 3600.0
-"""In virtual seconds, so that the result does not depend on the machine."""
-STEPS_SHOWN: Final = 30
+"""In virtual seconds that were not skipped, so that the result does not depend on the machine."""
 LEFTOVER: Final = "state left by an earlier run (a global, a file, a database row or its id)"
 
 
@@ -45,28 +45,26 @@ class SearchFinding:
         return SearchFinding(result, self.found_with, warning)
 
     def lines(self) -> Iterator[str]:
-        """Describe the remaining faults, and warn if the replay differed."""
-        faults = () if self.result.has_held else self.result.faults
+        """Describe the remaining faults and conflicting calls, and warn if a replay differed."""
+        if self.result.has_held:
+            return
+        faults, indent = self.result.faults, " " * 15
         if self.found_with:
             shrunk = f" (shrunk from {self.found_with})" if len(faults) < self.found_with else ""
             yield f"it fails with {counted(len(faults), 'random fault')}{shrunk}"
         for each in faults:
             yield f"{each.at_s:9.3f} s  {each.text}"
             if each.source:
-                yield f"{'':15}{each.source}"
+                yield f"{indent}{each.source}"
+            if each.library not in ("", each.place):
+                yield f"{indent}{each.library}: {each.library_source}"
+            if each.call:
+                yield f"{indent}{each.call} -> {each.result or 'unfinished'}"
+        is_applications = self.result.run.verdict is Verdict.FAILED
+        if is_applications and (rows := conflicts(self.result.points, faults)):
+            yield from ("conflicting calls, in order of completion", *rows)
         if self.warning:
             yield f"warning: {self.warning}"
-
-    def steps(self) -> list[str]:
-        """Describe the last lines that the clients ran, interleaved with the faults."""
-        steps, places = [], dict[str, str]()
-        for client, point in self.result.points:
-            if point.source and places.get(client) != point.place:
-                places[client] = point.place
-                steps.append((point.at_s, f"{client}  {point.place}  {point.source}"))
-        steps += [(each.at_s, f"fault: {each.text}") for each in self.result.faults]
-        steps.sort(key=lambda step: step[0])
-        return [f"{at_s:9.3f} s  {text}" for at_s, text in steps[-STEPS_SHOWN:]]
 
 
 def is_repeatable(result: TrialResult) -> bool:
@@ -89,7 +87,7 @@ def shrink(first: TrialResult, play: Callable[[SeedTrial], TrialResult]) -> Sear
         if len(durations_s) >= RUNS_MAX or sum(durations_s) >= SHRINKING_S_MAX:
             return False
         result = play(SeedTrial(seed, ids))
-        durations_s.append(result.run.duration_s)
+        durations_s.append(result.run.duration_s - result.run.counters.get("skipped_s", 0.0))
         if result.failure == first.failure:
             found = attrs.evolve(found, result=result)
         return result.failure == first.failure

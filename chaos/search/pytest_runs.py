@@ -10,7 +10,7 @@ import os
 import random
 import re
 import shlex
-import threading
+import warnings
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial, wraps
@@ -24,23 +24,27 @@ from _pytest.runner import runtestprotocol
 from loguru import logger
 
 from actors.testing import HorizonPassed
-from chaos.errors import ScenarioError
+from chaos.checkers.phrases import counted
+from chaos.errors import ScenarioError, SimulationWarning
 from chaos.history.result import Verdict
 from chaos.runner.scenario import Scenario
 from chaos.search.findings import LEFTOVER, SearchFinding, is_repeatable, shrink
+from chaos.search.fixture_cache import FixtureCache
+from chaos.search.tally import Tally
+from chaos.search.timeline import steps
 from chaos.search.trials import SeedTrial, TrialResult, format_faults, parse_faults, play_trial
 from chaos.simulated.watch import Stuck
-from chaos.simulated.workers.patches import Patches, current_process
+from chaos.simulated.workers.clocks import simulate_fixture_clock
+from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.points import is_users
-from cluster.client import blocking
-from cluster.client.drivers.on_threads import ThreadsDriver
+from cluster.client._interruption import is_of_signal_handler
 from cluster.errors import ClusterError
 
 OUR_TASK: Final = re.compile(r"  (/|chaos\.|cluster\.)\S+ waits at ")
-IN_FIXTURE: Final = (
-    "a fixture of a simulated test would have used the real cache. Each run starts with an empty "
-    "one: prepare it in the test, with `await world.run_worker(function)`"
-)
+OUTSIDE: Final = "outside the test function"
+"""The origin of a failure that only pytest has seen, such as one in a teardown."""
+UNEXPECTED_PASS: Final = re.compile(r"\[XPASS\(strict\)]|(Failed: )?Unexpected success")
+"""Unreported runs never raise, so pytest says this if their test is expected to fail."""
 NO_PLUGIN: Final = "chaos.test needs pytest with its plugin: pass `-p pytest_hypercache_chaos`"
 
 
@@ -93,8 +97,8 @@ def test(
 vars(test)["__test__"] = False  # or pytest would collect it after `from chaos import test`
 
 
-class _NotCalled(Exception):
-    """A fixture has failed, or the test is skipped."""
+class _SearchOver(Exception):
+    """A fixture has failed, or the test was skipped or interrupted."""
 
 
 class _Test:
@@ -110,28 +114,33 @@ class _Test:
         self._finding: SearchFinding | None = None
         self._first_error: BaseException | None = None
         self._fixture_failure = ""
+        self._fixture_cache: FixtureCache | None = None
+        self._interruption: BaseException | None = None
+        self._is_setup_interrupted = False
+        self._tally = Tally()
         self._unreported_s = 0.0
 
-    @property
-    def extra_duration_s(self) -> float:
-        """The time to add to the current run, so that pytest reports that of the whole search."""
-        return self._unreported_s if self._trial.is_final else 0.0
+    def check_setup(self) -> None:
+        """Raise the interruption that has ended the setup of an earlier run."""
+        __tracebackhide__ = True
+        if self._interruption is not None and self._is_setup_interrupted:
+            raise self._interruption
+
+    def phase_ended(self, call: "pytest.CallInfo[None]") -> None:
+        """Notice an interruption, and report the duration of the whole search."""
+        if call.excinfo and is_of_signal_handler(call.excinfo.value):
+            self._interruption = call.excinfo.value
+            self._is_setup_interrupted = call.when == "setup"
+        if call.when == "call" and self._trial.is_final:
+            call.duration += self._unreported_s
 
     def guard_fixture(self) -> None:
-        """Keep a function-scoped fixture away from the real cluster, until after its teardown."""
-        thread, patches = threading.current_thread(), Patches()
-
-        def in_fixtures(instead: Callable[[], None], original: Callable[..., Any]) -> Any:
-            def method(*args: Any, **kwargs: Any) -> Any:
-                is_fixture = threading.current_thread() is thread and current_process() is None
-                return instead() if is_fixture else original(*args, **kwargs)
-
-            return method
-
-        refuse = partial(pytest.fail, IN_FIXTURE, pytrace=False)
-        patches.set(ThreadsDriver, "run", in_fixtures(refuse, ThreadsDriver.run))
-        patches.set(blocking.Cache, "clear", in_fixtures(lambda: None, blocking.Cache.clear))
-        self._item.addfinalizer(patches.close)
+        """Replace the cache and the clock of function-scoped fixtures, until they are torn down."""
+        if self._fixture_cache is None:
+            patches = Patches()
+            self._item.addfinalizer(patches.close)
+            simulate_fixture_clock(patches)
+            patches.set(self, "_fixture_cache", FixtureCache(patches))
 
     def search(self, default_seeds: int) -> None:
         """Run the unreported trials, and choose the one that pytest will report."""
@@ -145,19 +154,30 @@ class _Test:
             self._trial = SeedTrial(first, parse_faults(option.hypercache_faults), is_final=True)
             return
         try:
-            for seed in range(first, first + count):
-                if not (result := self._run_unreported(SeedTrial(seed))).has_held:
-                    self._first_error = self._error
-                    finding = shrink(result, self._run_unreported)
-                    may_check = seed > first and is_repeatable(result)
-                    if may_check and not self._run_unreported(SeedTrial(first)).has_held:
-                        warning = f"seed {first} passed, but now fails. Likely cause: {LEFTOVER}"
-                        finding = attrs.evolve(finding, warning=warning)
-                    self._finding, self._trial = finding, finding.trial
-                    return
-        except _NotCalled as error:
+            self._try_seeds(range(first, first + count))
+        except _SearchOver as error:
             self._fixture_failure = str(error)
+        except BaseException as error:
+            if isinstance(error, KeyboardInterrupt) or not is_of_signal_handler(error):
+                raise
+            self._interruption = error
         self._trial = attrs.evolve(self._trial, is_final=True)
+
+    def _try_seeds(self, seeds: range) -> None:
+        for seed in seeds:
+            if not (result := self._run_unreported(SeedTrial(seed))).has_held:
+                break
+            self._tally += result.tally
+        else:
+            return
+        self._first_error = self._error
+        self._finding = SearchFinding(result, len(result.faults))  # in case shrinking cannot finish
+        finding = shrink(result, self._run_unreported)
+        may_check = seed > seeds[0] and is_repeatable(result)
+        if may_check and not self._run_unreported(SeedTrial(seeds[0])).has_held:
+            warning = f"seed {seeds[0]} passed, but now fails. Likely cause: {LEFTOVER}"
+            finding = attrs.evolve(finding, warning=warning)
+        self._finding, self._trial = finding, finding.trial
 
     def _run_unreported(self, trial: SeedTrial) -> TrialResult:
         item: Any = self._item
@@ -167,42 +187,89 @@ class _Test:
         item._report_sections.clear()  # noqa: SLF001 - the captured output
         item.user_properties.clear()
         self._unreported_s += sum(each.duration for each in reports)
-        failures = [each.longreprtext for each in reports if each.failed and each.when != "call"]
+        failed = [each for each in reports if each.failed or _has_xfailed(each)]
+        texts = [each.longreprtext for each in failed]
+        failure = "\n".join(text for text in texts if not UNEXPECTED_PASS.match(text))
         result: Any = self._result
-        if failures or not isinstance(result, TrialResult):
-            raise _NotCalled("\n".join(failures))
+        if self._interruption is not None or not isinstance(result, TrialResult):
+            raise _SearchOver(failure)
+        if failure and result.has_held:
+            text = f"seed {trial.seed} failed {OUTSIDE}:\n{failure}"
+            run = attrs.evolve(result.run, verdict=Verdict.FAILED, error=text)
+            return attrs.evolve(result, run=run, origin=OUTSIDE)
         return result
 
     def call(self, play: Callable[..., Awaitable[object]]) -> None:
         """Run the current trial as the body of the test. Only the final one raises."""
         __tracebackhide__ = True
         finding, error = self._finding, self._first_error
-        if finding is None or is_repeatable(finding.result):
+        result = None
+        if self._interruption is None and (finding is None or is_repeatable(finding.result)):
             self._result = result = self._play(play)
-            if not self._trial.is_final:
-                return
-            if finding is None and result.has_held:
-                if self._fixture_failure:
-                    pytest.fail(f"a fixture failed:\n{self._fixture_failure}", pytrace=False)
-                return
+        if not self._trial.is_final:
+            return
+        if self._interruption is not None:
+            raise self._explained(self._interruption)
+        if result is not None and finding is None and result.has_held:
+            self._conclude(self._tally if self._tally.seeds else result.tally)
+            return
+        if result is not None and (finding is None or finding.result.origin != OUTSIDE):
             finding = (finding or SearchFinding(result, len(result.faults))).confirmed_by(result)
             error = self._error if finding.result is result else error
-        run = finding.result.run
-        error = error or AssertionError(run.error or "HyperCache has violated a guarantee")
-        if run.verdict is not Verdict.USAGE:
+        assert finding is not None, "a run without a finding is always played"
+        result = finding.result
+        error = error or AssertionError(result.run.error or "HyperCache has violated a guarantee")
+        for text in result.tally.surprises():
+            error.add_note(f"warning: {text}")
+        if result.run.verdict is not Verdict.USAGE:
             error.add_note("\n".join(["", *self._report(finding)]))
-            self._item.add_report_section("call", "worker steps", "\n".join(finding.steps()))
+            lines = steps(result.points, result.faults)
+            self._item.add_report_section("call", "worker steps", "\n".join(lines))
         raise _shortened(error)
 
-    def _play(self, play: Callable[..., Awaitable[object]]) -> TrialResult:
+    def _explained(self, interruption: BaseException) -> BaseException:
+        passed = counted(self._tally.seeds, "seed")
+        interruption.add_note(f"The search was interrupted after {passed} had passed.")
+        if self._finding is not None:
+            seed = self._finding.result.run.seed
+            interruption.add_note(f"Seed {seed} had failed: run it with --hypercache-seed={seed}.")
+        return _shortened(interruption)
+
+    def _conclude(self, tally: Tally) -> None:
+        """Say what the passing runs have tested, and warn or fail if that is too little."""
+        __tracebackhide__ = True
+        if self._fixture_failure:
+            pytest.fail(f"a fixture failed:\n{self._fixture_failure}", pytrace=False)
+        if tally.error:
+            raise ScenarioError(tally.error)
+        lines = filter(None, [tally.summary(), tally.not_simulated()])
+        self._item.add_report_section("call", "simulation", "\n  ".join(lines))
+        for doubt in tally.doubts():
+            _warn(doubt, self._item)
+
+    def _play(self, play: Callable[..., Awaitable[object]]) -> TrialResult | None:
+        """Run the current trial; None if it was interrupted."""
+
+        async def play_after_fixtures(world: Any) -> None:
+            if self._fixture_cache is not None:
+                await self._fixture_cache.copy_to(world)
+            await play(world)
+
         folder = self._item.config.option.hypercache_trace if self._trial.is_final else None
         if folder is not None:
             folder = Path(folder, re.sub(r"[^\w.]+", "-", self._item.nodeid).strip("-"))
-        with _isolated(self._trial.seed, has_log=folder is not None):
-            result, self._error = play_trial(
-                attrs.evolve(self._scenario, play=play), self._trial, flows=False,
-                trace=folder is not None, trace_dir=folder, horizon_s=self._time_limit_s,
-            )  # fmt: skip
+        try:
+            with _isolated(self._trial.seed, has_log=folder is not None):
+                result, self._error = play_trial(
+                    attrs.evolve(self._scenario, play=play_after_fixtures), self._trial,
+                    flows=False, trace=folder is not None, trace_dir=folder,
+                    horizon_s=self._time_limit_s,
+                )  # fmt: skip
+        except KeyboardInterrupt:
+            raise
+        except BaseException as error:  # noqa: BLE001 - such as a timeout; the final run raises it
+            self._interruption = error
+            return None
         return result
 
     def _report(self, finding: SearchFinding) -> Iterator[str]:
@@ -222,17 +289,35 @@ class _Test:
             yield "trace: add --hypercache-trace=DIR"
 
 
+def _has_xfailed(report: pytest.TestReport) -> bool:
+    return report.skipped and hasattr(report, "wasxfail")
+
+
+def _warn(text: str, item: pytest.Function) -> None:
+    """Issue a warning that a blanket `error` filter does not turn into a failure."""
+    __tracebackhide__ = True
+    path, line, _ = item.reportinfo()
+    warn = partial(warnings.warn_explicit, text, SimulationWarning, str(path), (line or 0) + 1)
+    try:
+        warn()
+    except SimulationWarning:
+        if any(each[0] == "error" and each[2] is SimulationWarning for each in warnings.filters):
+            raise
+        with warnings.catch_warnings(action="always"):
+            warn()
+
+
 def _shortened(error: BaseException) -> BaseException:
     """Remove the simulation's own frames and tasks from an error."""
     if isinstance(error, HorizonPassed | Stuck):
         lines = [line for line in str(error).splitlines() if not OUR_TASK.match(line)]
         error.args = ("\n".join([*lines, "If the test needs more time, raise its time_limit."]),)
-    steps, step = [], error.__traceback__
+    frames, step = [], error.__traceback__
     while step:
-        steps.append(step)
+        frames.append(step)
         step = step.tb_next
     is_shown = not isinstance(error, ClusterError | ScenarioError | AssertionError)
-    for each in reversed(steps):  # below the user's last frame, ours explain an unexpected error
+    for each in reversed(frames):  # below the user's last frame, ours explain an unexpected error
         is_shown = is_shown and not is_users(each.tb_frame)
         if is_shown or is_users(each.tb_frame):
             step = TracebackType(step, each.tb_frame, each.tb_lasti, each.tb_lineno)
@@ -242,11 +327,12 @@ def _shortened(error: BaseException) -> BaseException:
 @contextmanager
 def _isolated(seed: int, *, has_log: bool) -> Iterator[None]:
     """Seed `random`, and keep the nodes' log out of the captured output unless it is wanted."""
-    state = random.getstate()
+    core: Any = logger._core  # type: ignore[attr-defined]  # noqa: SLF001 - it has no getter
+    state, activations = random.getstate(), core.activation_list
     random.seed(seed)
     (logger.enable if has_log else logger.disable)("cluster")
     try:
         yield
     finally:
-        logger.enable("cluster")
+        core.activation_list, core.enabled = activations, {}
         random.setstate(state)

@@ -10,6 +10,8 @@ from chaos.history.result import Run, Verdict
 from chaos.runner.command import rejected_if_untested
 from chaos.runner.scenario import Scenario, run_simulated
 from chaos.search.faults import InjectedFault, RandomFaults
+from chaos.search.observer import Observer
+from chaos.search.tally import Tally
 from chaos.simulated.workers.points import Point, is_users
 from chaos.simulated.workers.watchdog import WorkerHung
 from chaos.simulated.world import SimulatedWorld
@@ -43,6 +45,7 @@ class TrialResult:
         points: the fault points that were visited, each with its client's name.
         origin: the type and place of the exception that ended the run, if any.
         has_hung: whether a worker hung, which takes too long to repeat.
+        tally: what the run has tested.
     """
 
     run: Run
@@ -50,6 +53,7 @@ class TrialResult:
     points: tuple[tuple[str, Point], ...] = ()
     origin: str = ""
     has_hung: bool = False
+    tally: Tally = attrs.field(factory=Tally)
 
     @property
     def has_held(self) -> bool:
@@ -76,29 +80,33 @@ def play_trial(
     scenario: Scenario, trial: SeedTrial, **options: Any
 ) -> tuple[TrialResult, BaseException | None]:
     """Return the result, and the exception that ended the run; see `run_simulated` for options."""
-    faults: list[InjectedFault] = []
-    points: list[tuple[str, Point]] = []
+    started: list[tuple[SimulatedWorld, RandomFaults, Observer]] = []
     errors: list[BaseException] = []
 
     async def play(world: World) -> None:
-        nonlocal faults, points
         assert isinstance(world, SimulatedWorld), "trials are simulated"
         random_faults = RandomFaults(world, trial.faults)
-        faults, points = random_faults.injected, world.supervisor.simulation.points
         world.open_random_faults = random_faults.block
+        started.append((world, random_faults, Observer(world, random_faults)))
         world.supervisor.activate()
         await scenario.play(world)
+        random_faults.check_entered()
 
     wrapped = attrs.evolve(scenario, play=play)
     run = run_simulated(wrapped, seed=trial.seed, on_error=errors.append, **options)
+    error = errors[0] if errors else None
+    if not started:
+        return TrialResult(run, origin=_origin(error)), error
+    [(world, random_faults, observer)] = started
+    faults, points = random_faults.with_results(), tuple(world.supervisor.simulation.points)
     run = run if points else rejected_if_untested(run)
     missed = sorted({*(trial.faults or ())} - {each.id for each in faults})
     if missed and run.verdict is Verdict.HELD:
         text = f"fault {missed[0]} did not strike: if the code has changed, search the seeds again"
         run = attrs.evolve(run, verdict=Verdict.USAGE, error=text)
-    error = errors[0] if errors else None
     has_hung = isinstance(error, WorkerHung)
-    return TrialResult(run, tuple(faults), tuple(points), _origin(error), has_hung), error
+    tally = observer.tally(run, error)
+    return TrialResult(run, faults, points, _origin(error), has_hung, tally), error
 
 
 def _origin(error: BaseException | None) -> str:

@@ -190,12 +190,13 @@ class SimulatedWorld(World):
             process.at_exit.callback(callback)
 
     def random_faults(
-        self, *kinds: str, without: str | Iterable[str] = ()
+        self, *kinds: str, without: str | Iterable[str] = (), max_ttl: float | None = None
     ) -> AbstractAsyncContextManager[None]:
         """See `World.random_faults`."""
         if self.open_random_faults is None:
             return super().random_faults()  # raises
-        return self.open_random_faults(kinds, [without] if isinstance(without, str) else without)
+        left_out = [without] if isinstance(without, str) else without
+        return self.open_random_faults(kinds, left_out, max_ttl)
 
     def pause(self, node: str) -> FaultHandle:
         """Pause a node or worker. Of a scenario's own client, only the traffic is held."""

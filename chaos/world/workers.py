@@ -63,7 +63,7 @@ class Application:
         raise NotPossible("at_worker_exit must be called in a worker")
 
     def random_faults(
-        self, *kinds: str, without: str | Iterable[str] = ()
+        self, *kinds: str, without: str | Iterable[str] = (), max_ttl: float | None = None
     ) -> AbstractAsyncContextManager[None]:
         """Inject random faults during an `async with` block, and recover from them at its end.
 
@@ -71,6 +71,8 @@ class Application:
             kinds: any of `pause`, `crash`, `isolate`, `lose_replies`, `network` and `nodes`. The
                 default is all of them.
             without: the kinds to leave out.
+            max_ttl: the longest TTL that a pause can outlast, in seconds. The default is 60, but
+                unlimited for locks.
         """
-        del kinds, without
+        del kinds, without, max_ttl
         raise NotPossible("random faults need `chaos.test`, or `chaos run` without --processes")

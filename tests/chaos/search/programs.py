@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 from cluster.client.blocking import connect
 from cluster.client.caching import cached
-from cluster.errors import ClusterError, Timeout
+from cluster.errors import Timeout, TransientError
 
 
 async def lock_without_fencing(world, is_fixed):
@@ -19,7 +19,7 @@ async def lock_without_fencing(world, is_fixed):
     def deposit():
         cache = connect(required=False)
         for _ in range(3):
-            with suppress(ClusterError), cache.lock("account") as lock:
+            with suppress(TransientError), cache.lock("account") as lock:
                 db.token = max(db.token or lock.token, lock.token)
                 balance = db.balance
                 time.sleep(0.05)
@@ -43,7 +43,7 @@ async def retried_increment(world, is_fixed):
         cache = connect(required=False)
         for _ in range(3):
             orders.append(order := uuid.uuid4().hex)
-            with suppress(ClusterError):
+            with suppress(TransientError):
                 try:
                     total = count(cache, order)
                 except Timeout:
@@ -60,7 +60,7 @@ async def check_then_lock(world, is_fixed):
     def book(arrival_s):
         time.sleep(arrival_s)
         if db.seats:
-            with suppress(ClusterError), connect().lock("seats"):
+            with suppress(TransientError), connect().lock("seats"):
                 if not is_fixed or db.seats:
                     db.seats -= 1
 
@@ -76,7 +76,7 @@ async def change_prices(world, db, read, change):
 
     def reader():
         while db.is_open:
-            with suppress(ClusterError):
+            with suppress(TransientError):
                 announced = db.announced
                 assert read() >= announced
             time.sleep(0.5)
@@ -84,7 +84,7 @@ async def change_prices(world, db, read, change):
     def writer():
         for _ in range(3):
             time.sleep(0.7)
-            with suppress(ClusterError):
+            with suppress(TransientError):
                 change()
                 db.announced = db.price
 
@@ -135,7 +135,7 @@ async def death_between_two_writes(world, is_fixed):
 
     def write(key, value):
         while True:
-            with suppress(ClusterError):
+            with suppress(TransientError):
                 return cache.set(key, value)
             time.sleep(0.5)
 

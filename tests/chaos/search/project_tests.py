@@ -19,7 +19,7 @@ from django.urls import path
 from django.utils import timezone
 
 import chaos
-from cluster.errors import ClusterError
+from cluster.errors import TransientError
 
 DATABASE = {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.sqlite3"}
 if name := os.environ.get("CHAOS_POSTGRES"):
@@ -81,7 +81,9 @@ async def test_transactions_wait_and_roll_back(world, account):
     await world.crash(killed.name)
     assert await waiting.wait() == 200
     assert Account.objects.get().balance == 30
-    assert (await world.run_worker(Account.objects.create)).opened.year == 2023
+    assert (
+        (await world.run_worker(Account.objects.create)).opened.year == account.opened.year == 2023
+    )
 
 
 class TestFailures:
@@ -89,14 +91,14 @@ class TestFailures:
     @chaos.test(nodes=1)
     async def test_redelivery(self, world, account, amount):
         def task():
-            with suppress(ClusterError):
+            with suppress(TransientError):
                 post(amount)
                 cache.set("done", 1)
                 time.sleep(1)
 
         async with world.random_faults("crash"):
             await world.run_worker(task)
-        assert Account.objects.get(pk=account.pk).balance == 20
+        assert await world.run_worker(lambda: Account.objects.get(pk=account.pk).balance) == 20
 
 
 leftovers = []
@@ -121,6 +123,7 @@ async def test_only_the_first_run_passes(world):
 @pytest.fixture
 def filled_cache():
     cache.set("k", 1)
+    cache.incr("k")
 
 
 @chaos.test

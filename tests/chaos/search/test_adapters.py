@@ -12,7 +12,7 @@ from flask import Flask
 from chaos.search.findings import shrink
 from chaos.search.trials import SeedTrial
 from cluster.client import Near, django, flask
-from cluster.errors import ClusterError
+from cluster.errors import TransientError
 from tests.chaos.kit.applications import player
 
 pytestmark = pytest.mark.nightly
@@ -41,7 +41,7 @@ async def counters(world, backend):
 
     def count():
         for _ in range(3):
-            with suppress(ClusterError):
+            with suppress(TransientError):
                 winners.append(cache.add("views", 0))
                 attempts.append(1)
                 totals.append(increment("views"))
@@ -61,10 +61,10 @@ async def failed_writes(world, backend):
     def write():
         for number in range(6):
             value = None if number % 3 == 2 else number
-            with suppress(ClusterError):
+            with suppress(TransientError):
                 cache.delete("session") if value is None else cache.set("session", value)
             time.sleep(1)
-            with suppress(ClusterError):
+            with suppress(TransientError):
                 assert cache.get("session") in (value, None)
 
     async with world.random_faults(without="crash"):
@@ -76,7 +76,7 @@ async def check_invalidation(world, db, read, invalidate):
 
     def reader():
         while not done:
-            with suppress(ClusterError):
+            with suppress(TransientError):
                 announced = db.announced
                 assert read() >= announced
             time.sleep(0.5)
@@ -84,7 +84,7 @@ async def check_invalidation(world, db, read, invalidate):
     def writer():
         for _ in range(3):
             time.sleep(0.5)
-            with suppress(ClusterError):
+            with suppress(TransientError):
                 db.price += 1
                 invalidate()
                 time.sleep(STALE_S)
@@ -124,7 +124,7 @@ async def lock(world, backend):
 
     def work():
         for _ in range(2):
-            with suppress(ClusterError), cache.lock("job", sleep=0.5, blocking_timeout=100):
+            with suppress(TransientError), cache.lock("job", sleep=0.5, blocking_timeout=100):
                 holders.append(1)
                 time.sleep(0.1)
                 assert (holders.pop(), holders) == (1, [])

@@ -5,6 +5,7 @@ import time
 import pytest
 
 from chaos.search.findings import shrink
+from chaos.search.tally import Tally
 from chaos.search.trials import SeedTrial
 from tests.chaos.kit.applications import holds, player
 from tests.chaos.search.programs import PROGRAMS
@@ -31,7 +32,9 @@ def test_seeds_replay(program):
 
 def test_the_fixed_version_holds(program):
     began_s = time.process_time()
-    faults = sum(len(holds(program, seed, nodes=3, is_fixed=True).faults) for seed in range(1, 201))
+    tallies = (holds(program, seed, nodes=3, is_fixed=True).tally for seed in range(1, 201))
+    tally = sum(tallies, Tally())
     cpu_s = (time.process_time() - began_s) / 200
-    print(f"\n{program.__name__}: {faults} faults, {cpu_s:.2f} CPU s per seed")  # noqa: T201
-    assert faults > 200
+    print(f"\n{program.__name__}: {tally.summary()}, {cpu_s:.2f} CPU s per seed")  # noqa: T201
+    assert tally.faults.total() > 200
+    assert ([*tally.doubts()], tally.error) == ([], "")

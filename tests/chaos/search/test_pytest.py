@@ -32,9 +32,12 @@ def test_failures_are_shrunk_and_replay_in_a_new_process(tmp_path):
     plugins = "-p", "pytest_trio.plugin", "-o", "trio_mode=true", "-p", "xdist.plugin", "-n", "1"
     out = run_pytest(tmp_path, *plugins)
     assert "3 failed, 2 passed, 1 skipped, 1 error" in out, out
-    assert "would have used the real cache" in out
+    assert "cannot use the cache's" in out
+    assert "test_shop.py::test_transactions_wait_and_roll_back: 2 seeds, 2 faults" in out
     assert "warning: seed 1 passed, but now fails" in out
     assert "assert 40 == 20" in out
+    queries = re.findall(r"^E .* s  (c\d  (?:UPDATE|COMMIT|SELECT))", out, re.MULTILINE)
+    assert queries == [*["c1  UPDATE", "c1  COMMIT"] * 2, "c2  SELECT"]
     assert "warning: the replay passed: c1 sent another request" in out
     [fault] = set(re.findall(r"[\d.]+ s  c1 was killed .* at test_shop.py:\d+", out))
 

@@ -1,6 +1,9 @@
 """Random faults, and the search of `python -m chaos run`."""
 
 import json
+import os
+import re
+import runpy
 import time
 from contextlib import suppress
 
@@ -9,9 +12,12 @@ import pytest
 from chaos.__main__ import main
 from chaos.history.result import Verdict
 from chaos.search import faults
+from chaos.search.findings import shrink
+from chaos.search.tally import Tally
+from chaos.search.trials import SeedTrial
 from cluster.client.blocking import connect
 from cluster.errors import ClusterError
-from tests.chaos.kit.applications import attempt, holds
+from tests.chaos.kit.applications import attempt, holds, player
 
 pytestmark = pytest.mark.slow
 
@@ -75,3 +81,128 @@ def test_an_empty_block_or_an_unknown_kind_is_refused(kinds):
 
     result = attempt(scenario)
     assert (result.run.verdict, result.origin.split()[0]) == (Verdict.USAGE, "ScenarioError")
+
+
+SWALLOWS = """
+from contextlib import suppress
+from cluster.client.blocking import connect
+NODES = 1
+def work():
+    connect().set("k", 1)
+    with suppress(Exception):
+        connect().set("", 1)
+async def scenario(world):
+    async with world.random_faults("pause"):
+        await world.run_worker(work)
+"""
+
+
+@pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
+def test_the_command_says_what_all_seeds_have_tested(written, capsys):
+    assert main(["run", written(SWALLOWS), "--seeds", "2", "--jobs", "1", "--json"]) == 0
+    found = json.loads(capsys.readouterr().out)
+    tested, [warning] = found["tested"], found["warnings"]
+    assert (tested["seeds"], tested["calls"], tested["failed_calls"]) == (2, 4, 2)
+    assert tested["faults"] == {"pause": sum(tested["lines"].values())}
+    assert [(each["error"], each["count"]) for each in tested["errors"]] == [("InvalidKey", 2)]
+    assert "InvalidKey" in warning
+    assert main(["run", written(SWALLOWS)]) == 0
+    out = capsys.readouterr().out
+    assert ("tested: 1 seed, " in out, "warning: InvalidKey" in out) == (True, True)
+
+
+COLLIDES_ONCE = """
+from pathlib import Path
+NODES = 1
+async def scenario(world):
+    async with world.cache() as cache:
+        await cache.get("k")
+    if world.seed == 1:
+        mark = Path(__file__).with_suffix(".ran")
+        assert mark.exists() or mark.touch()
+"""
+
+
+@pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
+@pytest.mark.parametrize(("jobs", "code"), [([], 0), (["--jobs", "2"], 5)])
+def test_a_seed_that_fails_only_in_parallel(jobs, code, written, capsys, monkeypatch, tmp_path):
+    monkeypatch.setattr(os, "cpu_count", lambda: 2)
+    line = ["run", written(COLLIDES_ONCE), "--seeds", "2", "--trace", str(tmp_path / "kept")]
+    assert main([*line, *jobs]) == code
+    assert "--jobs 1" in capsys.readouterr().out
+
+
+def first_failure(scenario, seeds, **options):
+    play = player(scenario, horizon_s=100, **options)
+    results = (play(SeedTrial(seed)) for seed in range(1, seeds + 1))
+    return next(each for each in results if not each.has_held)
+
+
+async def unfenced(world, ttl, **options):
+    bank = {"balance": 0, "deposits": 0}
+
+    def deposit():
+        cache = connect()
+        while not cache.add("lock", 1, ttl=ttl):
+            time.sleep(1)
+        balance = bank["balance"]
+        time.sleep(0.1)
+        bank.update(balance=balance + 1, deposits=bank["deposits"] + 1)
+        cache.delete("lock")
+
+    async with world.random_faults("pause", **options):
+        await world.run_workers(deposit)
+    assert bank["balance"] == bank["deposits"]
+
+
+async def relies_on_a_session(world, **options):
+    def work():
+        cache = connect()
+        cache.add("session", "ada", ttl=3600)
+        time.sleep(0.1)
+        assert cache.get("session") == "ada"
+
+    async with world.random_faults("pause", **options):
+        await world.run_workers(work)
+
+
+@pytest.mark.parametrize("ttl", [300, pytest.param(30 * 86_400, marks=pytest.mark.nightly)])
+def test_a_pause_outlasts_any_lock_within_the_time_limit(ttl):
+    result = first_failure(unfenced, 7, ttl=ttl)
+    assert result.run.verdict is Verdict.FAILED
+    assert result.run.duration_s > ttl
+
+
+def test_other_long_ttls_are_outlasted_on_request():
+    tallies = [holds(relies_on_a_session, seed).tally for seed in range(1, 6)]
+    assert "3,600 s" in sum(tallies, Tally()).summary()
+    result = first_failure(relies_on_a_session, 5, max_ttl=3600)
+    assert (result.run.verdict, result.run.duration_s > 3600) == (Verdict.FAILED, True)
+
+
+def test_a_report_shows_the_library_and_the_conflicting_calls(tmp_path):
+    (file := tmp_path / "site-packages" / "likes.py").parent.mkdir()
+    file.write_text("def like(cache):\n n = cache.get('likes', 0)\n cache.set('likes', n + 1)\n")
+    like = runpy.run_path(str(file))["like"]
+
+    def work():
+        like(connect())
+        connect().get("unrelated")
+
+    async def scenario(world):
+        async with world.random_faults("pause"):
+            await world.run_workers(work)
+        assert await world.run_worker(lambda: connect().get("likes")) == 2
+
+    finding = shrink(first_failure(scenario, 5), player(scenario))
+    [fault] = finding.result.faults
+    assert (fault.source, fault.library) == ("like(connect())", "likes.py:3")
+    assert (fault.call, fault.result) == ("set 'likes' = 1", "ok")
+    calls = re.findall(r"s  (c\d)  (.*?)  \((?:likes.py:(\d))?", "\n".join(finding.lines()))
+    assert calls == [
+        ("c1", "get 'likes' -> nothing", "2"),
+        ("c2", "get 'likes' -> nothing", "2"),
+        ("c2", "set 'likes' = 1 -> ok", "3"),
+        ("c1", "set 'likes' = 1 -> ok", "3"),
+        ("c3", "get 'likes' -> 1", ""),
+    ]

@@ -1,0 +1,62 @@
+"""Tracks the TTLs that clients set, so that faults can outlast them.
+
+Outlasting a TTL of hours also expires sessions and counters that a test reasonably relies on. So by
+default, a long TTL is a target only if its key is a lock: one from `cache.lock`, or a key that
+another worker keeps trying to `add`.
+"""
+
+from collections import defaultdict, deque
+from collections.abc import Iterable
+from functools import partial
+from typing import Final
+
+from chaos.simulated.workers.points import Point
+from cluster.core.storage.record import LOCK_SUFFIX
+
+SHORT_S_MAX: Final = 60.0
+"""Outlasting a longer TTL needs a fast-forward, which stalls the other workers too."""
+
+
+class Ttls:
+    """The expiring keys that each client has written.
+
+    Attributes:
+        max_s: the scenario's `max_ttl`.
+        longest_s: the longest TTL so far.
+    """
+
+    def __init__(self) -> None:
+        self.max_s: float | None = None
+        self.longest_s = 0.0
+        self._ttls_s: Final = defaultdict[str, dict[bytes, float]](dict)
+        self._refused: Final = defaultdict[str, deque[bytes]](partial(deque, maxlen=2))
+        """For each client's last two requests: the key if it was an unsuccessful `add`."""
+
+    def note(self, client: str, point: Point) -> None:
+        """Learn from a visit of a fault point."""
+        if point.result:
+            is_refused = point.request == "add" and point.ttl_s is None
+            self._refused[client].append(point.key if is_refused else b"")
+        if point.ttl_s is not None:
+            self.longest_s = max(self.longest_s, point.ttl_s)
+            self._ttls_s[client].pop(point.key, None)
+            if point.ttl_s > 0 and (self.max_s is None or point.ttl_s <= self.max_s):
+                self._ttls_s[client][point.key] = point.ttl_s
+
+    def forget(self, client: str) -> None:
+        """Forget the keys of a client that was killed."""
+        self._ttls_s[client].clear()
+
+    def short_s(self, client: str) -> list[float]:
+        """Return a client's short TTLs."""
+        return [ttl_s for ttl_s in self._ttls_s[client].values() if ttl_s <= SHORT_S_MAX]
+
+    def long_s(self, client: str, living: Iterable[str]) -> list[tuple[bytes, float]]:
+        """Return a client's long TTLs that are targets now, each with its key."""
+        retries = [[*self._refused[name]] for name in living if name != client]
+        return [
+            (key, ttl_s)
+            for key, ttl_s in self._ttls_s[client].items()
+            if ttl_s > SHORT_S_MAX
+            and (self.max_s is not None or key.endswith(LOCK_SUFFIX) or [key, key] in retries)
+        ]
