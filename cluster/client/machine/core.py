@@ -37,7 +37,7 @@ from cluster.core.membership.home import Home
 from cluster.core.messages.following import Changed
 from cluster.core.messages.operations import InquiryReply, Refused, Settled
 from cluster.core.ring.ring_spec import RingSpec
-from cluster.core.values import HASH_BITS
+from cluster.core.values import HASH_BITS, MS_PER_S
 from cluster.errors import InvalidValue
 from cluster.wire.client_messages import FrameHeader, ProtocolFailure, RingRequest, RingState
 from cluster.wire.handshake import Welcome
@@ -373,6 +373,7 @@ class ClientCore:
         self._links.note_health_flags(link, welcome.health_flags, now)
         self._silence.connected(link, now)
         self.time.welcomed(welcome.wall_ms, now)
+        link.wall_offset_ms = welcome.wall_ms - now * MS_PER_S if welcome.wall_ms else None
         self._adopt_limits(link, welcome)
         # The ring of the only node holds even if it seems older: a cluster that was lost completely
         # may have been bootstrapped again, from epoch 1.
@@ -616,7 +617,7 @@ class ClientCore:
         """Avoid a node for a while if its refusals show that it cannot serve requests."""
         before = link.refusing_until, link.shedding_until
         for refusal in refusals:
-            if not refusal.left_out:
+            if not (refusal.left_out or refusal.was_late):
                 link.note_refusal(refusal.code, refusal.retry_after_s, now)
         if (link.refusing_until, link.shedding_until) != before:
             self._reroute(now)

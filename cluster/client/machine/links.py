@@ -28,7 +28,7 @@ from cluster.core.backoff import RetryDelays
 from cluster.core.membership.home import Home
 from cluster.core.messages.operations import Poll
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS, RingMember, RingSpec
-from cluster.core.values import Level
+from cluster.core.values import COUNTER_BITS, MS_PER_S, Level
 from cluster.wire.client_messages import BUSY
 from cluster.wire.handshake import Welcome
 
@@ -117,6 +117,8 @@ class ClientLink(NodeHealth):
     """How many messages have arrived."""
     reading: int = 0
     """The clock reading in the last frame; 0: there was none."""
+    wall_offset_ms: float | None = None
+    """How far the node's wall clock is ahead of the client's clock; None: it has not told it."""
     request_tag_max: int = 0
     """The highest tag of requests that the node knows."""
     takes_any_keys: bool = False
@@ -166,6 +168,14 @@ class ClientLink(NodeHealth):
         """Whether the node was not asked, and was silent, since the late ones were asked."""
         since = min(link.unanswered_since for link in late)
         return self.unanswered_since == inf and self.heard_at <= since
+
+    def wall_ms_at(self, when: float) -> int:
+        """Estimate the node's wall clock at a time on the client's clock; 0 if it is unknown."""
+        if self.reading:
+            self.wall_offset_ms = (self.reading >> COUNTER_BITS) - self.heard_at * MS_PER_S
+        if self.wall_offset_ms is None:
+            return 0
+        return max(1, round(self.wall_offset_ms + when * MS_PER_S))
 
     def has_missed_messages(self, sent_count: int) -> bool:
         """Whether messages were lost, if the node has sent so many; 0: it does not tell."""

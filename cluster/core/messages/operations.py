@@ -6,7 +6,8 @@ of a batch is far cheaper than a message of its own. Stamps, records, bodies and
 bytes of `core.storage.record`.
 
 Deadlines are seconds on the clock of the process that holds the object. The codec sends the time
-that is left when the frame is written, because the clocks of two machines differ.
+that is left when the frame is written, because the clocks of two machines differ. That time does
+not run while the frame waits in a socket, so writes also have a `wall_deadline_ms`.
 
 Messages that exist for each request are not frozen, because that triples the cost of creating one.
 They must not be changed all the same once they are sent.
@@ -194,6 +195,9 @@ class Write:
     tried: bytes = b""
     """The stamps with which the client itself has sent the keys to owners, latest last: an owner
     may have taken one of them. Empty: no node has received this write before."""
+    wall_deadline_ms: int = 0
+    """The deadline on the receiver's wall clock, as the client estimates it; 0: unknown. It is set
+    when the request is sent. Releases up to 0.8.0 neither send nor read it."""
 
 
 @attrs.define
@@ -208,6 +212,8 @@ class Delete:
     """The span that the request belongs to; empty: it is not traced."""
     tried: bytes = b""
     """The stamps with which the client itself has sent the keys to owners; see `Write`."""
+    wall_deadline_ms: int = 0
+    """See `Write`."""
 
 
 @attrs.define
@@ -225,7 +231,7 @@ class Read:
     (`record.without_known`); or an empty list. Releases up to 0.3.0 send every value."""
 
 
-@attrs.frozen
+@attrs.define
 class Touch:
     """Raise the expiry of each existing key to now + ttl.
 
@@ -239,9 +245,11 @@ class Touch:
     ttl_ms: int
     trace: bytes = b""
     """The span that the request belongs to; empty: it is not traced."""
+    wall_deadline_ms: int = 0
+    """See `Write`."""
 
 
-@attrs.frozen
+@attrs.define
 class Expire:
     """Set the expiry of each existing key to now + ttl, even if that is earlier, or remove it.
 
@@ -256,6 +264,8 @@ class Expire:
     """0: no expiry."""
     trace: bytes = b""
     """The span that the request belongs to; empty: it is not traced."""
+    wall_deadline_ms: int = 0
+    """See `Write`."""
 
 
 @attrs.define
@@ -285,6 +295,8 @@ class Atomic:
     existing key, and uses this only for an absent one."""
     trace: bytes = b""
     """The span that the request belongs to; empty: it is not traced."""
+    wall_deadline_ms: int = 0
+    """See `Write`."""
 
 
 @attrs.frozen

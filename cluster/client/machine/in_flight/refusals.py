@@ -11,7 +11,7 @@ from typing import Final
 import attrs
 
 from cluster.client.machine.operation import BatchOperation, ControlOperation
-from cluster.core.messages.operations import FailureCode, Refused
+from cluster.core.messages.operations import FailureCode, FailureDetail, Refused
 from cluster.core.values import MS_PER_S, Level
 from cluster.errors import ClusterError, Unavailable, error_for
 
@@ -70,6 +70,11 @@ class RefusedKey:
     may_be_fine: bool = False
     detail: int = 0
 
+    @property
+    def was_late(self) -> bool:
+        """Whether the node took the request to be past its deadline, although its caller waits."""
+        return self.code is FailureCode.UNAVAILABLE and self.detail == FailureDetail.NOT_BEGUN
+
     def error(self) -> ClusterError:
         """Return the error for the caller, if the key is not retried."""
         if self.code is None:
@@ -81,7 +86,8 @@ class NextStep(enum.Enum):
     """What the client can do about a refused key, in the order of preference."""
 
     ASK_AGAIN = enum.auto()
-    """Ask any node at once, outside of bundles. Each reply has room for a key, so this ends."""
+    """Ask any node at once, outside of bundles. This ends, because each reply has room for a key
+    and corrects the client's estimate of the node's clock."""
     ASK_SINGLY = enum.auto()
     """Request each key on its own, so that a bad key fails alone."""
     RAISE_LEVEL = enum.auto()
@@ -110,7 +116,7 @@ def next_steps(
     Returns:
         The steps to try, until one is possible. The last one always is.
     """
-    if refusal.left_out:
+    if refusal.left_out or refusal.was_late:
         return (NextStep.ASK_AGAIN,)
     if refusal.may_be_fine and is_batch:
         return (NextStep.ASK_SINGLY,)

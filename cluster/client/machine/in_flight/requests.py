@@ -23,7 +23,7 @@ from cluster.client.machine.links import ClientLink, LinkState
 from cluster.client.machine.operation import BatchOperation, NodePart, Request
 from cluster.client.machine.output import Actions
 from cluster.core.backoff import RetryDelays
-from cluster.core.messages.operations import chain_of
+from cluster.core.messages.operations import Atomic, Delete, Expire, Touch, Write, chain_of
 from cluster.core.telemetry.calls import NO_WAIT
 from cluster.core.values import Level
 from cluster.wire.control import ControlRequest
@@ -47,6 +47,8 @@ while it is still in the processor's cache.
 
 RETRY_BACKOFF_FIRST_S: Final = 0.02
 RETRY_BACKOFF_MAX_S: Final = 1.0
+
+_WRITES: Final = (Write, Delete, Atomic, Touch, Expire)
 
 T = TypeVar("T")
 
@@ -147,13 +149,16 @@ class Requests:
         for part in parts:
             part.sent = part.on_wire = True
         link.outstanding += len(parts)
-        link.unanswered_since = min(link.unanswered_since, now)
+        if now < link.unanswered_since:  # noqa: PLR1730 - a call of `min` takes longer
+            link.unanswered_since = now
         if len(parts) == 1 and not parts[0].bundle_id:
             requests = [parts[0].message]
         else:
             requests = self.bundles.pack(parts, now, link.bundle_bytes_max)
         link.unsettled += len(requests)
         for request in requests:
+            if isinstance(request, _WRITES):
+                request.wall_deadline_ms = link.wall_ms_at(request.deadline)
             chain = chain_of(self.session_id, request.request_id)
             bundle = self.bundles.find(request.request_id)
             steps = [(now, "attempt", type(request).__name__, link.node_id, chain, NO_WAIT)]

@@ -20,6 +20,7 @@ from cluster.core.messages.operations import (
     FailureCode,
     FailureDetail,
     Origin,
+    Read,
     Refused,
     Touch,
     Write,
@@ -100,6 +101,15 @@ class Admission:
             do_keys_fit = all(0 < len(key) <= KEY_BYTES_MAX for key in request.keys)
             detail = 0 if do_keys_fit else FailureDetail.KEY_LENGTH.value
             return Refused(request.request_id, *invalid, detail=detail)
+        if isinstance(request, Read):
+            return None
+        if 0 < request.wall_deadline_ms < self._time.wall_ms:
+            # Its caller has given up, and may have written the key again since. If the estimate
+            # was wrong instead, the client corrects it from this reply and asks again.
+            self._counters.requests_expired += 1
+            text = f"the request reached {node} after its deadline: nothing was done"
+            detail = FailureDetail.NOT_BEGUN.value
+            return Refused(request.request_id, FailureCode.UNAVAILABLE, text, detail=detail)
         is_handed_over = isinstance(request, (Write, Delete)) and request.tried
         if is_handed_over and self._lacks_owners(request):
             self._counters.requests_unavailable += 1

@@ -1,5 +1,6 @@
 """A request is sent again on an open connection only if its node says that it does not have it."""
 
+import attrs
 import pytest
 
 from cluster.client.machine.health import SILENT_AFTER_S
@@ -86,7 +87,7 @@ def test_a_lost_bundle_is_sent_again_as_a_whole():
     world.advance(SILENT_AFTER_S + 0.2)
     assert [type(write.outcomes[0]) for write in writes] == [bytes, bytes]
     first, second = node.requests
-    assert first == second
+    assert first == attrs.evolve(second, wall_deadline_ms=first.wall_deadline_ms)
 
 
 def test_a_refused_resend_goes_to_no_other_node():
