@@ -36,6 +36,18 @@ async def test_so_many_are_allowed_whoever_asks_and_then_a_window_later(town):
 
 
 @in_time
+async def test_refused_users_return_after_a_shortened_window(town):
+    async with town.client("a") as before, town.client("b") as after:
+        assert await RateLimit(before, "logins", 1, per=86_400).hit("ada")
+        shortened = RateLimit(after, "logins", 1, per=2)
+        refused = await shortened.hit("ada")
+        assert not refused
+        assert 1.5 < refused.retry_after_s <= 2.01
+        await trio.sleep(2.1)
+        assert [bool(await shortened.hit("ada")) for _ in range(2)] == [True, False]
+
+
+@in_time
 async def test_limits_whose_names_begin_alike_count_apart(town):
     async with town.client("a") as cache:
         pairs = [

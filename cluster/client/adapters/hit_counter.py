@@ -24,10 +24,10 @@ from cluster.client.methods.cache import Cache
 from cluster.client.methods.calls import cluster_time_s
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.retry_pauses import PASSING, AttemptDelays
-from cluster.client.values import amount_of, body_of_amount
+from cluster.client.values import amount_of, body_of_amount, has_stamp
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.clock import wall_ms_of
-from cluster.core.storage.record import expiry_of
+from cluster.core.storage.record import body_of, expiry_of, make, stamp_of
 from cluster.core.values import MS_PER_S
 from cluster.errors import ClusterError, Overloaded, StoreFull, Unavailable
 
@@ -49,8 +49,8 @@ CLOCK_MARGIN_S: Final = 2.0
 
 # The window length is not in the key, because clients of all releases must share their counters.
 _TWO_WINDOWS: Final = (
-    "rate limits with the same name but different `per` share one counter, so they are not "
-    "enforced correctly: give each RateLimit its own name"
+    "rate limits with the same name but different `per` share one counter, so only the shortest "
+    "window is enforced: unless you have just changed `per`, give each RateLimit its own name"
 )
 
 
@@ -182,6 +182,7 @@ class HitCounter:
         self._queue.record(has_failed=False)
         if (expiry_of(record) - wall_ms_of(record)) / MS_PER_S > self._rule.per_s + CLOCK_MARGIN_S:
             warn(_TWO_WINDOWS)  # the longer one may be in another process
+            record = await self._shorten(cache, record, deadline)
         total = amount_of(record)
         if total > self._rule.limit:  # a refusal reports when the window ends
             await check_time(driver, deadline)
@@ -212,6 +213,27 @@ class HitCounter:
             else:
                 assert record is not None, "an increment returns its record"
                 return record
+
+    async def _shorten(self, cache: Cache, record: bytes, deadline: float) -> bytes:
+        """Let a window that began with a longer `per` end after ours; return its record.
+
+        The write depends on the stamp, so it undoes no increment, even if it arrives late. If it
+        fails, the next hit tries again.
+        """
+        left_s = deadline - cache._driver.now()  # noqa: SLF001 - same package
+        if left_s <= 0:
+            return record
+        body, ttl = body_of(record), self._rule.per_s
+        try:
+            stamp, _ = await cache._decide(  # noqa: SLF001 - same package
+                self._key, AtomicKind.REPLACE,
+                body=body, condition=has_stamp(stamp_of(record)), ttl=ttl, timeout=left_s,
+            )  # fmt: skip
+        except ClusterError as error:
+            warn("the window of a rate limit could not be shortened", error)
+            return record
+        expiry_ms = round((cluster_time_s(cache._driver) + ttl) * MS_PER_S)  # noqa: SLF001 - as above
+        return make(stamp, body, expiry_ms) if stamp else record
 
     def _count_locally(self, batch: _Batch, now: float, *, is_outage: bool) -> None:
         with self._lock:
