@@ -15,6 +15,7 @@ Every key begins with `KEY_PREFIX` and a colon; `clear` deletes the keys that do
 """
 
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import nullcontext
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -31,7 +32,12 @@ from django.utils.module_loading import import_string
 
 from cluster.client import blocking
 from cluster.client.adapters.django_settings import check_settings, warn_about_project
-from cluster.client.adapters.framework_store import FrameworkStore, abandoned_on_error, loaded
+from cluster.client.adapters.framework_store import (
+    FrameworkStore,
+    abandoned_on_error,
+    is_lock,
+    loaded,
+)
 from cluster.client.adapters.key_patterns import KeyPattern, escaped
 from cluster.client.adapters.location import Location, Startable, nodes_in
 from cluster.client.adapters.objects import Objects
@@ -119,6 +125,15 @@ class Cache(BaseCache):
         if value is default and str(key).startswith(_RENDERED_PREFIXES):
             begin_fresh_reads(made)
         return value
+
+    def has_key(self, key: Any, version: int | None = None) -> bool:
+        """Whether a key holds a value or a lock."""
+        made = self._made_key(key, version)
+        with FreshReads() if str(key).startswith(SESSION_PREFIX) else nullcontext():
+            stored = self._call_tolerantly(lambda: self._store.get(made, _ABSENT), _ABSENT)
+        if stored is _ABSENT:
+            return False
+        return is_lock(stored) or loaded(self._objects, stored, _ABSENT) is not _ABSENT
 
     def _get(self, made: str, default: Any, *, is_deciding: bool) -> Any:
         stored = self._call_tolerantly(
@@ -244,7 +259,9 @@ class Cache(BaseCache):
                 else self._call_tolerantly(lambda: store.begin_miss(made_key), instead=None)
             )
             if miss is not None:  # another caller may have just stored the value
-                value = loaded(self._objects, store.value_in(miss, _ABSENT), _ABSENT)
+                found = store.value_in(miss, _ABSENT)
+                value = loaded(self._objects, found, _ABSENT)
+                miss = None if is_lock(found) else miss  # storing a value would break the lock
             left_s = store.left_s
         if value is not _ABSENT:
             return value
@@ -335,9 +352,9 @@ class Cache(BaseCache):
         version: int | None = None,
         timeout: float | None = None,
         sleep: float = 0.1,
-        *,
         blocking: bool = True,
         blocking_timeout: float | None = None,
+        client: object = None,
         thread_local: bool = True,
     ) -> "DjangoLock":
         """Return a lock with the methods of redis-py's `Lock`. It never ignores errors.
@@ -349,10 +366,13 @@ class Cache(BaseCache):
             sleep: seconds between attempts to acquire it.
             blocking: whether to wait if the lock is held.
             blocking_timeout: maximum seconds to wait; None: no limit.
+            client: must be None. It keeps the positions of django-redis' arguments.
             thread_local: whether only the thread that acquired the lock can release it.
         """
         from cluster.client.adapters.django_lock import DjangoLock  # noqa: PLC0415 - imports redis-py
 
+        if client is not None:
+            raise TypeError("lock() cannot use a Redis client: remove the argument `client`")
         made = self._made_key(key, version)
         return DjangoLock(
             lambda: self._client, made, timeout, sleep, blocking, blocking_timeout, thread_local
@@ -378,6 +398,7 @@ class Cache(BaseCache):
     # ---------------------------------------------------------------- async
 
     # Django's own versions read and write in two steps, or take one key after the other.
+    ahas_key = _in_thread("has_key")
     aincr = _in_thread("incr")
     aincr_version = _in_thread("incr_version")
     aget_or_set = _in_thread("get_or_set")

@@ -11,6 +11,7 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 
 import pytest
 
@@ -99,6 +100,10 @@ def enter(lock):
         return entered.owned()
 
 
+def take_over(lock, token):
+    lock.local.token = token if isinstance(token, bytes) else str(token).encode()
+
+
 def outcomes(cache, seed):
     """Yield random calls with their results. TTLs are rounded, so that timing does not matter."""
     pick = random.Random(seed).choice
@@ -123,6 +128,10 @@ def outcomes(cache, seed):
                 (cache.delete_pattern, (pick(PATTERNS), version), {"itersize": 100}),
                 (cache.delete_pattern, (pick(PATTERNS),), {"prefix": pick(["own", "*"])}),
                 (lock.acquire, (), pick([{}, {"blocking": True, "blocking_timeout": 0}])),
+                (lock.acquire, (0, False, None, token := pick(["a", b"a", "b" * 500, 7])), {}),
+                (lock.do_acquire, (token,), {}),
+                (lock.do_release, (token,), {}),
+                (take_over, (lock, token), {}),
                 (lock.extend, (2000, pick([True, False])), {}),
                 (enter, (lock,), {}),
                 *[
@@ -157,6 +166,42 @@ def test_an_expired_holder_cannot_release_its_successor(backend):
             with pytest.raises(LockNotOwnedError):
                 call()
         assert second.owned()
+
+
+def test_another_client_can_extend_and_release_a_lock_by_its_token(backend):
+    view, task = backend(), backend(near=60)
+    taken, handed = view.lock("job", None, 600), task.lock("job", None, 600, 0.1, False)
+    assert taken.acquire()
+    handed.local.token = taken.local.token.decode()
+    assert handed.extend(600)
+    assert 1100 < view.ttl("job") <= 1200
+    with pytest.raises(LockNotOwnedError) as raised:
+        handed.do_release("another token")
+    assert raised.value.lock_name == handed.name
+    handed.release()
+    assert not taken.locked()
+    taken.raise_on_release_error = False
+    taken.__exit__()
+    assert taken.local.token is None
+
+
+@pytest.mark.parametrize("near", [None, 60])
+def test_a_lock_is_not_a_value(backend, near):
+    cache, other = backend(near=near), backend()
+    with other.lock("job") as lock:
+        assert (cache.get("job", 1), cache.get_many(["job"]), "job" in cache) == (1, {}, True)
+        assert cache.get_or_set("job", 2) == 2
+        assert lock.owned()
+    assert "job" not in cache
+
+
+def test_a_lock_of_release_0_8_excludes_ours(backend):
+    cache = backend()
+    assert cache.add("job", "0123456789abcdef", None)
+    assert not cache.lock("job").acquire(blocking=False)
+    cache.delete("job")
+    with cache.lock("job"):
+        assert cache.add("job", "0123456789abcdef", None) is False
 
 
 def test_concurrent_first_calls_share_one_client(backend, monkeypatch):
@@ -212,24 +257,24 @@ def test_reads_under_a_lock_are_fresh(backend, near):
     assert [block.is_open for block in blocks] == [False, False]
 
 
-@pytest.mark.parametrize("failing", [AtomicKind.ADD, AtomicKind.DELETE])
-def test_a_failed_request_leaves_no_lock_behind(backend, monkeypatch, failing):
-    cache = backend(ignore_errors=True)
-    session, driver = cache._client._session, cache._client._driver
-    decide, sleep, failures = session._decide, type(driver).sleep, [Timeout("no response")]
+@pytest.mark.parametrize("failing", [AtomicKind.ADD, AtomicKind.REPLACE, AtomicKind.DELETE])
+@pytest.mark.parametrize("error", [Timeout("no response"), KeyboardInterrupt()])
+def test_a_lost_reply_leaves_no_lock_behind(backend, monkeypatch, failing, error):
+    cache = backend(ignore_errors=True, timeout=2)
+    session = cache._client._session
+    decide, failures = session._decide, [error]
 
     async def fail_once(key, kind, **arguments):
-        if kind is not failing or not failures:
-            return await decide(key, kind, **arguments)
-        if kind is AtomicKind.ADD:
-            await decide(key, kind, **arguments)
-        raise failures.pop()
+        outcome = await decide(key, kind, **arguments)
+        if kind is failing and failures:
+            raise failures.pop()
+        return outcome
 
     monkeypatch.setattr(session, "_decide", fail_once)
-    monkeypatch.setattr(type(driver), "sleep", lambda self, _: sleep(self, 0.01))
-    with pytest.raises(Timeout):
-        enter(cache.lock("job"))
-    block_until(lambda: not cache.lock("job").locked())
+    with nullcontext() if isinstance(error, Timeout) else pytest.raises(KeyboardInterrupt):
+        assert enter(cache.lock("job"))
+    assert not failures
+    assert not cache.lock("job").locked()
 
 
 @pytest.mark.parametrize("hypercache_options", [{"memory_max": "256KiB", "value_max": "16KiB"}])

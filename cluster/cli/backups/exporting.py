@@ -19,7 +19,7 @@ from cluster.client.control.key_listing import Control, KeyListing, ListedPage
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.core.journal.frames import Damage, Stored
 from cluster.core.key_limits import LISTED_KEYS_MAX
-from cluster.core.storage.record import LEASE_SUFFIXES, is_lease, is_visible
+from cluster.core.storage.record import is_client_lease, is_visible
 from cluster.errors import ClusterError, ConfigError
 from cluster.gateway.own_client import ClientStore
 from cluster.management.exports.export_file import PART_BYTES, check_start, parts_of
@@ -28,11 +28,6 @@ KEYS_FIRST: Final = 16
 """Keys that are read first, while it is unknown how large values are."""
 FEWER: Final = 8
 """By how much fewer keys are read together after an error: it may have been a timeout."""
-
-
-def is_lock(key: bytes, record: bytes) -> bool:
-    """Whether a record is a lease of a client, whose holder is gone when it would be restored."""
-    return key.endswith(LEASE_SUFFIXES) and is_lease(record)
 
 
 @attrs.define
@@ -212,7 +207,7 @@ class Exporter:
                 raise record
             if record is None or not is_visible(record, wall_ms):
                 continue
-            if is_lock(key, record):
+            if is_client_lease(key, record):  # its holder is gone by the time of an import
                 self.leases += 1
             else:
                 found[key] = record

@@ -8,7 +8,6 @@ from typing import TypeAlias
 
 import attrs
 
-from cluster.cli.backups.exporting import is_lock
 from cluster.cli.backups.formats import ExportWriter
 from cluster.cli.backups.ordered_keys import may_have, piece_parts
 from cluster.cli.terminal.quoting import harmless
@@ -19,7 +18,7 @@ from cluster.core.reserved_keys import DATABASES, PREFIX
 from cluster.core.ring.cluster_ids import are_strangers
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingSpec
-from cluster.core.storage.record import is_tombstone, is_visible, value_of
+from cluster.core.storage.record import is_client_lease, is_tombstone, is_visible, value_of
 from cluster.core.values import CoreError
 from cluster.errors import ConfigError
 from cluster.management.diagnosis.answers import time_text
@@ -125,7 +124,7 @@ async def read_offline_journals(
             "files of one into another directory; python -m cluster.journal FILE names their "
             "cluster"
         )
-    locks = [key for key, record in newest.items() if is_lock(key, record)]
+    locks = [key for key, record in newest.items() if is_client_lease(key, record)]
     unwanted = [
         key for key, record in newest.items() if is_tombstone(record) or not key.startswith(prefix)
     ]

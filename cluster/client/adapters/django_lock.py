@@ -1,29 +1,19 @@
-"""The Django backend's lock, which behaves like the redis-py lock that django-redis returns.
-
-The lock is a cache key that holds a random token. It is added only if absent, and extended or
-deleted only if it still has that token. So a holder whose lock has expired cannot release the lock
-of its successor. Unlike a `Lease`, it is never renewed: programs rely on its expiry.
-"""
+"""The Django backend's lock: the interface of redis-py's `Lock`, on top of a `FixedLease`."""
 
 import threading
 from collections.abc import Callable
-from contextlib import suppress
 from math import inf
-from types import SimpleNamespace
-from typing import Any, Self
+from typing import Literal, Self, TypeAlias
 
 import attrs
 
-from cluster.client.adapters.runtimes import run_with
 from cluster.client.blocking import Cache
 from cluster.client.drivers.background import result_of
 from cluster.client.methods.error_log import warn
-from cluster.client.methods.lease import RELEASE_S_MAX
-from cluster.client.methods.retry_pauses import PAUSE_MAX_S
+from cluster.client.methods.fixed_lease import FixedLease
 from cluster.client.near.fresh_reads import FreshReads
-from cluster.core.messages.operations import AtomicKind
-from cluster.core.storage.record import LEASE_OWNER_BITS, body_of, lease_body
-from cluster.errors import ClusterError, Effect
+from cluster.client.values import encode_key, seconds_of, ttl_to_ms
+from cluster.errors import InvalidValue
 
 # ruff: noqa: SLF001 - the client's driver and session belong to this package
 
@@ -32,16 +22,30 @@ try:  # existing `except LockError` clauses must keep working
 except ImportError:
     LockError = LockNotOwnedError = ValueError  # type: ignore[assignment,misc]  # their base class
 
+Token: TypeAlias = bytes | str | float
+
 
 @attrs.frozen
 class _Hold:
-    """One acquisition of a lock."""
+    """An acquisition that was made through this lock object."""
 
     token: bytes
+    lease: FixedLease
     reads: FreshReads
 
 
-@attrs.define(eq=False)
+class _Local:
+    """The state of a lock object. Programs may set `token` to take over another's lock."""
+
+    token: Token | None = None
+    hold: _Hold | None = None
+
+
+class _ThreadLocal(_Local, threading.local):
+    """The same, for each thread."""
+
+
+@attrs.define(eq=False, slots=False)
 class DjangoLock:
     """A reusable, non-reentrant lock; see `cluster.client.django.Cache.lock`."""
 
@@ -52,105 +56,141 @@ class DjangoLock:
     blocking: bool
     blocking_timeout: float | None
     thread_local: bool
-    _local: Any = attrs.field(init=False)
+    raise_on_release_error: bool = True
+    local: _Local = attrs.field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
-        self._local = threading.local() if self.thread_local else SimpleNamespace()
+        self.local = _ThreadLocal() if self.thread_local else _Local()
 
     def __enter__(self) -> Self:
         if not self.acquire():
-            raise LockError("the lock is held by another caller")
+            raise self._error(LockError, "the lock is held by another caller")
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.release()
+        try:
+            self.release()
+        except LockError:
+            if self.raise_on_release_error:
+                raise
+            warn("a lock was no longer held at the end of its block")
 
     def acquire(
         self,
-        *,
         sleep: float | None = None,
         blocking: bool | None = None,
         blocking_timeout: float | None = None,
+        token: Token | None = None,
     ) -> bool:
-        """Return whether the lock was acquired. The arguments override those of the lock."""
-        client = self._client()
-        driver = client._driver
-        sleep = self.sleep if sleep is None else sleep
+        """Return whether the lock was acquired. The first arguments override those of the lock.
+
+        Any process that knows the `token` can release or extend the lock. By default it is random.
+        """
         blocking = self.blocking if blocking is None else blocking
         wait_s = self.blocking_timeout if blocking_timeout is None else blocking_timeout
-        deadline = inf if wait_s is None else driver.now() + wait_s
-        token = lease_body(driver.rng.getrandbits(LEASE_OWNER_BITS))
-        try:
-            while not self._write(AtomicKind.ADD, body=token, ttl=self.timeout or None):
-                if not blocking or driver.now() + sleep > deadline:
-                    return False
-                result_of(driver.new_event().wait(sleep))
-        except ClusterError as error:
-            if error.effect is not Effect.NONE:
-                driver.start_soon(self._release_later, client, token)
-            raise
-        self._local.hold = hold = _Hold(token, FreshReads())
-        hold.reads.__enter__()
+        wait_s = inf if wait_s is None else wait_s
+        if token is None:
+            token = self._client()._driver.rng.randbytes(16).hex()
+        token = _encoded(token)
+        if not self._take(token, wait_s if blocking else 0, self.sleep if sleep is None else sleep):
+            return False
+        self.local.token = token
         return True
+
+    def do_acquire(self, token: Token) -> bool:
+        """Try once to acquire the lock, without setting `local.token`."""
+        return self._take(_encoded(token), wait_s=0, sleep_s=0)
 
     def release(self) -> None:
         """Release the lock; raises `LockNotOwnedError` if it has expired or was deleted."""
-        hold = self._hold()
-        self._local.hold = None
-        hold.reads.__exit__()
-        try:
-            was_owned = self._write(AtomicKind.DELETE, condition=hold.token)
-        except ClusterError:
-            self._client()._driver.start_soon(self._release_later, self._client(), hold.token)
-            raise
-        if not was_owned:
-            raise LockNotOwnedError("the lock expired or was deleted before its release")
+        token = self._token()
+        was_owned = self._release(_encoded(token))
+        if self.local.token is token:  # without `thread_local`, it may be a successor's by now
+            self.local.token = None
+        self._check(was_owned)
 
-    def extend(self, additional_time: float, replace_ttl: bool = False) -> bool:
+    def do_release(self, expected_token: Token) -> None:
+        """Release the lock if it is held with this token; raises like `release`."""
+        self._check(self._release(_encoded(expected_token)))
+
+    def extend(self, additional_time: float, replace_ttl: bool = False) -> Literal[True]:
         """Add seconds to the lock's TTL, or replace it; raises like `release`."""
-        hold = self._hold()
+        self._token()
         if not self.timeout:
-            raise LockError("a lock without a timeout cannot be extended")
-        ttl = additional_time
-        if not replace_ttl:
-            left_s = self._client().ttl(self.name, consistency="LINEARIZABLE")
-            ttl += 0 if left_s is None or left_s == inf else left_s
-        if not self._write(AtomicKind.REPLACE, body=hold.token, condition=hold.token, ttl=ttl):
-            raise LockNotOwnedError("the lock expired or was deleted before it was extended")
+            raise self._error(LockError, "a lock without a timeout cannot be extended")
+        return self.do_extend(additional_time, replace_ttl)
+
+    def do_extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
+        """Like `extend`, whatever the `timeout` of this object."""
+        lease, seconds = self._find(_encoded(self._token())), seconds_of(additional_time)
+        self._check(
+            lease is not None and result_of(lease.extend(seconds, is_added=not replace_ttl))
+        )
         return True
 
-    def reacquire(self) -> bool:
+    def reacquire(self) -> Literal[True]:
         """Reset the lock's TTL to its `timeout`."""
         return self.extend(self.timeout or 0, replace_ttl=True)
 
+    do_reacquire = reacquire
+
     def locked(self) -> bool:
         """Whether any caller holds the lock."""
-        return self._client().exists(self.name, consistency="QUORUM")
+        return (
+            result_of(FixedLease.read(self._client()._session, encode_key(self.name))) is not None
+        )
 
     def owned(self) -> bool:
-        """Whether this caller holds the lock."""
-        hold = getattr(self._local, "hold", None)
-        record = run_with(self._client(), lambda cache: cache._read_value(self.name, None))
-        return hold is not None and record is not None and body_of(record) == hold.token
+        """Whether the lock is held with this caller's token."""
+        token = self.local.token
+        return token is not None and self._find(_encoded(token)) is not None
 
-    def _hold(self) -> _Hold:
-        hold: _Hold | None = getattr(self._local, "hold", None)
-        if hold is None:
-            raise LockError("this caller has not acquired the lock")
-        return hold
+    def _take(self, token: bytes, wait_s: float, sleep_s: float) -> bool:
+        ttl_s = seconds_of(self.timeout) if self.timeout else inf
+        ttl_to_ms(self.timeout or None, "a lock's timeout")
+        lease = FixedLease.new(self._client()._session, encode_key(self.name), token, ttl_s)
+        if not result_of(lease.acquire(wait_s, sleep_s)):
+            return False
+        self.local.hold = hold = _Hold(token, lease, FreshReads())
+        hold.reads.__enter__()
+        return True
 
-    def _write(self, kind: AtomicKind, **arguments: Any) -> bool:
-        stamp, _ = run_with(self._client(), lambda it: it._decide(self.name, kind, **arguments))
-        return bool(stamp)
+    def _release(self, token: bytes) -> bool:
+        if (hold := self.local.hold) is not None and hold.token == token:
+            hold.reads.__exit__()
+            # After a fork, the lease belongs to the parent's client.
+            if hold.lease.calls is self._client()._session and result_of(hold.lease.release()):
+                return True
+        lease = self._find(token)  # another process may have acquired it with this token
+        return lease is not None and result_of(lease.release())
 
-    async def _release_later(self, client: Cache, token: bytes) -> None:
-        """Delete a lock that a failed request may have left, which might never expire."""
-        driver, session = client._driver, client._session
-        await driver.sleep(session._timeout_s)  # until then, that request can still take effect
-        deadline = driver.now() + RELEASE_S_MAX
-        while driver.now() < deadline and not driver.is_closed:
-            with suppress(ClusterError):
-                await session._decide(self.name, AtomicKind.DELETE, condition=token)
-                return
-            await driver.sleep(PAUSE_MAX_S)
-        warn("a lock could not be released, and may remain until it expires or is deleted")
+    def _find(self, token: bytes) -> FixedLease | None:
+        return result_of(FixedLease.find(self._client()._session, encode_key(self.name), token))
+
+    def _token(self) -> Token:
+        if (token := self.local.token) is None:
+            raise self._error(LockError, "this caller has not acquired the lock")
+        return token
+
+    def _check(self, is_owned: bool) -> None:
+        if not is_owned:
+            text = (
+                "the lock is not held with this token: it has expired, or was released or deleted"
+            )
+            raise self._error(LockNotOwnedError, text)
+
+    def _error(self, kind: type[Exception], text: str) -> Exception:
+        error = kind(text)
+        vars(error)["lock_name"] = self.name  # older releases of redis-py lack the argument
+        return error
+
+
+def _encoded(token: Token) -> bytes:
+    """Encode a token as redis-py does."""
+    if isinstance(token, bytes | bytearray | memoryview):
+        return bytes(token)
+    if isinstance(token, str):
+        return token.encode()
+    if type(token) not in (int, float):
+        raise InvalidValue(f"a lock's token must be a string, bytes or a number, not {token!r:.80}")
+    return repr(token).encode()

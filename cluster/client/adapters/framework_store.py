@@ -29,7 +29,7 @@ from cluster.client.methods.error_log import warn
 from cluster.client.methods.loading.misses import Miss, begin_miss
 from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.values import Duration, seconds_of
-from cluster.core.storage.record import has_value
+from cluster.core.storage.record import FIXED_LEASE_PREFIX, has_value
 from cluster.core.values import MS_PER_S
 from cluster.errors import BatchError, ClusterError, ConfigError, Effect, InvalidValue, NodeFailed
 
@@ -56,12 +56,20 @@ the same reason.
 """
 
 
+def is_lock(stored: Any) -> bool:
+    """Whether a stored value is that of a Django lock."""
+    return type(stored) is bytes and stored.startswith(FIXED_LEASE_PREFIX)
+
+
 def loaded(objects: Objects, stored: Any, default: Any) -> Any:
     """Return the object for a stored value; the default if this program cannot read it.
 
     This happens for instance after a new release of the program that no longer has the object's
     class.
     """
+    if is_lock(stored):
+        warn("a key that holds a lock was read, and counts as missing: give the lock its own name")
+        return default
     try:
         return objects.loaded(stored)
     except Exception as error:

@@ -10,6 +10,10 @@ largest difference between the clocks of nodes. So it stops using a lease before
 at any node. This does not help if the process is paused and resumes late. For that the stamp of the
 lease serves as a fencing token (see `lock`).
 
+A request that has timed out can still take effect later, even after the release. So a long lease
+is first added with a short time to live, and then *confirmed* by a renewal. Each renewal names the
+stamp that it replaces. A late request therefore fails, or leaves a lease that soon expires.
+
 A holder renews and releases its lease on the condition that its stamp is unchanged. So it learns
 without a further request that a waiter has marked the lease (see `lock_line`). If a waiter is still
 there at the end, the holder leaves a *reservation* for it: a short lease that no client holds.
@@ -23,7 +27,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from cluster.client.entry import Stamp
 from cluster.client.methods.retry_pauses import PASSING, PAUSE_MAX_S, AttemptDelays, Waiting
-from cluster.client.values import has_stamp, ttl_to_ms
+from cluster.client.values import TTL_S_MAX, has_stamp, ttl_to_ms
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.record import LEASE_OWNER_BITS, body_of, lease_body, stamp_of
 from cluster.errors import ClusterError, Effect, InvalidValue, Timeout
@@ -36,6 +40,10 @@ LEASE_S_MIN: Final = 1.0
 
 CLOCKS_APART_S: Final = 0.5
 """Largest difference of the nodes' wall clocks in seconds, by the default `--clock-offset-max`."""
+
+UNCONFIRMED_S_MAX: Final = 10.0
+PROVISIONAL_S: Final = 5.0
+"""A lease that is longer than the first of these is added for the second, and then confirmed."""
 
 RENEWALS: Final = 3
 """How often a lease is renewed within its time to live, if every attempt succeeds."""
@@ -101,6 +109,7 @@ class Lease:
         key: of the lease.
         ttl_s: seconds until the lease expires if it is not renewed.
         call_timeout_s: time limit of one operation in seconds.
+        body: the value of a `FixedLease`, which has no limits on its time to live.
 
     Attributes:
         key: of the lease.
@@ -114,7 +123,13 @@ class Lease:
     """
 
     def __init__(
-        self, decide: Decide, driver: "Driver", key: bytes, ttl_s: float, call_timeout_s: float
+        self,
+        decide: Decide,
+        driver: "Driver",
+        key: bytes,
+        ttl_s: float,
+        call_timeout_s: float,
+        body: bytes = b"",
     ) -> None:
         self.token: Stamp | None = None
         self.other: bytes | None = None
@@ -123,15 +138,19 @@ class Lease:
         self._driver = driver
         self._now = driver.now
         self.key: Final = key
-        if not ttl_to_ms(ttl_s) or ttl_s < LEASE_S_MIN:
+        if not body and (not ttl_to_ms(ttl_s) or ttl_s < LEASE_S_MIN):
             raise InvalidValue(f"a lease must last at least {LEASE_S_MIN:g} s, not {ttl_s!r}")
         self._ttl_s = ttl_s
+        self._first_ttl_s = ttl_s if ttl_s <= UNCONFIRMED_S_MAX else PROVISIONAL_S
         self._call_timeout_s = call_timeout_s
-        self._body = lease_body(driver.rng.getrandbits(LEASE_OWNER_BITS) or 1)  # 0 is reserved
+        self._body = body or lease_body(
+            driver.rng.getrandbits(LEASE_OWNER_BITS) or 1
+        )  # 0: reserved
         self._ends_at = -inf
         """Until when this client may use the lease, on the client's clock."""
         self._version = b""
-        """The stamp of this client's last write of the lease; empty once it may be marked."""
+        """The last stamp that this client has seen the lease with; empty: there was none."""
+        self._may_be_marked = False
         self._has_waiter: HasWaiter | None = None
         """None if the release is to leave no reservation."""
         self._release_answer_s = RELEASE_ANSWER_S
@@ -144,7 +163,8 @@ class Lease:
         self._in_doubt = False
         """Whether an attempt to take the lease may have succeeded without an answer."""
         self._taking_until = -inf
-        """Until when such an attempt may still succeed, if the caller left during it."""
+        """The deadline of such an attempt, if the caller left during it. The release waits for
+        it. If the attempt succeeds even later, its lease expires unconfirmed."""
         self._is_over = False
         """Whether the holder does not need the lease any more."""
         self._is_released = False
@@ -201,24 +221,31 @@ class Lease:
         self._taking_until = asked_at + self._call_timeout_s
         kind = AtomicKind.REPLACE if replaced else AtomicKind.ADD
         try:
-            stamp, record = await self._ask(kind, body=self._body, condition=replaced)
+            stamp, record = await self._ask(
+                kind, body=self._body, condition=replaced, ttl_s=self._first_ttl_s
+            )
         except ClusterError as error:
             self._in_doubt = was_in_doubt or error.effect is not Effect.NONE
             self._taking_until = -inf
             raise
         self.other = None
-        self._version = stamp
+        is_provisional = self._first_ttl_s < self._ttl_s
         if stamp:
-            self._ends_at = self._end_of(asked_at)
+            self._ends_at = -inf if is_provisional else self._end_of(asked_at)
         elif record is None or body_of(record) != self._body:
             self._in_doubt = False
             self.other = record
             return False
         else:  # an earlier attempt took it, at an unknown time
-            stamp = stamp_of(record)
+            stamp, self._may_be_marked = stamp_of(record), True
+        self._version = stamp
         if not self._is_fresh and not await self._renew():
             self._in_doubt = False
-            return False
+            if not is_provisional:
+                return False
+            # The nodes are slow, or their clocks differ.
+            self._first_ttl_s = min(2 * self._first_ttl_s, self._ttl_s, TTL_S_MAX)
+            raise Timeout("the lock expired or was deleted before it was confirmed: try again")
         if not self._is_fresh:
             text = (
                 f"the nodes take longer to respond than the lease of {self._ttl_s:g} s: use a "
@@ -231,7 +258,7 @@ class Lease:
 
     def assume_marked(self) -> None:
         """Go on as if a waiter had marked the lease. This saves the request that would find out."""
-        self._version = b""
+        self._may_be_marked = True
 
     async def leave(self) -> None:
         """Release the lease unless that was done, so that no client waits for an unused lease.
@@ -348,9 +375,9 @@ class Lease:
         was_in_doubt = self._may_be_renewed
         self._may_be_renewed = True
         try:
-            stamp = await self._write_if_unmarked(AtomicKind.REPLACE, self._body, limit_s)
-            if stamp is None:
-                stamp = await self._if_held(AtomicKind.REPLACE, self._body, limit_s)
+            stamp = None
+            while stamp is None:
+                stamp = await self._write_if_unchanged(AtomicKind.REPLACE, self._body, limit_s)
         except ClusterError as error:
             self._may_be_renewed = was_in_doubt or error.effect is not Effect.NONE
             raise
@@ -359,22 +386,21 @@ class Lease:
             self._ends_at = self._end_of(asked_at)
         return bool(stamp)
 
-    async def _write_if_unmarked(
+    async def _write_if_unchanged(
         self, kind: AtomicKind, body: bytes, limit_s: float
     ) -> bytes | None:
-        """Replace or delete the lease, if it is as this client has written it.
+        """Replace or delete the lease, if it is as this client has last seen it.
 
         Returns:
-            The new stamp; empty bytes if the lease is gone; None if it may be marked.
+            The new stamp; empty bytes if the lease is gone; None if it has another stamp now.
         """
-        version = self._version
-        if not version:
-            return None
-        condition = has_stamp(version)
+        condition = has_stamp(self._version)
         stamp, record = await self._ask(kind, body=body, condition=condition, limit_s=limit_s)
-        self._version = stamp
-        is_marked = not stamp and record is not None and body_of(record) == self._body
-        return None if is_marked else stamp
+        if not stamp and record is not None and body_of(record) == self._body:
+            self._version, self._may_be_marked = stamp_of(record), True
+            return None
+        self._version = stamp or self._version
+        return stamp
 
     async def _if_held(self, kind: AtomicKind, body: bytes, limit_s: float) -> bytes:
         """Replace or delete the lease; returns the new stamp, or empty bytes if it is gone."""
@@ -422,9 +448,13 @@ class Lease:
         with suppress(*PASSING):
             await self._delete(limit_s)
 
+    def _release_deadline(self) -> float:
+        """Return when a task of the client stops trying to release the lease."""
+        return min(self._ends_at, self._now() + RELEASE_S_MAX)
+
     async def _delete_later(self) -> None:
         """Keep trying to delete the lease until it expires; its holder does not wait for this."""
-        until = min(self._ends_at, self._now() + RELEASE_S_MAX)
+        until = self._release_deadline()
         if self._in_doubt:
             await self._driver.sleep(max(0.0, self._taking_until - self._now()))
         while not self._is_released and not self._driver.is_closed:
@@ -432,7 +462,7 @@ class Lease:
             if left_s <= 0:
                 return
             try:
-                await self._delete(left_s)
+                await self._delete(min(left_s, RELEASE_S_MAX))
             except PASSING:  # the time is up, or no node can be reached for now
                 await self._driver.sleep(PAUSE_MAX_S)
             except ClusterError:  # its holder got the same error
@@ -466,9 +496,11 @@ class Lease:
 
     async def _delete_or_reserve(self, answer_s: float, waiting: Waiting) -> bytes:
         """Delete the lease, or leave a reservation; returns as `_if_held`."""
-        stamp = await self._write_if_unmarked(
-            AtomicKind.DELETE, _NO_BODY, min(answer_s, waiting.left_s)
-        )
+        stamp = None
+        # While an attempt to take the lease is in doubt, its stamp may be unknown.
+        if self._version and not (self._may_be_marked or self._in_doubt):
+            limit_s = min(answer_s, waiting.left_s)
+            stamp = await self._write_if_unchanged(AtomicKind.DELETE, _NO_BODY, limit_s)
         if stamp is None:
             stamp = await self._reserve(answer_s, waiting)
         if stamp is None:
@@ -497,14 +529,20 @@ class Lease:
         return asked_at + self._ttl_s - CLOCKS_APART_S
 
     async def _ask(
-        self, kind: AtomicKind, *, body: bytes = b"", condition: bytes = b"", limit_s: float = inf
+        self,
+        kind: AtomicKind,
+        *,
+        body: bytes = b"",
+        condition: bytes = b"",
+        ttl_s: float | None = None,
+        limit_s: float = inf,
     ) -> tuple[bytes, bytes | None]:
         """Run an operation on the lease, and note its latency and whether it has failed."""
         timeout_s = min(self._call_timeout_s, limit_s)
         if self.token is not None:
             timeout_s = min(timeout_s, self._ends_at - self._now())
         timeout_s = max(CALL_S_MIN, timeout_s)
-        ttl_s = {self._body: self._ttl_s, _RESERVED: RESERVATION_S}.get(body)
+        ttl_s = ttl_s or {self._body: self._ttl_s, _RESERVED: RESERVATION_S}.get(body)
         asked_at = self._now()
         try:
             outcome = await self._decide(
@@ -512,7 +550,7 @@ class Lease:
                 kind,
                 body=body,
                 condition=condition,
-                ttl=ttl_s,
+                ttl=None if ttl_s == inf else ttl_s,
                 timeout=timeout_s,
                 is_retry=self._has_begun_release and self._has_failed,
             )

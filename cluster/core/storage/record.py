@@ -98,6 +98,10 @@ LOADING_SUFFIX: Final = b":load"
 LEASE_SUFFIXES: Final = (LOCK_SUFFIX, LOADING_SUFFIX)
 """The endings of the keys that the client of every release leases: for locks, and for loads."""
 
+FIXED_LEASE_PREFIX: Final = b"\0hypercache-lock:"
+"""Begins the `bytes` value of a lease that is not renewed, such as a Django lock. Its key can be
+any key, and it need not expire."""
+
 LEASE_OWNER_BITS: Final = 64
 _LEASE_DIGITS: Final = LEASE_OWNER_BITS // 4
 _HEXADECIMAL: Final = b"0123456789abcdef"
@@ -277,13 +281,20 @@ def lease_body(owner: int) -> bytes:
 
 
 def is_lease(record: bytes) -> bool:
-    """Whether a record may be a lease (of a lock, say): it expires, and has the value of one."""
+    """Whether a record may be a lease, such as a lock, judging by its value."""
     flags = record[FLAGS_AT]
     if not (flags & EXPIRES and flags & ENCODING_MASK == STR and is_ballot(record)):
-        return False
+        return record.startswith(FIXED_LEASE_PREFIX, VALUE_AT[flags])
     value = value_of(record)
     has_owner = len(value) == _LEASE_DIGITS and not value.strip(_HEXADECIMAL)
     return has_owner and not is_no_lock_stamp(value_stamp_of(record))
+
+
+def is_client_lease(key: bytes, record: bytes) -> bool:
+    """Whether a record is a lease of the Python client, which is neither evicted nor exported."""
+    if record.startswith(FIXED_LEASE_PREFIX, VALUE_AT[record[FLAGS_AT]]):
+        return True
+    return key.endswith(LEASE_SUFFIXES) and is_lease(record)
 
 
 def ends_by_its_ballot(record: bytes) -> bool:

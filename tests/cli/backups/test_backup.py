@@ -8,6 +8,7 @@ import fcntl
 import gc
 import gzip
 import json
+import math
 import os
 import random
 import resource
@@ -24,6 +25,7 @@ from cluster.cli.backups import exporting, importing, retrying
 from cluster.client import Consistency
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.client.machine.operation import AtomicOperation, ReadOperation
+from cluster.client.methods.fixed_lease import FixedLease
 from cluster.core.identity.proofs import digest_of
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.replicator.replication import admission
@@ -90,10 +92,11 @@ async def test_values_of_every_kind_come_back_byte_for_byte(tmp_path):
             await cache.incr("count", 7)
             await cache.set("gone", 1)
             await cache.delete("gone")
+            assert await FixedLease.new(cache, b":1:job", b"token", math.inf).acquire(0, 0)
             async with cache.lock("invoices"):
                 ran = await run(cluster, "export", file, "--json")
         assert (ran.code, ran.err) == (0, "")
-        assert json.loads(ran.out) == {"keys": 7, "locks_left_out": 1}
+        assert json.loads(ran.out) == {"keys": 7, "locks_left_out": 2}
         before = await bodies(cluster, *keys)
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
     assert list(tmp_path.iterdir()) == [file]

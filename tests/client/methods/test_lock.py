@@ -140,8 +140,8 @@ class Alone:
         if kind == AtomicKind.ADD and self.held is None:
             self.held = body
             return STAMP, None
-        if kind == AtomicKind.DELETE and condition in (self.held, b"\0" + STAMP):
-            self.held = None
+        if kind != AtomicKind.ADD and condition in (self.held, b"\0" + STAMP):
+            self.held = body or None
             return STAMP, None
         return b"", rec.make(STAMP, self.held) if self.held else None
 

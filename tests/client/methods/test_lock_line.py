@@ -143,9 +143,10 @@ def test_a_crashed_waiter_loses_its_place_after_clocks_were_set_back():
                 world.partition("c2", world.nodes)
                 for node in world.nodes:
                     world.jump(node, -60_000)
+            assert await cache.exists("job:lock:next:lock")
             began = trio.current_time()
             async with cache.lock("job", timeout=20):
-                assert 0.5 < trio.current_time() - began < PLACE_S + 1
+                assert trio.current_time() - began < PLACE_S / 2
 
     play(scenario, seed=1, flows=False)
 
@@ -427,7 +428,7 @@ async def test_slow_nodes_get_a_release_once(town):
         async with cache.lock("job", ttl=30):
             pass
         await trio.sleep(5)
-    assert requests_by_kind(town) == {"ADD": 1, "DELETE": 1}
+    assert requests_by_kind(town) == {"ADD": 1, "REPLACE": 1, "DELETE": 1}
 
 
 @in_time

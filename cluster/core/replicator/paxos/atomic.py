@@ -305,8 +305,9 @@ def _after(
         expiry_ms = rec.expiry_of(held) if act is Act.UPDATE else expiry_ms
         return rec.make(stamp, step.body, expiry_ms), NO_PROBLEM
     if act is Act.REMOVE and _meets(held, step.condition):
-        # A lease would have expired anyway, and markers are purged hours before tombstones.
-        return (seal(stamp, wall_ms) if rec.is_lease(held) else rec.tombstone(stamp)), NO_PROBLEM
+        # Markers are purged hours before tombstones, which suffices for a lease that expires.
+        is_expiring_lease = rec.is_lease(held) and rec.expiry_of(held)
+        return (seal(stamp, wall_ms) if is_expiring_lease else rec.tombstone(stamp)), NO_PROBLEM
     if act is Act.EVICT and rec.stamp_of(held) == step.condition:
         return seal(stamp, wall_ms), NO_PROBLEM
     return held, NO_PROBLEM

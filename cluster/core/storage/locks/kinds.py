@@ -26,7 +26,7 @@ LENGTH_BYTES_MAX: Final = 256
 
 def group_of(key: bytes, lock: bytes) -> LockGroup | None:
     """The group of a held lock, by its last write or renewal; None for a lease of our client."""
-    if key.endswith(rec.LEASE_SUFFIXES) and rec.is_lease(lock):
+    if rec.is_client_lease(key, lock):
         return None
     return _ttl_and_lengths(key, lock)
 

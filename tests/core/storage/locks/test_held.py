@@ -125,6 +125,12 @@ def test_leases_are_never_drawn_and_take_nothing_of_the_share(table):
     assert drawn(table) == pages
 
 
+def test_django_locks_are_never_drawn_whatever_their_keys(table):
+    pages = pages_in(table)
+    store(table, b"job %d", 200, 60, b"\x01" + rec.FIXED_LEASE_PREFIX + b"token")
+    assert drawn(table) == pages
+
+
 def test_locks_are_spared_also_if_nothing_else_can_go(table):
     store(table, b"%d:lock", 100, 60, rec.lease_body(7))
     store(table, b"job %d", 2, 60)

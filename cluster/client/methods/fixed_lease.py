@@ -1,0 +1,156 @@
+"""A lease with the semantics of a redis-py lock: it is not renewed, and need not expire.
+
+Invariant: while the client is open, an attempt that does not return True leaves no lasting lock.
+
+Example: a caller wants a lock without an expiry. `Lease` adds it for five seconds, but the request
+that removes this expiry gets no answer, and neither do its retries. The caller gets the error. A
+task of the client then deletes the lock as soon as the nodes answer, however long that takes.
+
+The value has a random part that identifies the acquisition, and a digest of the caller's token.
+Any process that knows the token can release or extend the lock. Callers may reuse a token, because
+a late request names the random part, too.
+"""
+
+import hashlib
+from collections.abc import Awaitable, Callable
+from functools import partial
+from math import inf
+from typing import Final, Self, TypeVar
+
+from cluster.client.drivers.time_check import check_time
+from cluster.client.entry import Stamp
+from cluster.client.methods.calls import Calls, cluster_time_s
+from cluster.client.methods.error_log import warn
+from cluster.client.methods.lease import Lease
+from cluster.client.methods.retry_pauses import PASSING, Waiting
+from cluster.core.storage import record as rec
+from cluster.core.values import MS_PER_S
+
+# ruff: noqa: SLF001 - the internals of `Calls` belong to this package
+
+T = TypeVar("T")
+
+RETRY_S_MIN: Final = 5.0
+RETRY_S_MAX: Final = 30.0
+"""Seconds for which a failed request is retried. A caller that is willing to wait for the lock
+retries for that long, within these limits."""
+
+_DIGEST_BYTES: Final = 16
+_HEAD: Final = bytes((rec.BYTES,)) + rec.FIXED_LEASE_PREFIX
+
+
+class FixedLease(Lease):
+    """One acquisition of a lock. Only the nodes decide when it has expired.
+
+    Args:
+        calls: runs its operations.
+        key: of the lock.
+        ttl_s: seconds until it expires; `inf`: never.
+        body: its value.
+    """
+
+    def __init__(self, calls: Calls, key: bytes, ttl_s: float, body: bytes) -> None:
+        super().__init__(calls._decide, calls._driver, key, ttl_s, calls._timeout_s, body)
+        self.calls: Final = calls
+        self._expiry_ms = rec.NO_EXPIRY
+        """The expiry that `find` has read."""
+        self._is_reported = False
+        """Whether `release` has returned. After an error, the caller may call it again."""
+
+    @classmethod
+    def new(cls, calls: Calls, key: bytes, token: bytes, ttl_s: float) -> Self:
+        """Prepare an attempt to acquire a lock."""
+        acquisition = calls._driver.rng.getrandbits(rec.LEASE_OWNER_BITS)
+        return cls(calls, key, ttl_s, b"%b%016x:%b" % (_HEAD, acquisition, _digest(token)))
+
+    @staticmethod
+    async def read(calls: Calls, key: bytes) -> bytes | None:
+        """Return the record of a lock, whoever holds it; None if it is free."""
+        return await _retried(calls, partial(calls._read_value, key, None))
+
+    @classmethod
+    async def find(cls, calls: Calls, key: bytes, token: bytes) -> Self | None:
+        """Return the lock if it is held with this token, by whichever process."""
+        record = await cls.read(calls, key)
+        body = b"" if record is None else rec.body_of(record)
+        if record is None or not (body.startswith(_HEAD) and body.endswith(_digest(token))):
+            return None
+        lease = cls(calls, key, inf, body)
+        lease._version, lease._expiry_ms = rec.stamp_of(record), rec.expiry_of(record)
+        lease.token, lease._ends_at = Stamp(lease._version), inf
+        return lease
+
+    async def acquire(self, wait_s: float, sleep_s: float) -> bool:
+        """Try to take the lock every `sleep_s` seconds for `wait_s`; return whether it is held.
+
+        Raises:
+            ClusterError: the nodes did not answer, even after retries.
+        """
+        deadline = self._driver.deadline(wait_s)
+        try:
+            while not await _retried(self.calls, self.try_take, deadline - self._now()):
+                if not wait_s or self._now() + sleep_s > deadline:
+                    return False
+                await self._driver.new_event().wait(sleep_s)  # this ends when the client closes
+        except BaseException:
+            await self.leave()
+            raise
+        return True
+
+    async def release(self) -> bool:
+        """Delete the lock; return False if it had expired or was deleted.
+
+        Raises:
+            ClusterError: the nodes did not answer. A task of the client keeps trying.
+        """
+        if self._is_reported:
+            return False
+        try:
+            await self._delete(self._call_timeout_s + RETRY_S_MIN)
+        finally:
+            if not self._has_begun_release:
+                self._release_later()
+        self._is_reported = True
+        return not self.lost
+
+    async def extend(self, seconds: float, *, is_added: bool) -> bool:
+        """Add to or replace the TTL of a lock from `find`; False if it is gone or has no TTL."""
+        if self._expiry_ms == rec.NO_EXPIRY:
+            return False
+        if is_added:
+            await check_time(self._driver)
+            seconds += self._expiry_ms / MS_PER_S - cluster_time_s(self._driver)
+        if seconds <= 0:  # as in redis-py
+            return True
+        self._ttl_s = seconds
+        return await _retried(self.calls, self._renew)
+
+    @property
+    def _is_fresh(self) -> bool:
+        return self._ends_at == inf
+
+    def _end_of(self, asked_at: float) -> float:  # noqa: ARG002 - another process may extend it
+        return inf
+
+    def _release_deadline(self) -> float:
+        return inf if self._version else super()._release_deadline()  # otherwise it is unconfirmed
+
+    async def _delete_later(self) -> None:
+        await super()._delete_later()
+        if self._version and not self._is_released:
+            warn("a lock could not be released, and may remain until it expires or is deleted")
+
+
+def _digest(token: bytes) -> bytes:
+    return hashlib.blake2b(token, digest_size=_DIGEST_BYTES).hexdigest().encode()
+
+
+async def _retried(calls: Calls, step: Callable[[], Awaitable[T]], wait_s: float = 0.0) -> T:
+    """Run a step that is safe to repeat, and retry it after temporary errors."""
+    waiting = None
+    while True:
+        try:
+            return await step()
+        except PASSING as error:
+            waiting = waiting or Waiting(calls._driver, min(max(wait_s, RETRY_S_MIN), RETRY_S_MAX))
+            await waiting.pause(error)

@@ -1,0 +1,247 @@
+"""Requests that a paused node reads long after their callers have given up.
+
+Nodes refuse such writes. Those of release 0.8.0 execute them, so locks and rate limits are also
+tested without the deadline that lets a node recognise them.
+"""
+
+import math
+import time
+from contextlib import asynccontextmanager
+from functools import partial
+
+import pytest
+import trio
+
+from cluster.client import django, flask
+from cluster.client.limiting import RateLimit
+from cluster.client.machine.links import ClientLink
+from cluster.client.methods.fixed_lease import FixedLease
+from cluster.client.methods.lease import PROVISIONAL_S
+from cluster.errors import ClusterError, Timeout
+from tests.chaos.kit.applications import holds
+from tests.chaos.kit.playing import play
+
+pytestmark = pytest.mark.slow
+
+ADDRESS = "127.0.0.1:1"
+KEYS = [f"key{number}" for number in range(12)]
+
+
+@pytest.fixture(params=["refused", "executed"])
+def late_writes(request, monkeypatch):
+    if request.param == "executed":
+        monkeypatch.setattr(ClientLink, "wall_ms_at", lambda *_: 0)
+    return request.param
+
+
+async def for_all_keys(call):
+    """Call a function for all keys at once, and return the keys for which it timed out."""
+    timed_out = []
+
+    async def attempt(key):
+        try:
+            await call(key)
+        except Timeout:
+            timed_out.append(key)
+
+    async with trio.open_nursery() as nursery:
+        for key in KEYS:
+            nursery.start_soon(attempt, key)
+    return timed_out
+
+
+@asynccontextmanager
+async def busy_client(world):
+    """Connect a client that has just heard from all nodes, so it sends writes without a probe."""
+    async with world.cache(timeout=1) as cache:
+        await world.sleep(1)
+        await for_all_keys(lambda key: cache.incr(f"warm-{key}"))
+        yield cache
+
+
+def fixed(cache, key, ttl_s=math.inf):
+    return FixedLease.new(cache, key.encode(), b"token", ttl_s)
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda cache, key: cache.set(key, "late"),
+        lambda cache, key: cache.delete(key),
+        lambda cache, key: cache.replace(key, "late"),
+        lambda cache, key: cache.expire(key, 0.1),
+    ],
+    ids=["set", "delete", "replace", "expire"],
+)
+def test_a_late_write_does_not_undo_a_later_one(write):
+    async def scenario(world):
+        async with busy_client(world) as cache:
+            await for_all_keys(lambda key: cache.add(key, "first"))
+            with world.pause("n1"):
+                assert await for_all_keys(partial(write, cache))
+                await world.sleep(1)
+                assert not await for_all_keys(lambda key: cache.set(key, "last"))
+            await world.sleep(2)
+            assert await cache.get_many(KEYS) == dict.fromkeys(KEYS, "last")
+
+    play(scenario, flows=False)
+
+
+def test_writes_succeed_right_after_the_clocks_were_set_forward():
+    async def scenario(world):
+        async with busy_client(world) as cache:
+            world.move_clocks(600_000)
+            assert not await for_all_keys(cache.incr)
+            assert await cache.get_many(KEYS) == dict.fromkeys(KEYS, 1)
+
+    play(scenario, flows=False)
+
+
+@pytest.mark.parametrize(
+    "backend",
+    [
+        lambda: django.Cache(ADDRESS, {"OPTIONS": {"timeout": 1}}),
+        lambda: flask.Cache(ADDRESS, timeout=1),
+    ],
+    ids=["django", "flask"],
+)
+def test_a_late_write_does_not_bring_back_a_deleted_session(backend):
+    async def scenario(world):
+        cache, failures = backend(), []
+
+        def save_and_log_out(key):
+            for _ in range(3):
+                cache.add(key, "logged in")
+            time.sleep(max(0, logs_out_at - time.monotonic()))
+            cache.add(key, "logged in")
+            time.sleep(0.1)
+            try:
+                cache.set(key, "saved")
+            except Timeout:
+                failures.append(key)
+            cache.delete(key)
+
+        logs_out_at = time.monotonic() + 1
+        workers = [world.start_worker(save_and_log_out, key) for key in KEYS[:6]]
+        await world.sleep(1.05)
+        with world.pause("n1"):
+            for worker in workers:
+                await worker.wait()
+        await world.sleep(2)
+        assert await world.run_worker(lambda: [key for key in KEYS if cache.get(key)]) == []
+        assert failures
+
+    holds(scenario, nodes=3)
+
+
+@pytest.mark.parametrize("kind", ["lock", "django"])
+def test_a_late_request_leaves_no_lasting_lock(late_writes, kind):
+    async def scenario(world):
+        async def use(key):
+            if kind == "lock":
+                async with cache.lock(key, ttl=3600):
+                    assert await cache.ttl(f"{key}:lock") > 3500
+            else:
+                lease = fixed(cache, key)
+                assert await lease.acquire(0, 0)
+                assert await cache.ttl(key) == math.inf
+                assert await lease.release()
+
+        async with busy_client(world) as cache:
+            keys = [f"{key}:lock" for key in KEYS] if kind == "lock" else KEYS
+            with world.pause("n1"):
+                assert not await for_all_keys(use)
+                await world.sleep(1)
+            await world.sleep(1)
+            assert bool(await cache.get_many(keys)) == (late_writes == "executed")
+            await world.sleep(PROVISIONAL_S)
+            assert await cache.get_many(keys) == {}
+
+    play(scenario, flows=False)
+
+
+@pytest.mark.usefixtures("late_writes")
+def test_late_requests_do_not_touch_a_successor_with_the_same_token():
+    async def scenario(world):
+        async def extend(key, seconds):
+            lease = await FixedLease.find(cache, key.encode(), b"token")
+            assert await lease.extend(seconds, is_added=False)
+
+        async def change_hands(key):
+            if key in KEYS[::2]:
+                await extend(key, 30)
+            else:
+                assert await leases[key].release()
+                assert await fixed(cache, key, 60).acquire(0, 0)
+            await extend(key, 600)
+
+        async with busy_client(world) as cache:
+            leases = {key: fixed(cache, key, 60) for key in KEYS}
+            await for_all_keys(lambda key: leases[key].acquire(0, 0))
+            with world.pause("n1"):
+                assert not await for_all_keys(change_hands)
+            await world.sleep(5)
+            assert min([await cache.ttl(key) for key in KEYS]) > 500
+
+    play(scenario, flows=False)
+
+
+def test_a_lock_is_released_after_a_long_outage():
+    async def scenario(world):
+        async with busy_client(world) as cache:
+            lease = fixed(cache, "job")
+            assert await lease.acquire(0, 0)
+            with world.partition("c*", world.nodes):
+                with pytest.raises(ClusterError):
+                    await lease.release()
+                await world.sleep(70)
+            await world.sleep(20)
+            assert not await cache.exists("job")
+
+    play(scenario, flows=False)
+
+
+@pytest.mark.parametrize("fault", ["pause", "crash", "isolate", "cut off from peers"])
+def test_django_locks_work_while_one_node_fails(fault):
+    async def scenario(world):
+        async def use(key):
+            for _ in range(3):
+                lease = fixed(cache, key)
+                assert await lease.acquire(0, 0)
+                assert await lease.release()
+
+        async with busy_client(world) as cache, trio.open_nursery() as nursery:
+            for key in KEYS:
+                nursery.start_soon(use, key)
+            await world.sleep(0.002)
+            if fault == "crash":
+                await world.crash("n1")
+            elif fault == "cut off from peers":
+                world.partition("n1", ["n2", "n3"])
+            else:
+                getattr(world, fault)("n1")
+
+    play(scenario, flows=False)
+
+
+@pytest.mark.usefixtures("late_writes")
+def test_late_hits_neither_raise_a_limit_nor_outlive_its_window():
+    async def scenario(world):
+        async with busy_client(world) as cache:
+            limit, allowed = RateLimit(cache, "api", 2, per=10, strict=True), []
+
+            async def hit(key):
+                allowed.extend([key] * (await limit.hit(key)).is_allowed)
+
+            with world.pause("n1"):
+                assert await for_all_keys(hit)
+                await world.sleep(1)
+                await for_all_keys(hit)
+            for _ in range(3):
+                await world.sleep(0.5)
+                await for_all_keys(hit)
+            assert max(map(allowed.count, KEYS)) == 2
+            await world.sleep(11)
+            assert await cache.get_many([f"api:{key}:rate" for key in KEYS]) == {}
+
+    play(scenario, flows=False)
