@@ -20,7 +20,7 @@ import inspect
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 import attrs
 import trio
@@ -35,6 +35,7 @@ from chaos.swarm.cached_calls import CachedCalls
 from chaos.swarm.loads.bursts import BURST, STEADY_BUSY_MS
 from chaos.swarm.loads.counts import CountLoad
 from chaos.swarm.loads.deletes import DELETES, Deletes
+from chaos.swarm.loads.django_locks import DjangoLockLoad
 from chaos.swarm.loads.expiry import LATE_RENEWALS
 from chaos.swarm.loads.locks import LockLoad
 from chaos.swarm.loads.ordered import ALONE, FULL_MEMORY, WITH_ORDERED, catches_up
@@ -117,7 +118,7 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
         """Play both phases, then let the cluster come to rest."""
         assert isinstance(world, SimulatedWorld), "only simulated nodes have buggify sites"
         cached_calls = CachedCalls(world, plan)
-        locks = [LockLoad(world=world, **x.options) for x in plan.loads if "lock" in x.options]
+        locks = [_lock_load(world, **x.options) for x in plan.loads if "lock" in x.options]
         counts = [CountLoad(world, **x.options) for x in plan.loads if _is_counting(x)]
         deletes = Deletes(world, plan) if DELETES in plan.kinds else None
         trials = Trials(world, plan)
@@ -152,6 +153,10 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
     return Scenario("swarm", play)
 
 
+def _lock_load(world: World, *, django: bool = False, **options: Any) -> LockLoad | DjangoLockLoad:
+    return (DjangoLockLoad if django else LockLoad)(world=world, **options)
+
+
 def _is_counting(load: Load) -> bool:
     return "counting_clients" in load.options
 
@@ -160,7 +165,7 @@ async def _safety(
     world: World,
     plan: Plan,
     cached_calls: CachedCalls,
-    special_loads: list[LockLoad | CountLoad | Trials],
+    special_loads: list[LockLoad | DjangoLockLoad | CountLoad | Trials],
     deletes: Deletes | None,
 ) -> KeyWatcher | None:
     """Play the first phase: run all loads while the steps inject faults.

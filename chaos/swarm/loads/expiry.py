@@ -31,7 +31,7 @@ def renewals_step(rng: random.Random, plan: Plan) -> PlanStep:
 
 
 def expiring_loads(rng: random.Random, *, has_redis: bool) -> list[dict[str, Any]]:
-    """Draw the clients of a lock, of rate limits, and of one of the `MIXES`."""
+    """Draw the clients of both kinds of locks, of rate limits, and of one of the `MIXES`."""
     ttl_s = rng.choice((1.0, 1.5, 2.0))
     lock = {"lock": "job", "clients": 2, "rate": 6, "ttl_s": ttl_s, "long_share": 0.3}
     common = {
@@ -45,4 +45,5 @@ def expiring_loads(rng: random.Random, *, has_redis: bool) -> list[dict[str, Any
     prefix = rng.choice(list(MIXES))
     values = common | {"key_prefix": prefix, "keys": 6, "rate": 12, "mix": MIXES[prefix]}
     levels = rng.choice(("QUORUM", "LINEARIZABLE", "QUORUM+LINEARIZABLE"))
-    return [lock, limits, values | {"levels": (levels,)}, values | {"redis": has_redis}]
+    django = {"lock": "django", "django": True, "clients": 2, "rate": 3}
+    return [lock, limits, values | {"levels": (levels,)}, values | {"redis": has_redis}, django]

@@ -1,0 +1,43 @@
+"""Scripts for the planted bugs of Django locks; see `test_expiry`."""
+
+import pytest
+import trio
+
+from chaos.history.violation import EXCLUSION, LIVENESS
+from chaos.swarm.loads.django_locks import DjangoLockLoad
+from tests.chaos.planted.expiry import django_lock_bugs as bugs
+from tests.chaos.scripted.kit import shows
+
+pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
+
+
+@shows({bugs.late_requests_take_locks: LIVENESS})
+async def test_each_node_pauses_in_turn(world):
+    loads = [DjangoLockLoad(world=world, lock=f"job{n}", clients=1, rate=20) for n in range(12)]
+    async with trio.open_nursery() as nursery:
+        for load in loads:
+            nursery.start_soon(load.run)
+        for node in world.nodes:
+            await world.sleep(2)
+            with world.pause(node):
+                await world.sleep(4)
+        nursery.cancel_scope.cancel()
+    for load in loads:
+        await load.judge()
+
+
+@shows(
+    {bugs.failed_releases_are_not_retried: LIVENESS, bugs.any_holder_counts_as_oneself: EXCLUSION}
+)
+async def test_the_clients_are_cut_off_while_they_hold_locks(world):
+    loads = [DjangoLockLoad(world=world, lock=f"job{n}", rate=60) for n in range(4)]
+    async with trio.open_nursery() as nursery:
+        for load in loads:
+            nursery.start_soon(load.run)
+        await world.sleep(2)
+        with world.partition("c*", world.nodes):
+            await world.sleep(8)
+            nursery.cancel_scope.cancel()
+    await world.sleep(10)
+    for load in loads:
+        await load.judge()
