@@ -181,10 +181,11 @@ async def test_every_kind_of_client_lets_a_waiter_go_first(town):
         patch.object(lock_line, "ANSWER_S", PATIENCE_S),
     ):
         async with town.connect() as cache, trio.open_nursery() as nursery:
-            async with cache.lock("job", ttl=600) as lock:
+            async with cache.lock("job", ttl=600):
+                unmarked = town.nodes[0].table[LOCK]
                 nursery.start_soon(take, cache, "waiter")
                 # The waiter marks the lease by writing it again, which changes its stamp.
-                await until(lambda: not town.nodes[0].table[LOCK].startswith(lock.token))
+                await until(lambda: town.nodes[0].table[LOCK] != unmarked)
             await take(cache, "holder")
     assert order == ["waiter", "holder"]
 
