@@ -114,6 +114,7 @@ async def test_a_timeout_in_place_of_a_ttl_is_reported(town):
         for write, args in ((cache.set, "kv"), (cache.add, "kv"), (cache.set_many, [{"k": 1}])):
             await write(*args, timeout=5)
             await write(*args, ttl=60, timeout=300)
+            await write(*args, ttl=None, timeout=300)
             assert warnings() == 0
             await write(*args, timeout=300)
             assert warnings() == 1

@@ -17,6 +17,7 @@ from cluster.client.methods.retry_pauses import Waiting
 from cluster.client.near.fresh_reads import FreshReads
 from cluster.client.values import (
     AMOUNT_LIMIT,
+    OMITTED,
     Duration,
     K,
     Key,
@@ -45,7 +46,7 @@ class AtomicCache(DataCache):
         self,
         key: Key,
         value: Any,
-        ttl: Duration | None = None,
+        ttl: Duration | None = OMITTED,
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - part of the interface; no scope per call
     ) -> Stamp | None:
@@ -65,8 +66,10 @@ class AtomicCache(DataCache):
             InvalidValue: the value or the ttl is not allowed.
             ValueTooLarge: the value is larger than the nodes allow.
         """
-        if timeout is not None and ttl is None:
-            self._warn_if_meant_as_ttl(timeout)
+        if ttl is OMITTED:
+            ttl = None
+            if timeout is not None:
+                self._warn_if_meant_as_ttl(timeout)
         body = self._encode_value(value)
         stamp, _ = await self._decide(key, AtomicKind.ADD, body=body, ttl=ttl, timeout=timeout)
         return Stamp(stamp) if stamp else None

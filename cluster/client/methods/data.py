@@ -16,6 +16,7 @@ from cluster.client.machine.operation import (
 from cluster.client.methods.calls import Calls, all_or_raise, cluster_time_s, single, stamps_of
 from cluster.client.near.outcomes import ABSENT, MISSED
 from cluster.client.values import (
+    OMITTED,
     ConsistencyOrName,
     Duration,
     K,
@@ -164,7 +165,7 @@ class DataCache(Calls):
         self,
         key: Key,
         value: Any,
-        ttl: Duration | None = None,
+        ttl: Duration | None = OMITTED,
         *,
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
@@ -184,11 +185,11 @@ class DataCache(Calls):
             InvalidValue: the value or the ttl is not allowed.
             ValueTooLarge: the value is larger than the nodes allow.
         """
-        if timeout is not None and ttl is None:
+        if timeout is not None and ttl is OMITTED:
             self._warn_if_meant_as_ttl(timeout)
         body = self._encode_value(value)
         level, deadline = self._level_and_deadline(consistency, timeout)
-        ttl_ms = NO_TTL if ttl is None else ttl_to_ms(ttl)
+        ttl_ms = NO_TTL if ttl is OMITTED else ttl_to_ms(ttl)
         operation = WriteOperation(level, deadline, [encode_key(key, self._prefix)], [body], ttl_ms)
         await self._runner.run(operation, "set")
         return Stamp(single(operation.outcomes))
@@ -387,7 +388,7 @@ class DataCache(Calls):
     async def set_many(
         self,
         items: Mapping[K, Any],
-        ttl: Duration | None = None,
+        ttl: Duration | None = OMITTED,
         *,
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
@@ -403,13 +404,13 @@ class DataCache(Calls):
             BatchError: some keys could not be written, for instance because a value is larger than
                 the nodes allow.
         """
-        if timeout is not None and ttl is None:
+        if timeout is not None and ttl is OMITTED:
             self._warn_if_meant_as_ttl(timeout)
         keys = list(pairs_of_batch("set_many", items))
         encoded = self._encode_keys(keys)
         unique = dict(zip(encoded, items.values(), strict=True))
         bodies = self._values.encode_all(unique.values())
-        ttl_ms = ttl_to_ms(ttl)
+        ttl_ms = NO_TTL if ttl is OMITTED else ttl_to_ms(ttl)
         level, deadline = self._level_and_deadline(consistency, timeout)
         operation = WriteOperation(level, deadline, list(unique), bodies, ttl_ms)
         outcomes = await self._run_unique(encoded, operation, "set_many")
