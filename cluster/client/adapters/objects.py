@@ -22,7 +22,9 @@ class Pickle:
         return pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
 
     def loads(self, data: bytes) -> Any:
-        """Decode bytes that `dumps` returned."""
+        """Decode bytes that `dumps` returned, or an integer that was imported from Redis."""
+        if data.removeprefix(b"-").isdigit():
+            return int(data)
         return pickle.loads(data)  # noqa: S301 - see above
 
 

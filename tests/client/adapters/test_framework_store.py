@@ -43,6 +43,11 @@ def store(town):
         yield FrameworkStore(client, PATIENCE_S)
 
 
+@pytest.mark.parametrize(("stored", "value"), [(b"17", 17), (b"-3", -3), (b"-", None)])
+def test_integers_imported_from_redis_can_be_read(stored, value):
+    assert framework_store.loaded(Objects(), stored, None) == value
+
+
 def refuse(town, *kinds):
     """Let all nodes refuse requests of these types, or all, until `serve` is called."""
 
