@@ -23,7 +23,7 @@ import pytest
 from _pytest.runner import runtestprotocol
 from loguru import logger
 
-from actors.testing import HorizonPassed
+from actors.testing import HorizonPassed, postponed_signals
 from chaos.checkers.phrases import counted
 from chaos.errors import ScenarioError, SimulationWarning
 from chaos.history.result import Verdict
@@ -136,11 +136,23 @@ class _Test:
 
     def guard_fixture(self) -> None:
         """Replace the cache and the clock of function-scoped fixtures, until they are torn down."""
-        if self._fixture_cache is None:
-            patches = Patches()
-            self._item.addfinalizer(patches.close)
-            simulate_fixture_clock(patches)
-            patches.set(self, "_fixture_cache", FixtureCache(patches))
+        if self._fixture_cache is not None:
+            return
+        patches = Patches()
+
+        def close() -> None:
+            with postponed_signals():
+                patches.close()
+
+        self._item.addfinalizer(close)
+        try:
+            with postponed_signals():
+                simulate_fixture_clock(patches)
+                patches.set(self, "_fixture_cache", FixtureCache(patches))
+        except BaseException as error:  # raising it here would break the fixture for later tests
+            if not is_of_signal_handler(error):
+                raise
+            self._interruption = error
 
     def search(self, default_seeds: int) -> None:
         """Run the unreported trials, and choose the one that pytest will report."""

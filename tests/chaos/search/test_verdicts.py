@@ -73,6 +73,8 @@ def test_outcomes(project):
         "timeout[call]": (FAILED, "Timeout"),
         "timeout[teardown]": (FAILED, "Timeout"),
         "timeouts_have_ended_the_search": (PASSED, ""),
+        "timeout_in_our_hook": (FAILED, "Timeout"),
+        "the_fixture_still_works": (PASSED, ""),
     }
     wrong = {
         name: (project.outcomes[name], project.texts[name])

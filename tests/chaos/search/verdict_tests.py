@@ -8,6 +8,7 @@ from contextlib import suppress
 import pytest
 
 import chaos
+from chaos.search import pytest_runs
 from cluster.client import asyncio
 from cluster.client.blocking import connect
 from cluster.client.caching import cached
@@ -246,3 +247,23 @@ async def test_timeout(world, time_out):
 
 def test_timeouts_have_ended_the_search():
     assert runs == ["setup"] * 2 + ["call"] * 2 + ["teardown"] * 3
+
+
+@pytest.fixture(scope="class")
+def _time_out_before_a_fixture(_alarm):
+    def time_out(_):
+        patch.undo()
+        signal.raise_signal(signal.SIGALRM)
+
+    patch = pytest.MonkeyPatch()
+    patch.setattr(pytest_runs, "simulate_fixture_clock", time_out)
+
+
+@pytest.mark.usefixtures("_time_out_before_a_fixture", "monkeypatch")
+class TestTimeout:
+    @quick
+    async def test_timeout_in_our_hook(self, world):
+        await under_faults(world)
+
+    def test_the_fixture_still_works(self, monkeypatch):
+        assert isinstance(monkeypatch, pytest.MonkeyPatch)
