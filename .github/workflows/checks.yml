@@ -47,7 +47,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [tests, pages, planted, swarm, table, explore, mutants, redis, suites, applications, oldest, newest]
+        part: [tests, released, pages, planted, swarm, table, explore, mutants, redis, suites, applications, oldest, newest]
     env: # each part has its own runner, so it can do more than the defaults
       SHARE: 100
       SCRIPT_SEEDS: 5

@@ -1,0 +1,30 @@
+"""Today's list of public names has all those of the last release.
+
+`tests/test_public_api.py` compares that list with the code, so it misses a name that left both.
+"""
+
+import re
+
+import pytest
+
+from tests.docs.test_released_links import git, skip_without
+from tests.process.cluster.test_rolling_upgrade import LAST_RELEASE, ROOT
+
+PAGE = "docs/public-api.md"
+
+
+def names_in(page):
+    """Return pairs of a module or class, and one of its names."""
+    return {
+        (owner, name)
+        for owner, columns in re.findall(r"^\| `([\w.]+)` \|(.*)$", page, re.MULTILINE)
+        for name in re.findall(r"`(\w+)`", columns)
+    }
+
+
+@pytest.mark.slow
+def test_no_public_name_is_gone():
+    skip_without(LAST_RELEASE)
+    released = names_in(git("show", f"{LAST_RELEASE}:{PAGE}"))
+    assert {("cluster.client", "Stamp"), ("chaos.world.World", "crash")} <= released
+    assert released - names_in((ROOT / PAGE).read_text()) == set()
