@@ -33,6 +33,7 @@ from chaos.simulated.watch import (
     unreachable,
     void_members,
 )
+from chaos.simulated.workers.boundary import declare
 from chaos.simulated.workers.clients import add_fault_points
 from chaos.simulated.workers.patches import current_process
 from chaos.simulated.workers.process import Simulation
@@ -180,6 +181,16 @@ class SimulatedWorld(World):
     def start_worker(self, function: Callable[..., Any], *arguments: Any) -> Worker:
         """See `World.start_worker`."""
         return self.supervisor.start(function, *arguments)
+
+    def allow_real(self, *services: str) -> None:
+        """Declare real services that workers use on purpose, so that they cause no warning.
+
+        Args:
+            services: each is a `host:port`, the path of a Unix socket, the name of a program, or
+                `threads`. Declare them before the workers use them.
+        """
+        for service in services:
+            declare(self.supervisor.simulation, service)
 
     def at_worker_exit(self, callback: Callable[[], object]) -> None:
         """See `World.at_worker_exit`."""

@@ -1,11 +1,13 @@
 """Runs unchanged application code as simulated processes.
 
 supervisor   starts, kills and restarts the workers of a world
+boundary     detects real connections, subprocesses and threads
 clients      gives each process its own clients, on the simulated network
 clocks       gives workers, the scenario and fixtures one clock
 django       schedules ORM queries, and rolls back the transactions of killed processes
-escapes      detects real connections, subprocesses and threads
+escapes      what `boundary` reports
 in_place     replaces C functions, including stored references to them
+postgres     simulates lock waits and deadlocks
 patches      redirects randomness and threads while a simulation runs
 threads      runs blocking code in threads, one at a time
 process      a group of tasks that can be paused and killed

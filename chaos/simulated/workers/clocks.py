@@ -48,7 +48,7 @@ class _Clock:
     """The seconds since the start of a run, as the application sees them."""
 
     def __init__(self) -> None:
-        self.thread: Final = threading.current_thread()
+        self.thread: Final = threading.get_ident()
         self.ahead_s = 0.0
         self._source: Callable[[], float] = lambda: 0.0
         self._read_at_s, self._reads = 0.0, 0
@@ -171,7 +171,7 @@ def _clock_of(caller: FrameType | None) -> _Clock | None:
     if current_process() is not None:
         return clock
     # A fixture may run an event loop or start local nodes, which need the real time.
-    return clock if threading.current_thread() is clock.thread and is_users(caller) else None
+    return clock if threading.get_ident() == clock.thread and is_users(caller) else None
 
 
 def _sleep(clock: _Clock, sleep: Callable[[float], None], seconds: float) -> None:

@@ -16,19 +16,20 @@ import attrs
 from django.conf import settings
 from django.core.signals import got_request_exception
 from django.db import OperationalError, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from django.test.signals import template_rendered
 
 from chaos.errors import NotPossible
+from chaos.simulated.workers.boundary import IS_EXPECTED
 from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import BEFORE_QUERY, is_importing, point_here
+from chaos.simulated.workers.postgres import Session
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.threads import STEP_S, WorkerThread, wait_at
+from chaos.simulated.workers.threads import STEP_S, WorkerThread, back_off, wait_at
 
 LOCK_WAIT_S: Final = 150.0
-"""Virtual seconds for which a query waits for a lock. It exceeds any random pause."""
-RETRY_S_MAX: Final = 0.25
-POSTGRES_LOCK_TIMEOUT: Final = "55P03"
+"""Virtual seconds for which a query waits for a lock of SQLite while no worker is paused."""
 
 
 def simulate_django(patches: Patches) -> None:
@@ -40,8 +41,19 @@ def simulate_django(patches: Patches) -> None:
         )
     connection_created.connect(_connected)
     patches.callback(connection_created.disconnect, _connected)
+    patches.redirect(BaseDatabaseWrapper, "connect", _connect_to_database)
     for signal in (got_request_exception, template_rendered):
         patches.redirect(signal, "connect", _connect_in_process)
+
+
+def _connect_to_database(_: Process, connect: Callable[[Any], None], connection: Any) -> None:
+    """Accept the database's address as a real service that the test uses on purpose."""
+    __tracebackhide__ = True
+    token = IS_EXPECTED.set(True)
+    try:
+        connect(connection)
+    finally:
+        IS_EXPECTED.reset(token)
 
 
 def _connect_in_process(
@@ -68,10 +80,11 @@ def _connected(connection: Any, **_: object) -> None:
     if connection.vendor == "sqlite":
         raw.execute("PRAGMA busy_timeout = 0")
     elif connection.vendor == "postgresql":
-        raw.cursor().execute("SET lock_timeout = '5ms'")
+        connection.chaos_session = Session(process, connection)
     if "_commit" not in vars(connection):  # otherwise it has reconnected
-        connection.execute_wrappers.insert(0, partial(_query, process, _execute))
-        connection._commit = partial(_query, process, connection._commit)  # noqa: SLF001 - no hook
+        connection.execute_wrappers.insert(0, partial(_query, process, partial(_execute, process)))
+        commit = partial(_commit, process, connection, connection._commit)  # noqa: SLF001 - no hook
+        connection._commit = partial(_query, process, commit)  # noqa: SLF001
 
 
 def _disconnect(raw: Any) -> None:
@@ -81,22 +94,22 @@ def _disconnect(raw: Any) -> None:
         raw.close()
 
 
-def _execute(execute: Any, sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
-    """Run a query so that a lock timeout does not abort its transaction."""
+def _execute(
+    process: Process, execute: Any, sql: Any, params: Any, many: bool, context: Any
+) -> Any:
     __tracebackhide__ = True
-    connection = context["connection"]
-    is_in_transaction = connection.vendor == "postgresql" and not connection.get_autocommit()
-    if not is_in_transaction or str(sql).startswith(("SAVEPOINT", "RELEASE", "ROLLBACK", "SET")):
-        return execute(sql, params, many, context)
-    connection.validate_no_broken_transaction()
-    with connection.wrap_database_errors, connection.connection.cursor() as cursor:
-        cursor.execute("SAVEPOINT chaos")
-        try:
-            return execute(sql, params, many, context)
-        except OperationalError as error:
-            if _is_lock_wait(error):
-                cursor.execute("ROLLBACK TO chaos")
-            raise
+    connection, statement = context["connection"], partial(execute, sql, params, many, context)
+    if connection.vendor == "postgresql":
+        return connection.chaos_session.execute(statement, str(sql))
+    return _retried(process, statement)
+
+
+def _commit(process: Process, connection: Any, commit: Callable[[], None]) -> None:
+    __tracebackhide__ = True
+    if connection.vendor == "postgresql" and connection.connection is not None:
+        connection.chaos_session.commit(commit)
+    else:
+        _retried(process, commit)
 
 
 def _query(process: Process, run: Callable[..., Any], *arguments: Any) -> Any:
@@ -106,28 +119,26 @@ def _query(process: Process, run: Callable[..., Any], *arguments: Any) -> Any:
     is_read = bool(arguments) and str(arguments[1]).startswith("SELECT")  # a commit has none
     point = attrs.evolve(point_here(BEFORE_QUERY), key=b"" if is_read else b"the database")
     wait_at(process, point, STEP_S)
-    waited_s = 0.0
+    return run(*arguments)
+
+
+def _retried(process: Process, run: Callable[[], Any]) -> Any:
+    """Retry a statement for as long as SQLite is locked."""
+    __tracebackhide__ = True
+    waited_s, unpaused_s = 0.0, 0.0
     while True:
         try:
-            return run(*arguments)
+            return run()
         except OperationalError as error:
-            if not _is_lock_wait(error):
+            code = getattr(error.__cause__, "sqlite_errorname", None)
+            if code not in {"SQLITE_BUSY", "SQLITE_LOCKED_SHAREDCACHE"}:
                 raise
-            if waited_s > LOCK_WAIT_S:
+            if unpaused_s > LOCK_WAIT_S:
                 error.add_note(
                     f"{process.name} has waited {LOCK_WAIT_S:g} virtual seconds, so this is "
-                    'probably a deadlock. For SQLite, set "transaction_mode": "IMMEDIATE".'
+                    'probably a deadlock. Set "transaction_mode": "IMMEDIATE".'
                 )
                 raise
-        retry_s = min(STEP_S + waited_s / 2, RETRY_S_MAX)
-        wait_at(process, None, retry_s)
-        waited_s += retry_s
-
-
-def _is_lock_wait(error: Exception) -> bool:
-    cause: Any = error.__cause__
-    if isinstance(cause, sqlite3.Error):
-        return cause.sqlite_errorname in {"SQLITE_BUSY", "SQLITE_LOCKED_SHAREDCACHE"}
-    details = getattr(cause, "diag", None)
-    is_locked = details is not None and details.sqlstate == POSTGRES_LOCK_TIMEOUT
-    return is_locked and cause.diag.source_function == "ProcessInterrupts"  # and not NOWAIT
+        wait_at(process, None, pause_s := back_off(waited_s))
+        waited_s += pause_s
+        unpaused_s = 0.0 if process.simulation.pauses else unpaused_s + pause_s

@@ -1,4 +1,4 @@
-"""Detects what a worker does outside the simulation, where no fault can reach it."""
+"""The record of something that a worker did outside the simulation; see `boundary`."""
 
 from typing import Final
 

@@ -28,7 +28,7 @@ from chaos.simulated.workers.points import (
     point_here,
 )
 from chaos.simulated.workers.process import OWNER, Process
-from chaos.simulated.workers.threads import WorkerThread
+from chaos.simulated.workers.threads import WorkerThread, current_worker_thread
 
 KEEP_ORIGINALS: Final = NOT_THE_USERS - {"trio"}
 """Packages in which names such as `from trio import sleep` are not replaced."""
@@ -38,8 +38,7 @@ _loop_thread: Final = threading.local()
 
 def current_process() -> Process | None:
     """Return the calling worker's or scenario's process; None outside the simulation."""
-    thread = threading.current_thread()
-    if isinstance(thread, WorkerThread):
+    if (thread := current_worker_thread()) is not None:
         return thread.process
     scenario: Process | None = getattr(_loop_thread, "scenario", None)
     return scenario and (OWNER.get() or scenario)
@@ -47,7 +46,7 @@ def current_process() -> Process | None:
 
 def is_application() -> bool:
     """Whether the caller is a worker or a simulated thread, rather than a node or the scenario."""
-    return isinstance(threading.current_thread(), WorkerThread) or OWNER.get() is not None
+    return current_worker_thread() is not None or OWNER.get() is not None
 
 
 class _Redirected:

@@ -41,6 +41,9 @@ class Simulation:
     Attributes:
         points: the first visits of fault points, each with its client's name.
         escapes: the first distinct real services and threads that workers have used undeclared.
+        known_services: the names of those that the test has declared, or that are in `escapes`.
+        blockers: for the PostgreSQL process of each waiting worker, those that block it.
+        pauses: the number of worker pauses in progress.
         on_point: may inject a fault at a point, and returns whether it did.
         start_delay_s: varies the order in which workers start.
         near_memories: the shared near caches, as if all workers were on one host.
@@ -51,6 +54,9 @@ class Simulation:
     nursery: trio.Nursery
     points: list[tuple[str, Point]] = attrs.field(factory=list)
     escapes: list[Escape] = attrs.field(factory=list)
+    known_services: set[str] = attrs.field(factory=set)
+    blockers: dict[int, list[int]] = attrs.field(factory=dict)
+    pauses: int = 0
     on_point: Callable[[str, Point], bool] | None = None
     start_delay_s: Callable[[str], float] | None = None
     near_memories: dict[Hashable, PlainMemory] = attrs.field(factory=dict)
@@ -116,10 +122,12 @@ class Process:
 
         def resume() -> None:
             self._pauses -= 1
+            self.simulation.pauses -= 1
             if self.is_alive and not self._pauses:
                 self.release()
 
         self._pauses += 1
+        self.simulation.pauses += 1
         self.is_stopped = True
         return resume
 

@@ -12,6 +12,7 @@ import trio
 
 from chaos.errors import ScenarioError
 from chaos.simulated.cluster import WALL_START_MS
+from chaos.simulated.workers.boundary import detect_escapes
 from chaos.simulated.workers.clients import simulate_clients
 from chaos.simulated.workers.clocks import simulate_clock
 from chaos.simulated.workers.patches import Patches, simulate_runtime
@@ -129,6 +130,7 @@ class WorkerSupervisor:
             simulate_runtime(self.patches, scenario)
             simulate_clock(self.patches, self.simulation.world.now_s)
             simulate_clients(self.patches)
+            detect_escapes(self.patches)
         if "django.conf" in sys.modules and not self._has_django:
             from chaos.simulated.workers.django import simulate_django  # noqa: PLC0415 - optional
 

@@ -29,6 +29,7 @@ from chaos.simulated.workers.watchdog import TICK_S, Hung, WorkerHung, interrupt
 
 STEP_S: Final = 0.001
 """The shortest sleep, so that virtual time advances in a polling loop."""
+RETRY_S_MAX: Final = 0.25
 UNWIND_ATTEMPTS: Final = 1000
 """A thread that catches `RunOver` this often stays blocked for good."""
 ABANDON_S: Final = 0.25
@@ -116,6 +117,16 @@ class WorkerThread(threading.Thread):
         return format_stack(reversed(list(traceback.walk_stack(frame))))
 
 
+def current_worker_thread() -> WorkerThread | None:
+    """Return the calling thread if it is simulated.
+
+    `threading.current_thread` would register a dummy for a thread that is still starting, and call
+    our replacements recursively while it does.
+    """
+    thread = vars(threading)["_active"].get(threading.get_ident())
+    return thread if isinstance(thread, WorkerThread) else None
+
+
 async def _answer(request: Callable[[], Any]) -> "outcome.Outcome[Any]":
     try:
         value = request()
@@ -145,6 +156,11 @@ def block_on(process: Process, function: Callable[[], Any]) -> Any:
     else:
         return thread.ask(function)
     raise process.simulation.refuse(NotPossible(why))
+
+
+def back_off(waited_s: float) -> float:
+    """Return the time until the next attempt to take a real lock, which costs real time."""
+    return min(STEP_S + waited_s / 2, RETRY_S_MAX)
 
 
 def wait_at(process: Process, point: Point | None, seconds: float) -> None:
