@@ -161,7 +161,10 @@ def _peers(
     credential = wiring.access_control.node_credential
 
     def entry(address: str) -> MemberEntry:
-        return MemberEntry(config.node_id, address, node.boot, config.zone, config.weight)
+        runs_detector = local(address).runs_detector
+        return MemberEntry(
+            config.node_id, address, node.boot, config.zone, config.weight, runs_detector
+        )
 
     def options(address: str) -> LinkOptions:
         return LinkOptions(

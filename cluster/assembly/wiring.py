@@ -182,6 +182,7 @@ class Wiring:
             journal_boots=self.journal_boots,
             journal_ends_ms=self.journal_ends_ms,
             journal_position=self._journal_position,
+            runs_detector="failure_detector" not in self.absent,
         )
 
     def happened(self, kind: str, subject: str, text: str) -> None:

@@ -78,6 +78,7 @@ class Hello:
             release 0.5.0.
         journal_position: one item with the boot and flush number of that journal's position, and
             whether the node takes it to be whole; empty without one, and up to release 0.6.0.
+        runs_detector: whether a node answers SWIM probes; false up to release 0.8.0.
     """
 
     version_min: int
@@ -103,6 +104,7 @@ class Hello:
     knows_void: bool = False
     journal_ends_ms: list[int] = attrs.field(factory=list)
     journal_position: list[tuple[int, int, bool]] = attrs.field(factory=list)
+    runs_detector: bool = False
 
     def journal_end_by_boot(self) -> dict[int, int]:
         """Return until when the journal was written in each of its boots, at the latest."""
@@ -195,6 +197,7 @@ class Welcome:
         ticket_before: that of the last frame of a client's session; 0: none is known.
         health_flags: as in the trailer of its frames to clients; 0 up to release 0.5.0.
         distant: members that it knows to be far from the majority; empty up to release 0.6.0.
+        runs_detector: as in `Hello`.
     """
 
     version: int
@@ -215,6 +218,7 @@ class Welcome:
     ticket_before: int = 0
     health_flags: int = 0
     distant: list[str] = attrs.field(factory=list)
+    runs_detector: bool = False
 
 
 @attrs.frozen
@@ -247,8 +251,7 @@ class LocalNode:
 
     `value_max` and `frame_max` are in bytes. `address` is where other nodes dial this one.
     `machine_ms` reads the clock of its machine; with None, the clock is not sent. `compression` is
-    the option `--compression`. The fields about the journal are those of `Hello`,
-    `takes_any_keys` is that of `Welcome`.
+    the option `--compression`. The other fields are those of `Hello` and `Welcome`.
     """
 
     cluster: str
@@ -267,6 +270,7 @@ class LocalNode:
     journal_ends_ms: Sequence[int] = ()
     journal_position: Sequence[tuple[int, int, bool]] = ()
     takes_any_keys: bool = False
+    runs_detector: bool = False
 
     def hello(self) -> Hello:
         """The `Hello` that this node sends when it dials another."""
@@ -290,6 +294,7 @@ class LocalNode:
             knows_void=True,
             journal_ends_ms=list(self.journal_ends_ms),
             journal_position=list(self.journal_position),
+            runs_detector=self.runs_detector,
         )
 
 
@@ -356,6 +361,7 @@ def judge(
         compression=mine.compression if hello.compression == mine.compression else "",
         takes_any_keys=mine.takes_any_keys,
         roots=list(cluster_ids),
+        runs_detector=mine.runs_detector,
     )
 
 

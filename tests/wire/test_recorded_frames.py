@@ -14,6 +14,7 @@ from cluster.core.messages.transfer import RelayedReply
 from cluster.errors import ProtocolError
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.codec import Codec
+from cluster.wire.messages import MembersUpdate
 from tests.wire.strategies import COLUMNS
 
 LINES = Path(__file__).with_name("recorded_frames.txt").read_text().splitlines()
@@ -37,6 +38,10 @@ def test_a_recorded_frame_is_read_and_written_as_ever(line):
         (old,), (new,) = (msgpack.unpackb(each)[-1] for each in (frame, written))
         del new[3][len(old[3]) :]
         assert new[: len(old)] == old
+    elif isinstance(message, MembersUpdate):  # its entries have got more fields
+        ([_, old],), ([_, new],) = (msgpack.unpackb(each)[-1] for each in (frame, written))
+        assert [entry[: len(old[0])] for entry in new] == old
+        assert not any(entry.runs_detector for entry in message.members)
     else:  # it has got more fields since
         had_fields = not text.endswith("()")
         assert repr(message).startswith(text.removesuffix(")") + ", " * had_fields)

@@ -147,10 +147,14 @@ class Swim:
         """Return the initial output, which says when to call `wake` first."""
         return self._output(self._time(now))
 
-    def introduce(self, node_id: NodeId, boot: BootId, now: float) -> SwimOutput:
-        """Add a member, or record that it has a later boot."""
+    def introduce(
+        self, node_id: NodeId, boot: BootId, now: float, *, runs_detector: bool = False
+    ) -> SwimOutput:
+        """Add a member, or record its later boot, and whether that boot answers probes."""
         own_now = self._time(now)
-        self.members.introduce(node_id, boot)
+        member = self.members.introduce(node_id, boot)
+        if member is not None and runs_detector:
+            member.announced = boot
         return self._output(own_now)
 
     def linked(self, node_id: NodeId, boot: BootId, now: float) -> SwimOutput:

@@ -136,6 +136,8 @@ class KnownMember:
     """The member's latest boot that this node has seen directly, in a handshake or message."""
     spoken: BootId = NO_BOOT
     """The member's latest boot from which this node has received a SWIM message."""
+    announced: BootId = NO_BOOT
+    """The member's latest boot in which it has announced that it runs a failure detector."""
     told: tuple[BootId, ObservedState] | None = None
     """The boot and state in the last verdict about the member; None if there was no verdict yet."""
 
@@ -143,6 +145,11 @@ class KnownMember:
     def gone(self) -> bool:
         """Whether the member is dead or has left."""
         return self.state >= MemberState.DEAD
+
+    @property
+    def can_refute(self) -> bool:
+        """Whether it is known to run a failure detector, unlike a node with static membership."""
+        return self.boot in {self.spoken, self.announced}
 
     @property
     def in_touch(self) -> bool:

@@ -235,7 +235,7 @@ class Prober:
         if probe.seen_by_others:
             members.counters.probes_indirect += 1
             members.unanswered(member)
-        elif member.spoken == member.boot:
+        elif member.can_refute:
             members.declare_suspect(member, own_now)
         self.degradation.review(own_now)
 

@@ -53,6 +53,8 @@ class MemberEntry:
     boot: BootId
     zone: str
     weight: float
+    runs_detector: bool = False
+    """Whether it has announced that it answers SWIM probes in this boot."""
 
 
 @attrs.frozen
@@ -247,14 +249,15 @@ class PeerDirectory:
         self._changed[entry.id] = peer.entry = entry
         return True
 
-    def linked(self, address: str, node: NodeId, boot: BootId) -> MembershipOutput:
+    def linked(
+        self, address: str, node: NodeId, boot: BootId, *, runs_detector: bool = False
+    ) -> MembershipOutput:
         """Note that the link to an address is up, and which node and boot is at its other end."""
         if address in self.seeds:
             self._node_at_seed[address] = node
         self._forgotten.pop(node, None)
-        news = self._introduce(
-            MemberEntry(node, address, boot, zone="", weight=1.0), first_hand=False
-        )
+        entry = MemberEntry(node, address, boot, zone="", weight=1.0, runs_detector=runs_detector)
+        news = self._introduce(entry, first_hand=False)
         self._drop_links(address)
         self._answering[address] = node, boot
         peer = self._peers.get(node)
@@ -307,12 +310,13 @@ class PeerDirectory:
         self._own_addresses.add(address)
         return self._output()
 
-    def accepted(self, node: NodeId, boot: BootId, address: str) -> MembershipOutput:
+    def accepted(
+        self, node: NodeId, boot: BootId, address: str, *, runs_detector: bool = False
+    ) -> MembershipOutput:
         """Note that a connection from a peer is up."""
         known = self._peers.get(node)
-        entry = MemberEntry(node, address, boot, zone="", weight=1.0)
-        if known is not None:
-            entry = attrs.evolve(known.entry, address=address, boot=boot)
+        zone, weight = ("", 1.0) if known is None else (known.entry.zone, known.entry.weight)
+        entry = MemberEntry(node, address, boot, zone, weight, runs_detector)
         news = self._introduce(entry, first_hand=True)
         peer = self._peers.get(node)
         if peer is None or (peer.session is not None and peer.session > boot):
@@ -430,9 +434,9 @@ class PeerDirectory:
             if peer.link is not None and peer.session is None
         ]
 
-    def links(self) -> dict[NodeId, tuple[BootId, _Link | None]]:
-        """Return, by member, its boot, and address and boot of the open link (None: no link)."""
-        return {node: (peer.entry.boot, peer.link) for node, peer in self._peers.items()}
+    def links(self) -> dict[NodeId, tuple[MemberEntry, _Link | None]]:
+        """Return, by member, its entry, and address and boot of the open link (None: no link)."""
+        return {node: (peer.entry, peer.link) for node, peer in self._peers.items()}
 
     def entries(self) -> list[MemberEntry]:
         """Return all known members, this node included, sorted by id."""

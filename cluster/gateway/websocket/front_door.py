@@ -632,6 +632,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             has_ordered=hello.has_ordered,
             tag_max=hello.tag_max,
             knows_void=hello.knows_void,
+            runs_detector=hello.runs_detector,
         )
         self._peer_sessions[number], self._peer_hellos[number] = up, hello
         self._node.refs.peers.tell_control(up)

@@ -166,7 +166,10 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
 
     def _on_link(self, ctx: _Context, message: LinkTo) -> None:
         """Tell the core the boot of a member, and whether there is a link to it."""
-        self._carry_out(ctx, self._swim.introduce(message.node_id, message.boot, ctx.now()))
+        output = self._swim.introduce(
+            message.node_id, message.boot, ctx.now(), runs_detector=message.runs_detector
+        )
+        self._carry_out(ctx, output)
         if message.link is not None:
             self._links[message.node_id] = message.link
             self._carry_out(ctx, self._swim.linked(message.node_id, message.link_boot, ctx.now()))

@@ -21,12 +21,14 @@ class LinkTo:
     """Tells the failure detector the current boot of a member, and the link to it.
 
     `link` is None while the member is disconnected. `link_boot` is the boot that the link reaches.
+    `runs_detector` is that of the member's `MemberEntry`.
     """
 
     node_id: str
     boot: int
     link: Ref[Outgoing] | None
     link_boot: int
+    runs_detector: bool = False
 
 
 @attrs.frozen

@@ -37,6 +37,7 @@ class PeerConnection:
     """The highest message tag that the peer understands; see `Hello`."""
     knows_void: bool = True
     """Whether the peer purges and recovers without the replicas of void members."""
+    runs_detector: bool = False
 
 
 @attrs.frozen

@@ -36,6 +36,7 @@ class LinkUp:
     node_id: str
     boot: int
     cluster_ids: ClusterIds = ()
+    runs_detector: bool = False
 
 
 @attrs.frozen

@@ -383,7 +383,8 @@ class Link(Behaviour[LinkMessage]):
             self._tell_dropped,
             peer=welcome.node_id,
         )
-        up = LinkUp(self._address, ctx.ref, welcome.node_id, welcome.boot, tuple(welcome.roots))
+        roots, runs_detector = tuple(welcome.roots), welcome.runs_detector
+        up = LinkUp(self._address, ctx.ref, welcome.node_id, welcome.boot, roots, runs_detector)
         self._tell_peers(up)
 
     def _codec_for(self, peer: Welcome) -> Codec:

@@ -151,7 +151,7 @@ class Peers(Behaviour[PeersMessage]):
         self._addresses_by_seed: dict[str, Sequence[str]] = {}
         """The addresses behind the names of seeds; they may be known before this node listens."""
         self._dial_failures: Final = DialFailures(node.log)
-        self._linked: dict[str, tuple[int, Ref[ToLink] | None, int]] = {}
+        self._linked: dict[str, tuple[LinkTo, Ref[ToLink] | None]] = {}
         self._accepted: dict[str, PeerConnection] = {}
         """By peer: its last connection to this node, which says what its release supports."""
 
@@ -197,7 +197,7 @@ class Peers(Behaviour[PeersMessage]):
                 verdict = message.node_id, message.boot, message.state, message.counter
                 await self._do(ctx, members.set_verdict(*verdict))
             case ReplyOverdue():
-                _, link, _ = self._linked.get(message.node_id, (NO_BOOT, None, NO_BOOT))
+                _, link = self._linked.get(message.node_id, (None, None))
                 if link is not None:
                     link.hand_over(CheckConnection())
             case RootsChanged():
@@ -271,7 +271,10 @@ class Peers(Behaviour[PeersMessage]):
             await self._do(ctx, members.session_ended(message.node_id, message.boot))
             return
         self._accepted[message.node_id] = message
-        await self._do(ctx, members.accepted(message.node_id, message.boot, message.address))
+        output = members.accepted(
+            message.node_id, message.boot, message.address, runs_detector=message.runs_detector
+        )
+        await self._do(ctx, output)
         if message.address in self._dial_failures and message.address in self._links:
             self._links[message.address].tell_control(DialNow())
 
@@ -303,7 +306,9 @@ class Peers(Behaviour[PeersMessage]):
         self._node.log(
             "info", f"link to {message.node_id} at {message.address} is up", peer=message.node_id
         )
-        output = members.linked(message.address, message.node_id, message.boot)
+        output = members.linked(
+            message.address, message.node_id, message.boot, runs_detector=message.runs_detector
+        )
         await self._do(ctx, output)
         self._send(message.link, MembersUpdate(members.entries()))
 
@@ -422,11 +427,12 @@ class Peers(Behaviour[PeersMessage]):
 
     def _tell_links(self, members: PeerDirectory) -> None:
         """Send changes of members and links to the failure detector."""
-        for node, (boot, way) in members.links().items():
+        for node, (entry, way) in members.links().items():
             link, link_boot = (None, NO_BOOT) if way is None else (self._links[way[0]], way[1])
-            if self._linked.get(node) != (boot, link, link_boot):
-                self._linked[node] = (boot, link, link_boot)
-                self._tell_detector(LinkTo(node, boot, link, link_boot))
+            news = LinkTo(node, entry.boot, link, link_boot, entry.runs_detector)
+            if self._linked.get(node) != (news, link):
+                self._linked[node] = news, link
+                self._tell_detector(news)
 
     def _tell_detector(self, message: ToFailureDetector) -> None:
         detector = self._node.refs.failure_detector

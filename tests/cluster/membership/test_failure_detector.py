@@ -174,6 +174,36 @@ async def test_a_node_without_detector_is_not_accused_for_saying_nothing():
         await cluster.wait_reachable("n1", "n1", "n2", "n3")
         await trio.sleep(120)
         assert await all_see(cluster, "n3", "alive")
+        cluster.network.faults.partition("n3", ["n1", "n2"])
+        await trio.sleep(40)
+        assert not {"suspect", "dead"} & {*(await states(cluster, "n3")).values()}
+
+
+@pytest.mark.slow
+@virtual()
+@pytest.mark.parametrize("heard_by", ["hello", "welcome", "member list"])
+async def test_a_node_that_dies_before_its_first_probe_message_is_declared_dead(heard_by):
+    async with memory_cluster(3) as cluster:
+        old_boot, _ = await incarnation(cluster, "n1", "n3")
+        await cluster.stop("n3")
+        await trio.sleep(1)  # until the old connections are closed
+        faults = cluster.network.faults
+        for message in ("Ping", "Ack", "PingRequest", "StateDigest", "StateList", "MembersUpdate"):
+            faults.drop("n3", ["n1", "n2"], 1, message=message)
+        if heard_by == "member list":
+            faults.partition("n3", ["n1"])
+            cluster["n2"].node.system.suspend("failure_detector")
+        elif heard_by == "hello":
+            faults.drop(["n1", "n2"], "n3", 1, message="Hello")
+        else:
+            faults.drop("n3", ["n1", "n2"], 1, message="Hello")
+        await cluster.start("n3", seeds=("n1", "n2"))
+        with trio.fail_after(30):
+            while (await incarnation(cluster, "n1", "n3"))[0] == old_boot:  # noqa: ASYNC110
+                await trio.sleep(0.05)
+        cluster.kill("n3")
+        await trio.sleep(40)
+        assert (await states(cluster, "n3"))["n1"] == "dead"
 
 
 @pytest.mark.slow
