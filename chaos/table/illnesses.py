@@ -49,6 +49,12 @@ async def _stall(case: Case) -> None:
         stalling.stop()
 
 
+async def _freeze_replicator(case: Case) -> None:
+    await case.start(case.sick)
+    with case.world.freeze_actor(case.sick, "replicator"):
+        await trio.sleep_forever()
+
+
 async def _crash_again_and_again(up_s: float, down_s: float, case: Case) -> None:
     while True:
         await case.crash(case.sick)
@@ -191,6 +197,11 @@ _ALL: Final = (
         loses=Loss.MEMORY,
         needs_restart=True,
         needs_secrets=True,
+    ),
+    Illness(
+        "stuck_replicator",
+        "the replicator is stuck, but the node still answers probes",
+        course=_freeze_replicator,
     ),
 )
 

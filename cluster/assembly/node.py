@@ -81,6 +81,9 @@ LEAVE_TIMEOUT_S: Final = 1.0
 HINTS_TIMEOUT_S: Final = 1.0
 RING_TIMEOUT_S: Final = 3.0
 
+GATE_REVIEW_S: Final = 0.25
+"""Minimum time between two checks for stuck actors. They run when any actor's timer fires."""
+
 TRACE_PREFIX_BITS: Final = 24
 TRACE_RECORDS: Final = 5_000
 """Capacity of the flight recorder: about 1.4 MB, or half a second on a busy node."""
@@ -207,10 +210,16 @@ class Node:
     def _make_system(self, rng: random.Random) -> ActorSystem:
         trace = self._wiring.trace
         loop_lag = LoopLag(self.registry, trace)
+        line = self._wiring.access_control.turns.line
+        review_at = -math.inf
 
         def on_timers(late_s: float) -> None:
+            nonlocal review_at
             loop_lag.observe(late_s)
-            self._wiring.access_control.turns.line.note_lag(late_s)
+            line.note_lag(late_s)
+            if (now := trace.clock()) >= review_at:  # a timer of its own would wake an idle node
+                review_at = now + GATE_REVIEW_S
+                self._wiring.gate.review(self.control.actor_health.is_stuck)
 
         return ActorSystem(
             self.config.node_id,

@@ -24,6 +24,7 @@ from cluster.environment import Environment
 from cluster.gateway.access.access_control import AccessControl
 from cluster.gateway.access.buffer_limit import KeptBytes
 from cluster.gateway.access.identity_file import Identities
+from cluster.gateway.request_gate import RequestGate
 from cluster.net.addresses import format_address, parse_address
 from cluster.parsing.plugin_classes import plugin_of
 from cluster.parsing.values import host_of, is_wildcard
@@ -143,6 +144,11 @@ class Wiring:
             token=self.access_control.authority.own_token,
             plugin_failures=self._plugin_failures,
         )
+
+    @cached_property
+    def gate(self) -> RequestGate:
+        """The gate through which all ports pass client requests to the replicator."""
+        return RequestGate(self.node, self.access_control.turns)
 
     def budget_access(self) -> BudgetAccess:
         """Return the callbacks through which ordered databases use the client memory budget."""

@@ -19,8 +19,9 @@ BUSY: Final = 1
 DEGRADED: Final = 2
 DISTANT: Final = 4
 """A node's *health flags*, which it tells in each frame to a client. At a busy node, clients
-wait long for their turns. A degraded node gets late or no answers from most peers. A distant
-node has no majority nearby. Releases up to 0.5.0 know no flags, and 0.6.0 ignores `DISTANT`."""
+wait long for their turns. A degraded node gets late or no answers from most peers, or an
+essential actor is stuck. A distant node has no majority nearby. Releases up to 0.5.0 know no flags,
+and 0.6.0 ignores `DISTANT`."""
 
 
 @attrs.define

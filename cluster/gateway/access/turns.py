@@ -98,7 +98,9 @@ class ClientTurns:
         self._busiest: Final = busiest
         self._has_timekeeper = False
         """Whether a waiter is `KEEPING_TIME`; one is whenever any is `WAITING`."""
-        self._peer_flags = 0
+        self._peer_flags = self._stuck_flags = 0
+        self._flags = 0
+        """Both combined, since each frame to a client needs them."""
         self._busy_until: float | None = None
         self._unsampled = 0
         """Requests since the last sample."""
@@ -179,14 +181,20 @@ class ClientTurns:
     def set_health(self, *, is_degraded: bool, is_distant: bool) -> None:
         """Note what the failure detector has observed about this node."""
         self._peer_flags = (DEGRADED if is_degraded else 0) | (DISTANT if is_distant else 0)
+        self._flags = self._peer_flags | self._stuck_flags
+
+    def set_stuck(self, *, is_stuck: bool) -> None:
+        """Note whether an essential actor is stuck, which also makes this node degraded."""
+        self._stuck_flags = DEGRADED if is_stuck else 0
+        self._flags = self._peer_flags | self._stuck_flags
 
     def health_flags(self) -> int:
         """Return the health flags that the node sends to its clients."""
         if self._busy_until is not None:
             if self._environment.now() < self._busy_until:
-                return BUSY | self._peer_flags
+                return BUSY | self._flags
             self._busy_until = None
-        return self._peer_flags
+        return self._flags
 
     def use(self, place: LinePlace, work: int) -> None:
         """Count the work of a turn."""

@@ -44,6 +44,7 @@ from cluster.errors import ClusterError, ConnectionLost
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.access.turns import CLIENTS_FULL
+from cluster.gateway.request_gate import RequestGate
 from cluster.gateway.websocket.call_reports import CallReports, ClientAddresses
 from cluster.gateway.websocket.client_writer import (
     REPLIES_BYTES,
@@ -168,6 +169,7 @@ class FrontDoorOptions:
         local: describes this node in handshakes, given the bound address.
         limits: of frames, for decoding.
         access_control: authenticates connections and checks permissions.
+        gate: passes client requests to the replicator.
         answer: answers control requests.
         on_bound: called with the bound address.
         known_boots: its own replica, which outlives a crash; to refuse nodes with an old journal.
@@ -185,6 +187,7 @@ class FrontDoorOptions:
     local: Callable[[str], LocalNode]
     limits: FrameLimits
     access_control: AccessControl
+    gate: RequestGate
     answer: AnswerTo
     on_bound: Callable[[str], None]
     known_boots: KnownBoots = attrs.field(factory=KnownBoots)
@@ -223,6 +226,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         self._reader_context: Final = ReaderContext(
             node,
             node.refs.replicator,
+            options.gate,
             options.access_control,
             node.registry.counter(*CLIENTS_FULL).labels(),
             RequestSamples(node),
@@ -264,6 +268,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         """Listen; ask the ring keeper and the peers actor to publish their state again."""
         self._ring.catch_up(ctx, self._node.refs)
         self._peers.catch_up(ctx, self._node.refs)
+        self._options.gate.peers = self._peers.up
         ctx.start_task(self._principals.follow_rules, name="rules")
         ctx.start_task(self._listen, ctx, then=_ListeningEnded, name="listen")
         await self._bound.wait()

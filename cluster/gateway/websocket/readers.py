@@ -68,6 +68,7 @@ from cluster.core.telemetry.metrics import Counter
 from cluster.errors import ConnectionLost, Forbidden, ProtocolError, Unauthorized
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.permissions import REQUESTS
+from cluster.gateway.request_gate import RequestGate
 from cluster.gateway.websocket.arrived_frames import ArrivedFrames
 from cluster.gateway.websocket.batches import ArrivedBatch
 from cluster.gateway.websocket.call_reports import CallReports
@@ -129,6 +130,7 @@ class ReaderContext:
 
     node: NodeContext
     replicator: Ref[ToReplicator]
+    gate: RequestGate
     access_control: AccessControl
     clients_full: Counter
     samples: RequestSamples
@@ -473,8 +475,8 @@ class ClientReader:
     def _submit(self, turn: _Turn) -> None:
         """Send the batch of a turn, if any, to the replicator.
 
-        It is refused if the node drains or the replicator is full. Reading then pauses while too
-        much of this client is pending.
+        It is refused if the node drains or is stuck, or the replicator is full. Reading then
+        pauses while too much of this client is pending.
         """
         arrived = turn.batch
         if arrived is None:
@@ -518,10 +520,14 @@ class ClientReader:
             began_at = turn.waited_until or turn.arrived_at
             waited_s = began_at - turn.arrived_at
             read_from_client(hops, self._session_id, messages, waited_s, now - began_at)
-        if feigns_overload or not context.replicator.tell(batch):
+        if feigns_overload or not context.gate.submit(batch):
             flight.answered(replies_due)
-            text = f"{context.node.node_id} is overloaded: try again later"
-            self._refuse(messages, FailureCode.OVERLOADED, text, RETRY_AFTER_MS)
+            if context.gate.stuck:  # after `OVERLOADED`, clients would wait instead of moving on
+                text = f"actor {context.gate.stuck} of {context.node.node_id} is stuck"
+                self._refuse(messages, FailureCode.UNAVAILABLE, text, 0)
+            else:
+                text = f"{context.node.node_id} is overloaded: try again later"
+                self._refuse(messages, FailureCode.OVERLOADED, text, RETRY_AFTER_MS)
         else:
             self._queued_work += turn.work
         if not samples.wait:

@@ -38,7 +38,11 @@ class ActorHealth:
 
     def is_stuck(self, name: str) -> bool:
         """Whether asking this actor is futile."""
-        return _problem_of(self._find(name)) == "stuck"
+        try:
+            cell = self._system.cell(name)
+        except NoSuchActor:
+            return False
+        return bool(cell.stalled_s()) and _problem_of(cell.introspect(children=False)) == "stuck"
 
     def problems(self, unanswered: Collection[str] = ()) -> list[dict[str, Any]]:
         """Describe each actor that has a problem. Those in `unanswered` are at least slow."""

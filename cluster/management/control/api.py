@@ -41,6 +41,7 @@ from cluster.gateway.bodies import (
     silent_rows,
     stats_body,
 )
+from cluster.gateway.request_gate import ESSENTIAL_ACTORS
 from cluster.gateway.topics import ARGUMENTS, AbandonTopic, AnswerTopic, Topic
 from cluster.management.control.actor_health import ActorHealth, actor_families
 from cluster.management.control.drain_topic import DrainTopic
@@ -96,6 +97,8 @@ LATE_S: Final = 1.0
 """How long after its timeout `control` may report why a topic has failed."""
 DELAYED_SHARE: Final = 0.25
 """Share of its timeout that a status topic waits for delayed actors. `overview` may wait twice."""
+REDIS_ACTORS: Final = ("resp", "ordered")
+"""Load balancers of the Redis ports rely on readiness, so it also depends on these actors."""
 _STATUS_ACTORS: Final = ("ring_keeper", "peers", "replicator", "hint_queue", "journal")
 STATUS_TOPICS: Final = {
     "status": _STATUS_ACTORS,
@@ -251,7 +254,16 @@ class ControlAccess:
             raise
 
     async def readiness(self, timeout_s: float, *, needs_quorum: bool = False) -> str:
-        """Why this node cannot serve requests; empty if it can. See also `is_cut_off`."""
+        """Why this node cannot serve requests; empty if it can. See also `is_cut_off`.
+
+        Raises:
+            Timeout: an actor that knows the answer is stuck.
+        """
+        needed = ESSENTIAL_ACTORS + (REDIS_ACTORS if self._config.resp_addresses else ())
+        if self._standby and (stuck := next(filter(self._standby.health.is_stuck, needed), "")):
+            if stuck == "replicator":
+                raise Timeout("actor replicator is stuck").with_detail(FailureDetail.ACTOR_STALLED)
+            return f"actor {stuck} is stuck"
         ring = await ask(self._node.refs.ring_keeper, GetRing(), timeout_s)
         recovery = await ask(self._node.refs.replicator, GetRecovery(), timeout_s)
         unreachable = await ask(self._node.refs.peers, GetUnreachable(), timeout_s)

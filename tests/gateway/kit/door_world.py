@@ -2,6 +2,7 @@
 
 import random
 from contextlib import asynccontextmanager
+from functools import partial
 
 import attrs
 import trio
@@ -18,6 +19,7 @@ from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
 from cluster.environment import SimulatedEnvironment
 from cluster.gateway.access.identity_file import Identities
+from cluster.gateway.request_gate import RequestGate
 from cluster.gateway.websocket.front_door import FrontDoor, FrontDoorOptions
 from cluster.net.handshake import dial_handshake
 from cluster.net.simulation.network import MemoryNetwork
@@ -65,11 +67,13 @@ class World:
         )
         context = context_of(self.ref, environment, log=self.log, boot=local("").boot)
         self.registry = context.registry
-        options = FrontDoorOptions(
+        access_control = gatekeeper_of(context, identities or Identities())
+        options = partial(
+            FrontDoorOptions,
             bind=lambda: self.bound[-1] if self.bound else "n1:7946",
             local=local,
             limits=FrameLimits(frame_bytes_max=1 << 16),
-            access_control=gatekeeper_of(context, identities or Identities()),
+            access_control=access_control,
             answer=self.answer,
             on_bound=self.bound.append,
             clients_max=CLIENTS_MAX,
@@ -80,11 +84,12 @@ class World:
             self.peers.spec("peers"),
             self.link.spec("link"),
             self.replicator.spec("replicator", narrow),
-            ChildSpec("front_door", lambda: FrontDoor(context, options)),
+            ChildSpec("front_door", lambda: FrontDoor(context, options(gate=self.gate))),
         )
         root = SupervisorSpec("", children)
         self.system = ActorSystem("n1", root, rng=random.Random(2))
         self.door = self.system.ref("front_door")
+        self.gate = RequestGate(context, access_control.turns)
 
     def ref(self, name):
         return self.system.ref(name)

@@ -55,6 +55,7 @@ from cluster.core.telemetry.hot_keys import HotKeys
 from cluster.core.telemetry.metrics import Registry
 from cluster.core.values import Level
 from cluster.errors import Overloaded, Timeout, error_for
+from cluster.gateway.request_gate import RequestGate
 from cluster.redis.core.ordered.runtime.flows import answer_in
 from cluster.redis.port.records.own_replica import LocalReads
 from cluster.services.messages.front_door import KeysUsed, ToSession
@@ -274,6 +275,7 @@ class LocalRequests:
         session_id: random bits that no client has.
         timeout_s: for each request.
         front_door: learns which keys are used most.
+        gate: passes requests to the replicator.
         node_id: of this node.
         own: learns the outcomes of writes.
         registry: for the metric.
@@ -281,12 +283,13 @@ class LocalRequests:
 
     def __init__(
         self,
-        replicator: Ref[ClientBatch | ClientGone],
+        replicator: Ref[ClientGone],
         now: Callable[[], float],
         session_id: int,
         timeout_s: float,
         front_door: Ref[KeysUsed],
         *,
+        gate: RequestGate,
         node_id: str,
         own: LocalReads,
         registry: Registry,
@@ -301,6 +304,7 @@ class LocalRequests:
         self._until_noted = 1
         """Requests until the next one whose keys are reported to the front door."""
         self._replicator: Final = replicator
+        self._gate: Final = gate
         self._now: Final = now
         self._session_id: Final = session_id
         self._timeout_s: Final = timeout_s
@@ -510,7 +514,7 @@ class LocalRequests:
             self._session_id, self._reply_to, _HEADER, messages, size_bytes, _CONNECTION,
             wants_early=True,
         )  # fmt: skip
-        if not self._replicator.tell(batch):  # its mailbox is full
+        if not self._gate.submit(batch):  # the replicator is full, or the node is stuck
             for request_id in ids:
                 self._open.pop(request_id).fail(ELSEWHERE)
         return ids[-1]

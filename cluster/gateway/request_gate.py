@@ -1,0 +1,53 @@
+"""Sends client requests to other nodes while an essential actor of this node is stuck.
+
+Such a node still answers handshakes and probes, so clients take it for healthy. A write that it
+has accepted cannot move to another node, and would time out with an unknown outcome.
+
+The node therefore reports itself as degraded, and refuses new requests. Nothing was done then, so
+clients of any release, and the node's own Redis and HTTP ports, ask another node. A node without
+reachable peers lets the requests wait instead.
+"""
+
+from collections.abc import Callable, Sized
+from typing import Final
+
+from cluster.gateway.access.turns import ClientTurns
+from cluster.services.messages.replicator import ClientBatch
+from cluster.services.node_context import NodeContext
+
+ESSENTIAL_ACTORS: Final = ("replicator", "failure_detector")
+"""Without the detector's answers, peers declare the node dead and stop replying to it."""
+
+
+class RequestGate:
+    """Passes client requests to the replicator of one node.
+
+    Attributes:
+        submit: queues a batch, or returns False. It is replaced while an actor is stuck, so that
+            the requests of a healthy node need no check.
+        stuck: the name of a stuck essential actor; empty if there is none.
+        peers: the reachable peers, which the front door provides.
+    """
+
+    def __init__(self, node: NodeContext, turns: ClientTurns) -> None:
+        self._node: Final = node
+        self._turns: Final = turns
+        self.submit: Callable[[ClientBatch], bool] = node.refs.replicator.tell
+        self.stuck = ""
+        self.peers: Sized = ()
+
+    def review(self, is_stuck: Callable[[str], bool]) -> None:
+        """Check the essential actors, and close or open the gate."""
+        before, self.stuck = self.stuck, next(filter(is_stuck, ESSENTIAL_ACTORS), "")
+        if self.stuck == before:
+            return
+        self._turns.set_stuck(is_stuck=bool(self.stuck))
+        if self.stuck:
+            self.submit = self._submit_if_alone
+            self._node.log("error", f"actor {self.stuck} is stuck: clients prefer other nodes")
+        else:
+            self.submit = self._node.refs.replicator.tell
+            self._node.log("info", f"actor {before} is no longer stuck")
+
+    def _submit_if_alone(self, batch: ClientBatch) -> bool:
+        return not self.peers and self._node.refs.replicator.tell(batch)
