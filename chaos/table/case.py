@@ -52,6 +52,7 @@ class Illness:
         loses: what of its data the node loses.
         has_two_ends: whether the peer suffers as much, so that either may be made void.
         slows_pulls: whether peers reach the node, but need many attempts for each page.
+        blocks_pulls: whether peers see that the node runs, but get no pages from it.
         needs_restart: whether a node gets and loses the fault only by a restart.
         needs_disks: whether the nodes need disks for it.
         needs_secrets: whether they need access control for it.
@@ -64,6 +65,7 @@ class Illness:
     loses: Loss = Loss.NOTHING
     has_two_ends: bool = False
     slows_pulls: bool = False
+    blocks_pulls: bool = False
     needs_restart: bool = False
     needs_disks: bool = False
     needs_secrets: bool = False

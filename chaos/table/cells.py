@@ -79,6 +79,11 @@ class TableCell:
         return self.illness.slows_pulls and self.event is SECOND_EVENTS["early_power_cut"]
 
     @property
+    def waits_for_cure(self) -> bool:
+        """Whether service returns only after the failure: recovery awaits every running node."""
+        return self.illness.blocks_pulls and self.event is SECOND_EVENTS["early_power_cut"]
+
+    @property
     def options(self) -> dict[str, Any]:
         """The options of all nodes."""
         disks = {"data_dir": "disk"} if self.has_disks else {}

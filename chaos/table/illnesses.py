@@ -202,6 +202,7 @@ _ALL: Final = (
         "stuck_replicator",
         "the replicator is stuck, but the node still answers probes",
         course=_freeze_replicator,
+        blocks_pulls=True,
     ),
 )
 

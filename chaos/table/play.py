@@ -131,6 +131,11 @@ async def _play_event(case: Case, cell: TableCell, load: ThinLoad, operator: Ope
     world.event_over(number)
     if cell.waits_for_slow_pulls:
         case.upsets.append((world.now_s(), world.now_s() + RECOVERY_S))
+    if cell.waits_for_cure:
+        world.event("phase", f"{NOT_LOOKED_AT}service until the failed node gives its last writes")
+        await world.sleep(UPSET_S)
+        await case.cure()
+        case.upset(since_s=world.now_s() - UPSET_S)
     if case.repairs:
         await world.sleep(BOTH_S)
         await case.cure()
