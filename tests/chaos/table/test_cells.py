@@ -46,7 +46,8 @@ def test_each_row_and_column_has_both_sizes_and_both_evictions(seed):
 def test_the_manual_has_every_row_and_column_and_each_limit():
     assert set(re.findall(r"`(\w+)`", PAGE)) >= ILLNESSES.keys() | SECOND_EVENTS.keys()
     section = PAGE.partition("## Cells that cannot hold")[2].partition("\n## ")[0]
-    limited = [cell for seed in range(8) for cell in cells_named("all", seed) if cell.limit]
+    cells = (cell for seed in range(8) for cell in cells_named("all", seed))
+    limited = [cell for cell in cells if cell.limit or cell.waits_for_cure]
     names = {name for cell in limited for name in cell.name.split(":")}
     named = set(re.findall(r"`(\w+)`", section))
     assert named & (ILLNESSES.keys() | SECOND_EVENTS.keys()) == names

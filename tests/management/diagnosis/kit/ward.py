@@ -22,6 +22,7 @@ REMEDIES = {
     "start": ("dead", "dead_without_disk"),
     "look at the machine": ("frozen",),
     "end the crashes": ("crash_loop_",),
+    "restart": ("stuck_replicator",),
     "mend the link": ("broken_link", "one_way_link", "no_peers"),
     "admit clients": ("no_clients",),
     "end delays": ("loss_", "stalling"),
@@ -127,6 +128,10 @@ class Ward:
 
     async def end_crashes(self, text):
         await self._apply("end the crashes", text)
+
+    async def end_stall(self, text):
+        await self._case.crash(text)
+        await self._apply("restart", text)
 
     async def end_delays(self, text):
         await self._apply("end delays", text)
