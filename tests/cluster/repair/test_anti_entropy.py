@@ -47,7 +47,8 @@ async def test_a_partitioned_node_catches_up_within_the_interval_without_reads()
         async with cluster.only("n3") as one:
             assert await one.get(keys[25], consistency=ONE) == "new"
             assert await one.get(keys[5], consistency=ONE) is None
-        assert sum_of(cluster, "divergent_keys") == 50, "40 writes and 10 deletes"
+        # 40 writes and 10 deletes. Both peers compare once n3 is back, and may find the same key.
+        assert 50 <= sum_of(cluster, "divergent_keys") <= 2 * 50
 
 
 @pytest.mark.slow
