@@ -14,6 +14,7 @@ from cluster.client.limiting import RateLimit
 from cluster.client.machine.operation import AtomicOperation
 from cluster.client.near.near_cache import NearCache
 from cluster.client.near.shared_cache import SharedCache
+from cluster.client.values import Key
 from cluster.core.messages.operations import NO_LOCK, AtomicKind
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import has_value
@@ -365,9 +366,10 @@ class _NotingCache(Cache):
         vars(self).update(vars(cache))
         self.count = 0
 
-    async def _decide(self, *arguments: Any, **options: Any) -> tuple[bytes, bytes | None]:
-        stamp, record = await super()._decide(*arguments, **options)
-        self.count = self._sum(record)
+    async def _decide(self, key: Key, kind: AtomicKind, **how: Any) -> tuple[bytes, bytes | None]:
+        stamp, record = await super()._decide(key, kind, **how)
+        if kind is AtomicKind.INCREMENT:
+            self.count = self._sum(record)
         return stamp, record
 
 

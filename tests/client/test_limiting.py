@@ -13,6 +13,7 @@ from cluster.client.asyncio import connect as connect_asyncio
 from cluster.client.limiting import Hit, RateLimit
 from cluster.core.messages.operations import Atomic, FailureCode, Refused
 from cluster.errors import InvalidKey, InvalidValue, Timeout, Unavailable
+from tests.chaos.kit.playing import play
 from tests.client.kit.fake_cluster import NODES, PATIENCE_S, in_time, mute, run_in
 
 
@@ -45,6 +46,22 @@ async def test_refused_users_return_after_a_shortened_window(town):
         assert 1.5 < refused.retry_after_s <= 2.01
         await trio.sleep(2.1)
         assert [bool(await shortened.hit("ada")) for _ in range(2)] == [True, False]
+
+
+@pytest.mark.slow
+def test_an_old_ballot_is_not_taken_for_a_longer_window(caplog):
+    async def scenario(world):
+        async with world.cache() as cache:
+            limit = RateLimit(cache, "logins", 5, per=2)
+            for _ in range(4):
+                await limit.hit("ada")
+                await world.sleep(1)
+                await limit.hit("ada")
+                assert await cache.ttl("logins:ada:rate") < 1.1
+                await world.sleep(2)
+
+    play(scenario, flows=False)
+    assert not caplog.records
 
 
 @in_time

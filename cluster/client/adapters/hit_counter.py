@@ -26,9 +26,8 @@ from cluster.client.methods.error_log import warn
 from cluster.client.methods.retry_pauses import PASSING, AttemptDelays
 from cluster.client.values import amount_of, body_of_amount, has_stamp
 from cluster.core.messages.operations import AtomicKind
-from cluster.core.storage.clock import wall_ms_of
 from cluster.core.storage.record import body_of, expiry_of, make, stamp_of
-from cluster.core.values import MS_PER_S
+from cluster.core.values import COUNTER_BITS, MS_PER_S
 from cluster.errors import ClusterError, Overloaded, StoreFull, Unavailable
 
 COUNTERS_MAX: Final = 10_000
@@ -180,7 +179,9 @@ class HitCounter:
                 warn("a hit was not counted in the cluster, only in this process", error)
             return
         self._queue.record(has_failed=False)
-        if (expiry_of(record) - wall_ms_of(record)) / MS_PER_S > self._rule.per_s + CLOCK_MARGIN_S:
+        # The record's own stamp is a ballot, which can be ten seconds older than this increment.
+        reached_ms = driver.core.session.clock >> COUNTER_BITS
+        if (expiry_of(record) - reached_ms) / MS_PER_S > self._rule.per_s + CLOCK_MARGIN_S:
             warn(_TWO_WINDOWS)  # the longer one may be in another process
             record = await self._shorten(cache, record, deadline)
         total = amount_of(record)

@@ -17,7 +17,7 @@ has marked the holder: the gap grows with the block, and the number of attempts 
 
 After wall clocks were set back, the nodes' hybrid clock stands still. A waiter that sees this marks
 the lease even if it is not the first. The lease's new stamp gives later waiters higher numbers.
-A first place from before that expires too late, so any waiter may take it over.
+The first place does not expire then, so waiters also time it with their own clocks.
 
 Clients up to release 0.3.0 ignore both the place and the mark, and wait for a reservation to end.
 """
@@ -30,14 +30,12 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 import xxhash
 
-from cluster.client.drivers.time_check import check_time
-from cluster.client.methods.calls import cluster_time_s
-from cluster.client.methods.lease import CLOCKS_APART_S, Decide, Lease, is_reservation
+from cluster.client.methods.lease import Decide, Lease, is_reservation
 from cluster.client.methods.retry_pauses import PASSING, PAUSE_MAX_S, Waiting
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.clock import hlc_of
-from cluster.core.storage.record import LEASE_OWNER_BITS, body_of, expiry_of, is_lease, lease_body
-from cluster.core.values import COUNTER_BITS, MS_PER_S
+from cluster.core.storage.record import LEASE_OWNER_BITS, body_of, is_lease, lease_body
+from cluster.core.values import COUNTER_BITS
 from cluster.errors import ClusterError, Overloaded
 
 if TYPE_CHECKING:
@@ -126,6 +124,9 @@ class LockLine:
         """The reading of the nodes' clock from which the number was drawn."""
         self._place = _Place.UNKNOWN
         self._joins_at = inf
+        self._seen_place = b""
+        self._seen_place_at = inf
+        """The record of another waiter's first place, and when this waiter first saw it."""
         self.has_met_others = False
         """Whether this waiter has stood behind another one. More are then likely to follow it."""
         self._may_be_first = False
@@ -213,7 +214,7 @@ class LockLine:
         self._place = _Place.UNKNOWN
         try:
             is_written, other = await self._write_place(expected)
-            if other is not None and is_lease(other) and await self._may_take_over(other):
+            if other is not None and is_lease(other) and self._may_take_over(other):
                 is_written, other = await self._write_place(body_of(other))
         except Overloaded:
             raise
@@ -225,13 +226,12 @@ class LockLine:
             self._place = _Place.BEHIND
             self.has_met_others = True
 
-    async def _may_take_over(self, place: bytes) -> bool:
-        """Whether a later waiter has this place, or it was written before clocks were set back."""
-        if body_of(place) >= self._number:
-            return True
-        await check_time(self._driver)
-        left_s = expiry_of(place) / MS_PER_S - cluster_time_s(self._driver)
-        return left_s > PLACE_S + CLOCKS_APART_S
+    def _may_take_over(self, place: bytes) -> bool:
+        """Whether a later waiter has this place, or it has not been renewed for `PLACE_S`."""
+        now = self._driver.now()
+        if place != self._seen_place:
+            self._seen_place, self._seen_place_at = place, now
+        return body_of(place) >= self._number or now >= self._seen_place_at + PLACE_S
 
     async def _write_place(self, expected: bytes) -> tuple[bool, bytes | None]:
         """Write this waiter's number if the place holds `expected`; empty: if it is free.
