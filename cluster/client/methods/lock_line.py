@@ -17,7 +17,8 @@ has marked the holder: the gap grows with the block, and the number of attempts 
 
 After wall clocks were set back, the nodes' hybrid clock stands still. A waiter that sees this marks
 the lease even if it is not the first. The lease's new stamp gives later waiters higher numbers.
-The first place does not expire then, so waiters also time it with their own clocks.
+The first place does not expire then, so waiters also time it with their own clocks. Nor does a
+reservation, so a caller then takes a reserved lock rather than give up.
 
 Clients up to release 0.3.0 ignore both the place and the mark, and wait for a reservation to end.
 """
@@ -160,7 +161,8 @@ class LockLine:
                 return False
         await self._advance()
         is_first = self._place is _Place.FIRST
-        if is_first and await self._take_turn(lease):
+        may_skip_line = not waiting.left_s and self._driver.core.time.is_in_doubt()
+        if (is_first or may_skip_line) and await self._take_turn(lease):
             return True
         if (is_first or self._clock_stands_still) and self._is_unmarked(lease.other):
             await self._mark(lease)
@@ -252,7 +254,7 @@ class LockLine:
         return bool(stamp), None if stamp else other
 
     async def _take_turn(self, lease: Lease) -> bool:
-        """Take the lock as the first waiter, if it is reserved or free; returns as `try_take`."""
+        """Take the lock if it is reserved or free; returns as `try_take`."""
         if await lease.try_take(is_reserved=True):
             return True
         return lease.other is None and await lease.try_take()

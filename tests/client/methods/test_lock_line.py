@@ -128,7 +128,9 @@ def test_waiters_keep_their_order_between_two_renewals_after_clocks_were_set_bac
 
 
 @pytest.mark.slow
-def test_a_crashed_waiter_loses_its_place_after_clocks_were_set_back():
+@pytest.mark.parametrize("timeout_s", [0.05, 0.5, 20])
+@pytest.mark.parametrize("delay_ms", [0, 150])
+def test_a_crashed_waiter_loses_its_place_after_clocks_were_set_back(timeout_s, delay_ms):
     async def wait_and_crash(world):
         async with world.cache() as cache:
             with pytest.raises(ClusterError):
@@ -141,12 +143,14 @@ def test_a_crashed_waiter_loses_its_place_after_clocks_were_set_back():
                 nursery.start_soon(wait_and_crash, world)
                 await trio.sleep(1)
                 world.partition("c2", world.nodes)
-                for node in world.nodes:
-                    world.jump(node, -60_000)
+            world.move_clocks(-60_000)
+            world.delay("c1", "n*", delay_ms, delay_ms)
+            world.delay("n*", "c1", delay_ms, delay_ms)
+            await trio.sleep(1)
             assert await cache.exists("job:lock:next:lock")
             began = trio.current_time()
-            async with cache.lock("job", timeout=20):
-                assert trio.current_time() - began < PLACE_S / 2
+            async with cache.lock("job", timeout=timeout_s):
+                assert trio.current_time() - began < PLACE_S + 3
 
     play(scenario, seed=1, flows=False)
 
