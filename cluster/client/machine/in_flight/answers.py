@@ -38,6 +38,7 @@ from cluster.core.messages.operations import (
     Expire,
     Failure,
     FailureCode,
+    FailureDetail,
     Read,
     ReadReply,
     Refused,
@@ -107,7 +108,7 @@ class Answers:
                 self._on_goodbye(link, reply, now)
                 return
             self._operations.pause.note_refusal(reply, now)
-            if reply.code in BEFORE_A_LOOK:
+            if reply.code in BEFORE_A_LOOK and reply.detail != FailureDetail.NOT_BEGUN:
                 parts = self._requests.parts_of(request_id)
                 refusal = refusal_of(index=0, reply=reply)
                 if self._operations.resends.refused(parts, refusal, now):

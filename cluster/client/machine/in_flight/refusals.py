@@ -31,7 +31,7 @@ BEFORE_A_LOOK: Final = frozenset(
     )
 )
 """Refusals that a node may give before it looks into its reply cache. They do not tell whether an
-earlier copy of the same request was executed.
+earlier copy of the same request was executed, unless their detail is `NOT_BEGUN`.
 """
 
 FOR_GOOD: Final = frozenset((FailureCode.DRAINING, FailureCode.FORBIDDEN))
