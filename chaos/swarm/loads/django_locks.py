@@ -6,6 +6,7 @@ end, because a client releases an abandoned lock only while it is open.
 
 import math
 from collections import defaultdict
+from contextlib import suppress
 from typing import Final
 
 import attrs
@@ -13,7 +14,7 @@ import trio
 
 from chaos.checkers import locks
 from chaos.clients.hypercache import Client
-from chaos.history.violation import LIVENESS, Violation
+from chaos.history.violation import EXCLUSION, LIVENESS, Violation
 from chaos.world import World
 from cluster.client.methods.fixed_lease import FixedLease
 from cluster.core.storage.clock import wall_ms_of
@@ -50,6 +51,8 @@ class DjangoLockLoad:
     _holds: dict[str, list[locks.Hold]] = attrs.field(factory=lambda: defaultdict(list), init=False)
     _used_s: dict[str, tuple[float, float]] = attrs.field(factory=dict, init=False)
     """For each lock, the first and the last time at which a client may have written it."""
+    _cut_short: set[str] = attrs.field(factory=set, init=False)
+    """The locks that a holder has found without their full time to live."""
     _is_stopped: bool = attrs.field(default=False, init=False)
     _is_judged: trio.Event = attrs.field(factory=trio.Event, init=False)
 
@@ -80,6 +83,7 @@ class DjangoLockLoad:
         try:
             if await lease.acquire(wait_s, HOLD_S):
                 entered_s = moment_s()
+                await self._check_ttl(client, lease)
                 await trio.sleep(HOLD_S)
                 hold = locks.Hold(
                     client=client.name, token=str(lease.token),
@@ -93,15 +97,23 @@ class DjangoLockLoad:
         first_s, last_s = self._used_s[key]
         self._used_s[key] = first_s, max(last_s, ended_s)
 
+    async def _check_ttl(self, client: Client, lease: FixedLease) -> None:
+        with suppress(ClusterError):  # then nothing is known
+            if not _is_lasting(await FixedLease.read(client.cache, lease.key)):
+                self._cut_short.add(lease.key.decode())
+
     async def judge(self) -> None:
         """Check that the holders excluded each other, and that no lock is left without one."""
         world, doubts = self.world, self.world.doubts()
         deadline_s = world.now_s() + RELEASED_WITHIN_S
         async with world.client() as client:
             for key, (first_s, last_s) in self._used_s.items():
-                world.found(locks.check(key, self._holds[key], world.clocks_apart_s, doubts))
+                world.found(locks.check(key, self._holds[key], doubts=doubts))
                 if any(first_s < each.until_s and each.from_s < last_s for each in doubts):
-                    continue  # a power cut may have lost its release
+                    continue  # a power cut may have lost one of its writes
+                if key in self._cut_short:
+                    text = "a held lock did not have the time to live that its holder asked for"
+                    world.found([Violation(EXCLUSION, text, key, first_s)])
                 while _is_lasting(await FixedLease.read(client.cache, key.encode())):
                     if world.now_s() > deadline_s:
                         text = "a lock has no holder, and will not expire soon"

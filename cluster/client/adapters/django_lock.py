@@ -156,13 +156,22 @@ class DjangoLock:
         return True
 
     def _release(self, token: bytes) -> bool:
-        if (hold := self.local.hold) is not None and hold.token == token:
+        hold, own = self.local.hold, None
+        if hold is not None and hold.token == token:
             hold.reads.__exit__()
-            # After a fork, the lease belongs to the parent's client.
-            if hold.lease.calls is self._client()._session and result_of(hold.lease.release()):
-                return True
-        lease = self._find(token)  # another process may have acquired it with this token
-        return lease is not None and result_of(lease.release())
+            if hold.lease.calls is self._client()._session:  # otherwise this process was forked
+                own = hold.lease
+        try:
+            # The lock may have changed hands, and another process may hold it with this token.
+            lease = own if own is not None and own.is_abandoned else self._find(token)
+            was_owned = lease is not None and result_of(lease.release())
+        except BaseException:
+            if own is not None:
+                own.release_soon()
+            raise
+        if own is not None and self.local.hold is hold:
+            self.local.hold = None
+        return was_owned
 
     def _find(self, token: bytes) -> FixedLease | None:
         return result_of(FixedLease.find(self._client()._session, encode_key(self.name), token))

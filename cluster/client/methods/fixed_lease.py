@@ -30,10 +30,11 @@ from cluster.core.values import MS_PER_S
 
 T = TypeVar("T")
 
-RETRY_S_MIN: Final = 5.0
+ATTEMPTS: Final = 4
+"""How often a request is tried. By then, the client avoids a node that has failed."""
+
 RETRY_S_MAX: Final = 30.0
-"""Seconds for which a failed request is retried. A caller that is willing to wait for the lock
-retries for that long, within these limits."""
+"""A caller that is willing to wait for the lock keeps trying, but at most for this long."""
 
 _DIGEST_BYTES: Final = 16
 _HEAD: Final = bytes((rec.BYTES,)) + rec.FIXED_LEASE_PREFIX
@@ -54,8 +55,6 @@ class FixedLease(Lease):
         self.calls: Final = calls
         self._expiry_ms = rec.NO_EXPIRY
         """The expiry that `find` has read."""
-        self._is_reported = False
-        """Whether `release` has returned. After an error, the caller may call it again."""
 
     @classmethod
     def new(cls, calls: Calls, key: bytes, token: bytes, ttl_s: float) -> Self:
@@ -103,15 +102,23 @@ class FixedLease(Lease):
         Raises:
             ClusterError: the nodes did not answer. A task of the client keeps trying.
         """
-        if self._is_reported:
-            return False
         try:
-            await self._delete(self._call_timeout_s + RETRY_S_MIN)
+            if not self._is_released:
+                await self._delete(ATTEMPTS * min(self._call_timeout_s, RETRY_S_MAX))
         finally:
-            if not self._has_begun_release:
-                self._release_later()
-        self._is_reported = True
+            self.release_soon()
         return not self.lost
+
+    def release_soon(self) -> None:
+        """Leave the release to a task of the client, unless it is done or under way."""
+        if not (self._is_released or self._has_begun_release):
+            self._may_be_released = True  # the caller may try again, and find it gone
+            self._release_later()
+
+    @property
+    def is_abandoned(self) -> bool:
+        """Whether the release was left to a task of the client."""
+        return self._has_begun_release
 
     async def extend(self, seconds: float, *, is_added: bool) -> bool:
         """Add to or replace the TTL of a lock from `find`; False if it is gone or has no TTL."""
@@ -147,10 +154,14 @@ def _digest(token: bytes) -> bytes:
 
 async def _retried(calls: Calls, step: Callable[[], Awaitable[T]], wait_s: float = 0.0) -> T:
     """Run a step that is safe to repeat, and retry it after temporary errors."""
-    waiting = None
+    driver, attempts, waiting = calls._driver, 0, None
+    until = driver.deadline(0.0) + wait_s
     while True:
         try:
             return await step()
         except PASSING as error:
-            waiting = waiting or Waiting(calls._driver, min(max(wait_s, RETRY_S_MIN), RETRY_S_MAX))
+            attempts += 1
+            if attempts >= ATTEMPTS and driver.now() >= until:
+                raise
+            waiting = waiting or Waiting(driver, RETRY_S_MAX)
             await waiting.pause(error)

@@ -11,7 +11,7 @@ from tests.chaos.scripted.kit import shows
 pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
 
 
-@shows({bugs.late_requests_take_locks: LIVENESS})
+@shows({bugs.late_requests_take_locks: LIVENESS, bugs.locks_stay_provisional: EXCLUSION})
 async def test_each_node_pauses_in_turn(world):
     loads = [DjangoLockLoad(world=world, lock=f"job{n}", clients=1, rate=20) for n in range(12)]
     async with trio.open_nursery() as nursery:

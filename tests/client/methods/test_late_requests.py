@@ -17,7 +17,7 @@ from cluster.client.limiting import RateLimit
 from cluster.client.machine.links import ClientLink
 from cluster.client.methods.fixed_lease import FixedLease
 from cluster.client.methods.lease import PROVISIONAL_S
-from cluster.errors import ClusterError, Timeout
+from cluster.errors import ClusterError, Timeout, Unavailable
 from tests.chaos.kit.applications import holds
 from tests.chaos.kit.playing import play
 
@@ -87,12 +87,19 @@ def test_a_late_write_does_not_undo_a_later_one(write):
     play(scenario, flows=False)
 
 
-def test_writes_succeed_right_after_the_clocks_were_set_forward():
+@pytest.mark.parametrize("lost_refusals", [0, 1])
+def test_a_write_is_resent_if_the_estimate_of_the_clock_was_wrong(lost_refusals, monkeypatch):
     async def scenario(world):
-        async with busy_client(world) as cache:
-            world.move_clocks(600_000)
-            assert not await for_all_keys(cache.incr)
-            assert await cache.get_many(KEYS) == dict.fromkeys(KEYS, 1)
+        async with world.cache() as cache:
+            await cache.incr("count")
+            wall_ms_at, wrong = ClientLink.wall_ms_at, [1]
+            monkeypatch.setattr(
+                ClientLink, "wall_ms_at", lambda *at: wrong.pop() if wrong else wall_ms_at(*at)
+            )
+            if lost_refusals:
+                world.drop("n*", "c*", 1.0, message="Refused", times=lost_refusals)
+            assert await cache.incr("count") == await cache.get("count") == 2
+            assert not wrong
 
     play(scenario, flows=False)
 
@@ -199,6 +206,47 @@ def test_a_lock_is_released_after_a_long_outage():
             assert not await cache.exists("job")
 
     play(scenario, flows=False)
+
+
+def django_lock(**options):
+    return django.Cache(ADDRESS, {"OPTIONS": {"timeout": 1}}).lock("job", **options)
+
+
+def test_a_failed_release_can_be_repeated():
+    def work():
+        lock = django_lock()
+        assert lock.acquire()
+        time.sleep(2)
+        with pytest.raises(ClusterError):
+            lock.release()
+        time.sleep(30)
+        assert not lock.locked()
+        lock.release()
+
+    async def scenario(world):
+        worker = world.start_worker(work)
+        await world.sleep(1)
+        with world.partition("c*", world.nodes):
+            await world.sleep(10)
+        await worker.wait()
+
+    holds(scenario, nodes=3)
+
+
+def test_a_caller_that_does_not_wait_fails_fast_without_a_quorum():
+    def work():
+        began = time.monotonic()
+        with pytest.raises(Unavailable):
+            django_lock().acquire(blocking=False)
+        assert time.monotonic() - began < 1
+
+    async def scenario(world):
+        await world.crash("n2")
+        await world.crash("n3")
+        await world.sleep(5)
+        await world.run_worker(work)
+
+    holds(scenario, nodes=3)
 
 
 @pytest.mark.parametrize("fault", ["pause", "crash", "isolate", "cut off from peers"])

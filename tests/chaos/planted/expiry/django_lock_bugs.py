@@ -24,6 +24,16 @@ def failed_releases_are_not_retried():
     return patch.object(FixedLease, "_release_later", lambda _: None)
 
 
+def locks_stay_provisional():
+    """A holder takes its lock for confirmed without asking the nodes."""
+
+    async def renew(lease):
+        lease._ends_at = math.inf
+        return True
+
+    return patch.object(FixedLease, "_renew", renew)
+
+
 def any_holder_counts_as_oneself():
     """All acquisitions have the same value."""
     return patch.object(
