@@ -107,7 +107,7 @@ def _start(patches: Patches) -> _Clock:
     # time-machine rewrites the same C functions, and would crash the process if it found ours.
     with suppress(ImportError):
         machine = import_module("_time_machine")
-        for name in ("patch", "unpatch"):
+        for name in vars(machine).keys() & {"patch", "unpatch", "patch_if_needed"}:  # by release
             patches.set(machine, name, partial(with_originals, getattr(machine, name)))
     _replace_all(replaced)
     return _active[-1]
