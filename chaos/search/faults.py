@@ -223,8 +223,7 @@ class RandomFaults:
     def _rate_at(self, client: str, point: Point) -> float:
         """Return the probability of a fault at the first visit of a point."""
         rate = RATES[self._round % len(RATES)]
-        is_holder = self.ttls.short_s(client) or self.ttls.long_s(client, self._living())
-        if is_holder and point.moment in (IN_SLEEP, BEFORE_QUERY):
+        if self.ttls.may_hold(client) and point.moment in (IN_SLEEP, BEFORE_QUERY):
             return rate
         victim = self._victim()
         if victim and (client != victim or point.moment not in self._moments):

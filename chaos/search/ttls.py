@@ -29,6 +29,8 @@ class Ttls:
         self.max_s: float | None = None
         self.longest_s = 0.0
         self._ttls_s: Final = defaultdict[str, dict[bytes, float]](dict)
+        self._added: Final = set[bytes]()
+        """The keys that were created by `add`, and so may turn out to be locks."""
         self._refused: Final = defaultdict[str, deque[bytes]](partial(deque, maxlen=2))
         """For each client's last two requests: the key if it was an unsuccessful `add`."""
 
@@ -42,10 +44,19 @@ class Ttls:
             self._ttls_s[client].pop(point.key, None)
             if point.ttl_s > 0 and (self.max_s is None or point.ttl_s <= self.max_s):
                 self._ttls_s[client][point.key] = point.ttl_s
+                if point.request == "add":
+                    self._added.add(point.key)
 
     def forget(self, client: str) -> None:
         """Forget the keys of a client that was killed."""
         self._ttls_s[client].clear()
+
+    def may_hold(self, client: str) -> bool:
+        """Whether a client has a key that is a target, or may become one during a pause."""
+        return any(
+            ttl_s <= SHORT_S_MAX or self.max_s is not None or key in self._added
+            for key, ttl_s in self._ttls_s[client].items()
+        )
 
     def short_s(self, client: str) -> list[float]:
         """Return a client's short TTLs."""

@@ -53,6 +53,16 @@ class Application:
         workers = [self.start_worker(function, *arguments) for _ in range(count)]
         return [await worker.wait() for worker in workers]
 
+    def allow_real(self, *services: str) -> None:
+        """Declare real services that workers use on purpose, so that they cause no warning.
+
+        Args:
+            services: each is a `host:port`, the path of a Unix socket, the name of a program, or
+                `threads`. Declare them before the workers use them.
+        """
+        del services
+        raise NotPossible("workers run only in the simulation, not with --processes")
+
     def at_worker_exit(self, callback: Callable[[], object]) -> None:
         """Call a function when the calling worker returns or is killed.
 

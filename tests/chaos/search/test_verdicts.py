@@ -59,6 +59,7 @@ def test_outcomes(project):
         "node_refuses_the_call": (WARNED, "WrongValue"),
         "client_is_closed": (WARNED, "Unavailable"),
         "cached_function_is_never_cached": (WARNED, "InvalidKey"),
+        "worker_uses_a_real_server": (WARNED, "allow_real"),
         "first_seed_fails_in_tear_down": (FAILED, "--hypercache-seed=1 "),
         "warning_is_made_an_error": (FAILED, "SimulationWarning"),
         "random_faults": (PASSED, ""),
@@ -96,3 +97,4 @@ def test_a_pass_says_what_was_tested(project):
         "2 seeds, 2 faults (placed by the test 2); 2 cache calls, 2 failed"
     )
     assert lines["argument_is_invalid"].endswith("4 cache calls, 2 failed")
+    assert "\n  not simulated: connection to 127.0.0.1:" in project.output

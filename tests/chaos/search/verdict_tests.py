@@ -1,6 +1,7 @@
 """Simulated tests whose outcomes `test_verdicts.py` checks. It runs them in another process."""
 
 import signal
+import socket
 import time
 import unittest
 from contextlib import suppress
@@ -125,6 +126,13 @@ async def test_client_is_closed(world):
 async def test_cached_function_is_never_cached(world):
     price = cached(shared, ttl=60, name="price", key=lambda: "k" * 2000)(lambda: 3)
     await under_faults(world, lambda: price() + 1)
+
+
+@quick
+async def test_worker_uses_a_real_server(world):
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        address = server.getsockname()
+        await under_faults(world, lambda: socket.create_connection(address).close())
 
 
 class TestTearDown(unittest.TestCase):
