@@ -94,9 +94,9 @@ def run_suites(folder, suites, *arguments):
     if not files:
         return {}
     options = ("-q", "--tb=short", "--show-capture=no", "--continue-on-collection-errors")
-    reporting = (f"--junitxml={report}", "-o", "junit_family=xunit1")
+    options += (f"--junitxml={report}",)
     ended = subprocess.run(
-        [sys.executable, "-m", "pytest", "-m", MARKERS, *options, *reporting, *arguments, *files],
+        [sys.executable, "-m", "pytest", "-m", MARKERS, *options, *arguments, *files],
         cwd=folder,
         env=os.environ | {"PYTHONPATH": str(folder)},  # also for the programs that tests start
         timeout=TIMEOUT_S,
@@ -109,7 +109,9 @@ def run_suites(folder, suites, *arguments):
     for case in ET.parse(report).iter("testcase"):
         tags = {each.tag for each in case}
         if (has_failed := not tags.isdisjoint({"failure", "error"})) or "skipped" not in tags:
-            name = f"{case.get('file', '').removeprefix('tests/')}::{case.get('name')}"
+            # A file that cannot be imported has no class name. `file` may be that of a decorator.
+            module = (case.get("classname") or case.get("name")).removeprefix("tests.")
+            name = f"{module.replace('.', '/')}.py::{case.get('name')}"
             passed[name] = passed.get(name, True) and not has_failed  # a teardown counts separately
     return passed
 

@@ -17,6 +17,8 @@ def leak():
 
 def test_passes(): pass
 def test_leaks(leak): pass
+from json import loads
+test_defined_elsewhere = loads
 
 @pytest.mark.parametrize("number", [0, 1])
 def test_changed(number): assert number
@@ -41,6 +43,7 @@ def test_failures_needless_exceptions_and_idle_suites_are_reported(release):
     exceptions = {"test_some.py::test_changed": "", "test_some.py::test_passes": ""}
     assert problems_of(run_suites(release, suites), suites, exceptions) == [
         "fails: test_moved.py::tests.test_moved",
+        "fails: test_some.py::test_defined_elsewhere",
         "fails: test_some.py::test_leaks",
         "exception that does not fail: test_some.py::test_passes",
         "no test ran: test_skipped.py",
