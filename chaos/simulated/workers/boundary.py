@@ -28,6 +28,7 @@ from chaos.simulated.workers.escapes import ESCAPES_KEPT, Escape
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.points import is_importing, point_here
 from chaos.simulated.workers.process import Process, Simulation
+from chaos.simulated.workers.threads import WorkerThread
 
 THREADS: Final = "threads"
 IS_EXPECTED: Final = ContextVar("is_expected", default=False)
@@ -162,6 +163,9 @@ def _notify(process: Process, notify: Callable[..., None], condition: Any, n: in
 def _is_ours() -> bool:
     """Whether the simulation or trio's loop has called the standard library, and not a worker."""
     for frame, _ in traceback.walk_stack(sys._getframe()):  # noqa: SLF001 - documented
+        is_start = frame.f_code.co_qualname == "Thread.start"
+        if is_start and isinstance(frame.f_locals["self"], WorkerThread):
+            return True  # even through a wrapper, such as that of pytest-check or Sentry
         module = frame.f_globals.get("__name__", "")
         is_hook = module in {__name__, Patches.__module__}
         if not is_hook and module.partition(".")[0] not in sys.stdlib_module_names:
