@@ -8,7 +8,7 @@ clients of any release, and the node's own Redis and HTTP ports, ask another nod
 reachable peers lets the requests wait instead.
 """
 
-from collections.abc import Callable, Sized
+from collections.abc import Callable
 from typing import Final
 
 from cluster.gateway.access.turns import ClientTurns
@@ -26,7 +26,7 @@ class RequestGate:
         submit: queues a batch, or returns False. It is replaced while an actor is stuck, so that
             the requests of a healthy node need no check.
         stuck: the name of a stuck essential actor; empty if there is none.
-        peers: the reachable peers, which the front door provides.
+        has_peers: whether any peer is reachable; the front door sets it.
     """
 
     def __init__(self, node: NodeContext, turns: ClientTurns) -> None:
@@ -34,7 +34,7 @@ class RequestGate:
         self._turns: Final = turns
         self.submit: Callable[[ClientBatch], bool] = node.refs.replicator.tell
         self.stuck = ""
-        self.peers: Sized = ()
+        self.has_peers = False
 
     def review(self, is_stuck: Callable[[str], bool]) -> None:
         """Check the essential actors, and close or open the gate."""
@@ -50,4 +50,4 @@ class RequestGate:
             self._node.log("info", f"actor {before} is no longer stuck")
 
     def _submit_if_alone(self, batch: ClientBatch) -> bool:
-        return not self.peers and self._node.refs.replicator.tell(batch)
+        return not self.has_peers and self._node.refs.replicator.tell(batch)

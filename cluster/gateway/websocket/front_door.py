@@ -268,7 +268,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         """Listen; ask the ring keeper and the peers actor to publish their state again."""
         self._ring.catch_up(ctx, self._node.refs)
         self._peers.catch_up(ctx, self._node.refs)
-        self._options.gate.peers = self._peers.up
+        self._options.gate.has_peers = False
         ctx.start_task(self._principals.follow_rules, name="rules")
         ctx.start_task(self._listen, ctx, then=_ListeningEnded, name="listen")
         await self._bound.wait()
@@ -284,9 +284,11 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
                 self._has_ring.set()
             case PeerUp():
                 self._peers.add(message)
+                self._options.gate.has_peers = True
                 self._note_boot(message.node_id, message.boot)
             case PeerDown() | PeersReset():
                 self._peers.remove(message)
+                self._options.gate.has_peers = bool(self._peers.up)
             case RootsChanged():
                 reader_context.cluster_ids = merged(reader_context.cluster_ids, message.cluster_ids)
             case ShakinessChanged():
