@@ -75,8 +75,8 @@ class FixedLease(Lease):
         if record is None or not (body.startswith(_HEAD) and body.endswith(_digest(token))):
             return None
         lease = cls(calls, key, inf, body)
-        lease._version, lease._expiry_ms = rec.stamp_of(record), rec.expiry_of(record)
-        lease.token, lease._ends_at = Stamp(lease._version), inf
+        lease._last_stamp, lease._expiry_ms = rec.stamp_of(record), rec.expiry_of(record)
+        lease.token, lease._ends_at = Stamp(lease._last_stamp), inf
         return lease
 
     async def acquire(self, wait_s: float, sleep_s: float) -> bool:
@@ -140,11 +140,13 @@ class FixedLease(Lease):
         return inf
 
     def _release_deadline(self) -> float:
-        return inf if self._version else super()._release_deadline()  # otherwise it is unconfirmed
+        return (
+            inf if self._last_stamp else super()._release_deadline()
+        )  # otherwise it is unconfirmed
 
     async def _delete_later(self) -> None:
         await super()._delete_later()
-        if self._version and not self._is_released:
+        if self._last_stamp and not self._is_released:
             warn("a lock could not be released, and may remain until it expires or is deleted")
 
 

@@ -148,7 +148,7 @@ class Lease:
         )  # 0: reserved
         self._ends_at = -inf
         """Until when this client may use the lease, on the client's clock."""
-        self._version = b""
+        self._last_stamp = b""
         """The last stamp that this client has seen the lease with; empty: there was none."""
         self._may_be_marked = False
         self._has_waiter: HasWaiter | None = None
@@ -238,7 +238,7 @@ class Lease:
             return False
         else:  # an earlier attempt took it, at an unknown time
             stamp, self._may_be_marked = stamp_of(record), True
-        self._version = stamp
+        self._last_stamp = stamp
         if not self._is_fresh and not await self._renew():
             self._in_doubt = False
             if not is_provisional:
@@ -394,12 +394,12 @@ class Lease:
         Returns:
             The new stamp; empty bytes if the lease is gone; None if it has another stamp now.
         """
-        condition = has_stamp(self._version)
+        condition = has_stamp(self._last_stamp)
         stamp, record = await self._ask(kind, body=body, condition=condition, limit_s=limit_s)
         if not stamp and record is not None and body_of(record) == self._body:
-            self._version, self._may_be_marked = stamp_of(record), True
+            self._last_stamp, self._may_be_marked = stamp_of(record), True
             return None
-        self._version = stamp or self._version
+        self._last_stamp = stamp or self._last_stamp
         return stamp
 
     async def _if_held(self, kind: AtomicKind, body: bytes, limit_s: float) -> bytes:
@@ -498,7 +498,7 @@ class Lease:
         """Delete the lease, or leave a reservation; returns as `_if_held`."""
         stamp = None
         # While an attempt to take the lease is in doubt, its stamp may be unknown.
-        if self._version and not (self._may_be_marked or self._in_doubt):
+        if self._last_stamp and not (self._may_be_marked or self._in_doubt):
             limit_s = min(answer_s, waiting.left_s)
             stamp = await self._write_if_unchanged(AtomicKind.DELETE, _NO_BODY, limit_s)
         if stamp is None:
