@@ -66,7 +66,8 @@ def wait_for_turn():
 
 def ms_per_seed(source, folder, seeds):
     """Yield the CPU milliseconds of each seed, which runs only when its value is requested."""
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "pytest_hypercache_chaos", "example.py"]
+    # The installed plugin is a copy, which would be the same for both sides.
+    command = [sys.executable, "-m", "pytest", "-p", "chaos.search.pytest_plugin", "example.py"]
     ours, theirs = socket.socketpair()
     environment = os.environ | {
         "PYTHONPATH": str(source),
