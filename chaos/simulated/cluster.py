@@ -586,7 +586,7 @@ class SimulatedCluster:
         lives = *self.past, *self.lives.values()
         pickler = pickle.Pickler(buffer := io.BytesIO(), protocol=5)
         pickler.fast = True  # without a memo, the bytes depend on values and not on identities
-        pickler.dump([[record[1:] for record in life.ring] for life in lives])
+        pickler.dump([[*zip(*life.ring, strict=True)][1:] for life in lives])
         rings = hashlib.blake2b(buffer.getbuffer())
         return f"{rings.hexdigest()}\n{self._carried.hexdigest()}".encode()
 

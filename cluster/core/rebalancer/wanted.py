@@ -132,8 +132,8 @@ class WantedPartitions:
         heard = self._heard[partition]
         needs_majority = self._depends_on_majority(partition, absent)
         heard[node] = answer if needs_majority else _without_absences(answer)
-        not_awaited = self._removed.intersection(sources).difference(heard)
-        has_enough = is_enough(len(sources), heard.values(), len(not_awaited))
+        gone = len(self._removed.intersection(sources).difference(heard)) if self._removed else 0
+        has_enough = is_enough(len(sources), heard.values(), gone)
         if has_enough or needs_majority:
             return Pulled(partition, dict(heard))
         return None
