@@ -315,8 +315,9 @@ class VotingReplicas:
 
     def set_votes(self, partitions: int, *, votes: bool) -> None:
         """Let the replicas in a bitmap vote, or keep them recovering."""
-        recovering = self._replicas.recovering & ~partitions | (0 if votes else partitions)
-        self._set(attrs.evolve(self._replicas, recovering=recovering))
+        old = self._replicas
+        recovering = old.recovering & ~partitions | (0 if votes else partitions)
+        self._set(Replicas(old.current, old.target, old.moving, recovering, old.unpulled))
 
     def pull_again(self, partitions: int) -> None:
         """Note that records of these replicas, which do not vote, were removed."""
@@ -331,7 +332,8 @@ class VotingReplicas:
         """Give a recovering replica its vote if rule A or B allows it; returns the rule or None."""
         if not self._replicas.recovering >> partition & 1:
             return None
-        gone = self.lost_sources.intersection(others) - valid.keys()
+        lost = self.lost_sources
+        gone = lost and lost.intersection(others) - valid.keys()
         needed = 1 if self.returning >> partition & 1 else sources_needed(len(others) + 1)
         has_voters = sum(not each.recovering for each in valid.values()) >= needed
         if not has_voters and not is_enough(len(others), valid.values(), len(gone)):

@@ -1,6 +1,7 @@
 """The partitions that one source still has to send, and its position within them."""
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from functools import lru_cache
 from typing import Final
 
 import attrs
@@ -12,6 +13,9 @@ from cluster.core.owners.voting_replicas import PulledFrom
 ASK_AGAIN_S: Final = 1.0
 """How long to wait before asking a source again for a partition that it withheld, or for which its
 answer may change. By then the source may have recovered its own replica or saved a fence."""
+
+_shared_answer: Final = lru_cache(maxsize=8)(PulledFrom)
+"""A source without a disk gives the same answer for most partitions."""
 
 
 @attrs.frozen
@@ -129,7 +133,7 @@ class SourceQueue:
             if replica is not None and replica.is_whole:
                 replica = cursor.answer.replica
         if replica is None or disk is None:
-            return PulledFrom(page.boot, is_recovering, page.remembers)
+            return _shared_answer(page.boot, is_recovering, page.remembers)
         remembers = replica.is_whole and not disk.doubt_ms
         return PulledFrom(page.boot, is_recovering, remembers, replica, disk)
 
