@@ -156,7 +156,7 @@ class Life:
         total = 0.0
         for values, series in family.series.items():
             assert not isinstance(series, Histogram), f"{name} is not a number"
-            if labels.items() <= dict(zip(family.label_names, values, strict=True)).items():
+            if not labels or labels.items() <= {*zip(family.label_names, values, strict=True)}:
                 total += series.value
         return total
 
