@@ -29,6 +29,7 @@ from chaos.swarm.trials.full_cache import FULL_CACHE
 from chaos.swarm.trials.lock_line import LOCK_LINE
 from chaos.swarm.trials.long_absence import ABSENCE
 from chaos.swarm.trials.spare_memory import SPARE
+from cluster.gateway.request_gate import ESSENTIAL_ACTORS
 
 SKEW_MS_MAX: Final = 250
 """Largest error of a wall clock, in milliseconds.
@@ -271,8 +272,10 @@ def _lag(scene: Scene) -> list[PlanStep]:
 
 
 def _freeze(scene: Scene) -> list[PlanStep]:
-    subjects = (scene.node(), scene.rng.choice(ACTORS))
-    return [PlanStep(method="freeze_actor", subjects=subjects, for_s=scene.span(0.2, 3.0))]
+    """Freeze one actor; an essential one mostly for so long that its node refuses requests."""
+    node, actor = scene.node(), scene.rng.choice((*ACTORS, "failure_detector"))
+    for_s = scene.span(1.5, 8.0) if actor in ESSENTIAL_ACTORS else scene.span(0.2, 3.0)
+    return [PlanStep(method="freeze_actor", subjects=(node, actor), for_s=for_s)]
 
 
 def _squeeze(scene: Scene) -> list[PlanStep]:
