@@ -55,9 +55,17 @@ SUITES = (
 """Patterns of files in the release's `tests/`."""
 MARKERS = "not (swarm or nightly or soak or browser)"
 TIMEOUT_S = 3600
+HANG_S = 300
+"""A test that takes this long ends the run with its traceback."""
 
 EXCEPTIONS = {
     "3d62ef34": {
+        "client/methods/test_lock_line.py::test_slow_nodes_get_a_release_once": (
+            "it counts requests, and a long lock now takes one more to confirm itself"
+        ),
+        "django/test_django_redis.py::test_a_failed_request_leaves_no_lock_behind": (
+            "it expects `Timeout` after one failed request, which the lock now retries"
+        ),
         "local/test_plugin.py::test_a_project_has_the_fixtures_and_pays_only_if_it_uses_them": (
             "it expects the import hook that kept pytest from rewriting our asserts, "
             "which broke the import hooks of other packages"
@@ -68,6 +76,15 @@ EXCEPTIONS = {
 
 A name stands for all parameters of a test. A new release starts without exceptions.
 """
+ENDLESS = {
+    # Their fake driver refuses every `replace`, with which a lock now confirms itself.
+    "3d62ef34": (
+        "client/methods/test_lock.py::test_a_second_block_is_refused",
+        "client/methods/test_lock.py::test_each_call_of_a_decorated_function",
+        "client/methods/test_lock.py::test_wherever_a_signal_handler_raises",
+    ),
+}
+"""For each release, prefixes of the tests that are left out because they would never end."""
 
 
 def unpack(commit, folder, *paths):
@@ -94,6 +111,7 @@ def run_suites(folder, suites, *arguments):
     if not files:
         return {}
     options = ("-q", "--tb=short", "--show-capture=no", "--continue-on-collection-errors")
+    options += ("-o", f"faulthandler_timeout={HANG_S}", "-o", "faulthandler_exit_on_timeout=true")
     options += (f"--junitxml={report}",)
     ended = subprocess.run(
         [sys.executable, "-m", "pytest", "-m", MARKERS, *options, *arguments, *files],
@@ -133,6 +151,7 @@ def main():
     parser.add_argument("--release", default=LAST_RELEASE, help="the commit with the tests")
     parser.add_argument("--code", help="the commit with the product; default: the checkout")
     given, for_pytest = parser.parse_known_args()
+    for_pytest += [f"--deselect=tests/{each}" for each in ENDLESS.get(given.release, ())]
     with tempfile.TemporaryDirectory() as folder:
         combine(given.release, given.code, Path(folder))
         passed = run_suites(Path(folder).resolve(), SUITES, *for_pytest)
