@@ -26,6 +26,10 @@ class _PerThread(threading.local):
     def __init__(self) -> None:
         self.generator = random.Random()  # noqa: S311  # only shuffles tasks
 
+    def shuffle(self, tasks: list[Any]) -> None:
+        if len(tasks) > 1:  # trio calls this in every iteration, mostly with one task
+            self.generator.shuffle(tasks)
+
     def __getattr__(self, name: str) -> Any:
         return getattr(self.generator, name)
 

@@ -145,6 +145,7 @@ def run_simulated(
     flows: bool = True,
     buggify_sites: BuggifySites | None = None,
     horizon_s: float = HORIZON_S,
+    tracks_origins: bool = True,
     on_error: Callable[[BaseException], object] | None = None,
 ) -> Run:
     """Run a scenario in virtual time. The same arguments always produce the same run.
@@ -159,6 +160,7 @@ def run_simulated(
         flows: keep frames, for the report.
         buggify_sites: the buggify sites to enable.
         horizon_s: the time limit of the run, in virtual seconds.
+        tracks_origins: find the line of a missing `await`, which costs 3 %; see `awaited`.
         on_error: receives the exception that ended the run, if any. That of a signal handler, such
             as a test timeout, says nothing about the scenario, and is raised instead.
     """
@@ -166,7 +168,7 @@ def run_simulated(
         scenario, seed, nodes, options, buggify_sites, keep_frames=flows, keep_records=trace
     )
     with postponed_signals():
-        error = stage.play(horizon_s)
+        error = stage.play(horizon_s, keep_log=trace_dir is not None, tracks_origins=tracks_origins)
     if error is not None and on_error is not None:
         on_error(error)
     run = stage.result()
@@ -183,8 +185,11 @@ class NeverAwaited(ScenarioError):
 
 
 @contextmanager
-def awaited(path: str) -> Iterator[None]:
+def awaited(path: str, *, tracks_origins: bool = True) -> Iterator[None]:
     """Raise if a scenario forgets an `await` within the block.
+
+    Without `tracks_origins` it also blames the scenario for the coroutines of libraries. The caller
+    must then repeat the run with tracking.
 
     Raises:
         NeverAwaited: an `await` is missing. This takes precedence over any other error, since the
@@ -195,7 +200,7 @@ def awaited(path: str) -> Iterator[None]:
     failure: Exception | None = None
     with warnings.catch_warnings(record=True) as caught:
         warnings.filterwarnings("always", message=r"(?s)coroutine .* was never awaited")
-        if file is not None:  # origin tracking slows every coroutine, so avoid it if possible
+        if file is not None and tracks_origins:  # origin tracking slows every coroutine
             sys.set_coroutine_origin_tracking_depth(1)
         try:
             yield
@@ -207,7 +212,8 @@ def awaited(path: str) -> Iterator[None]:
     for each in caught:
         # Only the warning about a coroutine has an origin: the file and line that created it.
         [(name, line, _)] = getattr(each.source, "cr_origin", None) or [("", 0, "")]
-        if file is not None and Path(name).resolve() == file:
+        is_suspect = not tracks_origins and inspect.iscoroutine(each.source)
+        if is_suspect or (file is not None and Path(name).resolve() == file):
             call = getattr(each.source, "__name__", "")
             text = f"{name}:{line}: {call}(...) was never awaited: `await` is missing"
             forgotten.append((line, text))
@@ -318,16 +324,19 @@ class _SimulatedStage(ScenarioStage):
             at_s = self.cluster.clock.current_time()
             self.lines.append(f"{at_s:.6f} {node} {level} {record['message']}")
 
-    def play(self, horizon_s: float) -> BaseException | None:
+    def play(
+        self, horizon_s: float, *, keep_log: bool, tracks_origins: bool
+    ) -> BaseException | None:
         """Run the scenario. If it raises, record the verdict and return the exception."""
-        handler = logger.add(self.log, format="{message}", level="DEBUG")
+        handler = logger.add(self.log, format="{message}", level="DEBUG") if keep_log else None
         try:
-            with awaited(self._scenario.path):
+            with awaited(self._scenario.path, tracks_origins=tracks_origins):
                 run_virtual(self._run, seed=self._seed, horizon_s=horizon_s)
         except BaseException as error:  # noqa: BLE001 - see `judged`
             return self._record_failure(_unwrapped(error))
         finally:
-            logger.remove(handler)
+            if handler is not None:
+                logger.remove(handler)
             if self.world is not None:
                 self.world.supervisor.patches.close()
         return None
@@ -435,7 +444,8 @@ def command_of(scenario: Scenario, seed: int, nodes: int, options: Mapping[str, 
 
 def _digest(cluster: SimulatedCluster, world: SimulatedWorld) -> str:
     """Hash everything in which two runs could differ: frames, traces and history."""
-    digest = hashlib.blake2b(cluster.trace(), digest_size=16)
+    trace = cluster.trace(has_rings=not world.tests_application)
+    digest = hashlib.blake2b(trace, digest_size=16)
     digest.update(json.dumps(world.history.as_json()).encode())
     return digest.hexdigest()
 

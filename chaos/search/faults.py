@@ -123,7 +123,7 @@ class RandomFaults:
         self._left = 0
         self._ending = trio.Event()
         self._repairs: Final[list[trio.Event]] = []
-        self._needs_recovery = False
+        self._has_hit_clients = self._has_hit_nodes = False
         self._is_crashing = False
 
     def block(
@@ -180,8 +180,9 @@ class RandomFaults:
     async def _recover(self) -> None:
         while self._repairs:
             await self._repairs.pop().wait()
-        if self._needs_recovery:
-            self._needs_recovery = False
+        has_own_clients = len(self._world.clients) > len(self._world.supervisor.workers)
+        if self._has_hit_nodes or (self._has_hit_clients and (has_own_clients or self._living())):
+            self._has_hit_clients = self._has_hit_nodes = False
             with trio.move_on_after(RECOVERY_S):  # the scenario's own faults may prevent it
                 while not await self._world.is_whole():  # noqa: ASYNC110 - virtual time
                     await trio.sleep(RECONNECT_S / 4)
@@ -263,8 +264,9 @@ class RandomFaults:
             self.ttls.forget(client)
             self._run(self._restart_after, seconds, client)
             return f"{client} was killed (and restarted after {seconds:g} s)"
-        self._needs_recovery = True
+        self._has_hit_clients = True
         if kind in SWARM_KINDS:
+            self._has_hit_nodes = True
             return f"{self._inject_in_cluster(kind, scene)} when {client} was"
         if kind == "lose_replies":
             seconds = min(max(point.timeout_s, 0.0), LOST_S_MAX)

@@ -27,14 +27,14 @@ from actors.testing import HorizonPassed, postponed_signals
 from chaos.checkers.phrases import counted
 from chaos.errors import ScenarioError, SimulationWarning
 from chaos.history.result import Verdict
-from chaos.runner.scenario import Scenario
+from chaos.runner.scenario import NeverAwaited, Scenario
 from chaos.search.findings import LEFTOVER, SearchFinding, is_repeatable, shrink
 from chaos.search.fixture_cache import FixtureCache
 from chaos.search.tally import Tally
 from chaos.search.timeline import steps
 from chaos.search.trials import SeedTrial, TrialResult, format_faults, parse_faults, play_trial
 from chaos.simulated.watch import Stuck
-from chaos.simulated.workers.clocks import simulate_fixture_clock
+from chaos.simulated.workers.clocks import frozen_heap, simulate_fixture_clock
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.points import is_users
 from cluster.client._interruption import is_of_signal_handler
@@ -87,7 +87,8 @@ def test(
     def search(item: pytest.Function) -> None:
         current[:] = [_Test(item, scenario, time_limit)]
         vars(item)["hypercache_test"] = current[0]
-        current[0].search(seeds)
+        with frozen_heap():
+            current[0].search(seeds)
 
     signature = inspect.Signature(list(parameters.values()))
     vars(run).update(__signature__=signature, hypercache_search=search)
@@ -118,6 +119,7 @@ class _Test:
         self._interruption: BaseException | None = None
         self._is_setup_interrupted = False
         self._tally = Tally()
+        self._tracks_origins = False
         self._unreported_s = 0.0
 
     def check_setup(self) -> None:
@@ -205,6 +207,9 @@ class _Test:
         result: Any = self._result
         if self._interruption is not None or not isinstance(result, TrialResult):
             raise _SearchOver(failure)
+        if isinstance(self._error, NeverAwaited) and not self._tracks_origins:
+            self._tracks_origins = True
+            return self._run_unreported(trial)
         if failure and result.has_held:
             text = f"seed {trial.seed} failed {OUTSIDE}:\n{failure}"
             run = attrs.evolve(result.run, verdict=Verdict.FAILED, error=text)
@@ -263,6 +268,7 @@ class _Test:
         """Run the current trial; None if it was interrupted."""
 
         async def play_after_fixtures(world: Any) -> None:
+            world.tests_application = True
             if self._fixture_cache is not None:
                 await self._fixture_cache.copy_to(world)
             await play(world)
@@ -276,6 +282,7 @@ class _Test:
                     attrs.evolve(self._scenario, play=play_after_fixtures), self._trial,
                     flows=False, trace=folder is not None, trace_dir=folder,
                     horizon_s=self._time_limit_s,
+                    tracks_origins=self._tracks_origins or self._trial.is_final,
                 )  # fmt: skip
         except KeyboardInterrupt:
             raise

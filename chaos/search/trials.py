@@ -1,7 +1,9 @@
 """Runs a scenario once, with application code and random faults."""
 
+import gc
 import traceback
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from typing import Any, Final
 
 import attrs
@@ -76,6 +78,19 @@ def format_faults(faults: Iterable[InjectedFault]) -> str:
     return ",".join(each.id for each in faults) or NO_FAULTS
 
 
+@contextmanager
+def _collected_afterwards() -> Iterator[None]:
+    """Postpone garbage collection until the whole run is garbage, so that one pass frees it."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
+@_collected_afterwards()
 def play_trial(
     scenario: Scenario, trial: SeedTrial, **options: Any
 ) -> tuple[TrialResult, BaseException | None]:

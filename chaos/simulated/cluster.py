@@ -578,12 +578,12 @@ class SimulatedCluster:
 
     # ------------------------------------------------------------------ what is left
 
-    def trace(self) -> bytes:
+    def trace(self, *, has_rings: bool = True) -> bytes:
         """Return the digests of all lives' trace rings and of all frames.
 
         The numbers of the records are left out: a run that keeps full traces has further records.
         """
-        lives = *self.past, *self.lives.values()
+        lives = (*self.past, *self.lives.values()) if has_rings else ()
         pickler = pickle.Pickler(buffer := io.BytesIO(), protocol=5)
         pickler.fast = True  # without a memo, the bytes depend on values and not on identities
         pickler.dump([[*zip(*life.ring, strict=True)][1:] for life in lives])

@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
+from itertools import count
 from typing import Any, ClassVar, Final
 
 import attrs
@@ -75,6 +76,7 @@ DISK_LATENCY_S: Final = 0.02
 """Longest access to a disk that is well. The journal keeps its interval with that."""
 LOSSES: Final = "hypercache_dist_possible_data_loss_total"
 WITHOUT_ALL: Final = "hypercache_dist_copies_without_all_owners_total"
+GAUGES_EVERY: Final = 10
 TURN_S: Final = 0.001
 """How long a slow node or actor runs between two suspensions, in seconds."""
 
@@ -130,6 +132,8 @@ class SimulatedWorld(World):
         cluster: all nodes and the network.
         samples: gauges of all nodes.
         sample_s: seconds between two samples. A long run is cheaper with fewer.
+        tests_application: whether the run is about the application and not the nodes. Then it
+            samples their gauges and reachability less often, and its digest omits their traces.
     """
 
     simulated: ClassVar[bool] = True
@@ -149,6 +153,7 @@ class SimulatedWorld(World):
         self._options: Final = options
         self._own_options: Final[dict[str, dict[str, Any]]] = {}
         self.sample_s = PERIOD_S
+        self.tests_application = False
         self._founders: Final = len(cluster.names)
         self._node_holds: Final[dict[str, _NodeHolds]] = {}
         self._busy_s: Final[dict[str, list[float]]] = {}
@@ -312,11 +317,13 @@ class SimulatedWorld(World):
 
     async def _watch(self) -> None:
         """Sample the nodes, note which are void or have recovered, and detect a stuck run."""
-        while True:
+        for number in count(1):
             await trio.sleep(self.sample_s)
-            await self.take_samples()
+            if has_gauges := not self.tests_application or number % GAUGES_EVERY == 0:
+                await self.take_samples()
             await self.take_evictions()
-            await self._look_at_members()
+            if has_gauges:
+                await self._look_at_members()
             if void_members(self.cluster):
                 self._dropped_s.append(self.now_s())
             for node in {*self.living()}.difference(await self.recovering()):

@@ -13,8 +13,8 @@ import sys
 import threading
 import time
 import uuid  # noqa: TID251 - only to reset its state
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from importlib import import_module
 from types import BuiltinFunctionType, FrameType
@@ -77,6 +77,26 @@ class _Clock:
 
 
 _active: Final[list[_Clock]] = []
+_frozen: Final[list[BuiltinFunctionType]] = []
+"""The stored functions that a search of the heap no longer finds; see `frozen_heap`."""
+
+
+@contextmanager
+def frozen_heap() -> Iterator[None]:
+    """Speed up a series of runs: search the existing objects for stored clocks only once."""
+    _frozen[:] = _stored_functions()
+    gc.freeze()
+    try:
+        yield
+    finally:
+        gc.unfreeze()
+        _frozen.clear()
+
+
+def _stored_functions() -> list[BuiltinFunctionType]:
+    """Return the function objects that each `datetime.now` creates, as stored by a `default=`."""
+    found = (each for each in gc.get_referrers(*_CLASSES) if type(each) is BuiltinFunctionType)
+    return [*_frozen, *(each for each in found if each.__name__ in _DATETIME)]
 
 
 def simulate_fixture_clock(patches: Patches) -> None:
@@ -125,11 +145,9 @@ def _replace_all(patches: Patches) -> None:
         for name in _DATETIME.keys() & vars(owner).keys():
             if not isinstance(vars(owner)[name], _ClassReader):
                 replace_in_class(patches, owner, name, _ClassReader(owner, name))
-    # Each `datetime.now` creates a function object, which a `default=` may have stored.
-    for each in gc.get_referrers(*_CLASSES) if is_first else ():
-        if type(each) is BuiltinFunctionType and each.__name__ in _DATETIME:
-            simulated = partial(_DATETIME[each.__name__], each.__self__)
-            replace_builtin(patches, each, partial(_Reader, simulated))
+    for each in _stored_functions() if is_first else ():
+        simulated = partial(_DATETIME[each.__name__], each.__self__)
+        replace_builtin(patches, each, partial(_Reader, simulated))
 
 
 class _Reader:

@@ -100,6 +100,8 @@ class Patches(ExitStack):
         """Replace the objects with these ids wherever a module has imported them by name."""
         for name, module in list(sys.modules.items()):
             if type(module) is ModuleType and name.partition(".")[0] not in KEEP_ORIGINALS:
+                if replacements.keys().isdisjoint(map(id, list(vars(module).values()))):
+                    continue  # much faster than the loop, and true of nearly all modules
                 for alias, value in list(vars(module).items()):
                     if id(value) in replacements:
                         self.set(module, alias, replacements[id(value)])

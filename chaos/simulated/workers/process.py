@@ -23,12 +23,15 @@ from chaos.simulated.workers.escapes import Escape
 from chaos.simulated.workers.points import Point, format_stack
 from chaos.simulated.workers.watchdog import Hung, Watchdog, WorkerHung
 from chaos.world import World
+from cluster.client.drivers.on_trio import TrioDriver
 from cluster.client.near.shared_table import PlainMemory
 from cluster.environment import SimulatedEnvironment, random_stream
 
 T = TypeVar("T")
 
 POINTS_KEPT: Final = 20_000
+DRIVER_TASKS: Final = f"{TrioDriver.__module__}.{TrioDriver.__qualname__}."
+"""Begins the names of the tasks that run a client's connections and timers."""
 
 OWNER: Final = ContextVar["Process | None"]("process", default=None)
 """The process of the current task, which its child tasks inherit."""
@@ -155,16 +158,17 @@ class Gates(trio.abc.Instrument):
     def task_spawned(self, task: trio.lowlevel.Task) -> None:
         """Replace the task's coroutine before its first step."""
         if (process := task.context.get(OWNER)) is not None:
-            gate: Any = _Gate(process, task.coro, self._watchdog)
+            gate: Any = _Gate(process, task, self._watchdog)
             task.coro = gate
 
 
 class _Gate:
     """A coroutine proxy that postpones steps while its process is stopped."""
 
-    def __init__(self, process: Process, coroutine: Any, watchdog: Watchdog) -> None:
+    def __init__(self, process: Process, task: trio.lowlevel.Task, watchdog: Watchdog) -> None:
         self._process: Final = process
-        self._coroutine: Final = coroutine
+        self._coroutine: Final[Any] = task.coro
+        self._is_driver: Final = task.name.startswith(DRIVER_TASKS)
         self._watchdog: Final = watchdog
         self._postponed: Final[list[object]] = []
 
@@ -180,8 +184,9 @@ class _Gate:
             process.parked.append(trio.lowlevel.current_task())
             wait = trio.lowlevel.wait_task_rescheduled(lambda _: trio.lowlevel.Abort.FAILED)  # noqa: ASYNC105 - started below
             return wait.send(None)
-        outer_state = random.getstate()
-        random.setstate(process.random_state)
+        # Swapping the state of `random` is slow, and a driver has generators of its own.
+        if outer_state := None if self._is_driver else random.getstate():
+            random.setstate(process.random_state)
         self._watchdog.step = object()
         try:
             return self._coroutine.send(wake_up)
@@ -190,5 +195,6 @@ class _Gate:
             raise WorkerHung(process.name, stack) from None
         finally:
             self._watchdog.step = None
-            process.random_state = random.getstate()
-            random.setstate(outer_state)
+            if outer_state:
+                process.random_state = random.getstate()
+                random.setstate(outer_state)
