@@ -393,8 +393,8 @@ class SimulatedWorld(World):
         if is_marker and self.may_evict:
             return None  # a watermark may stand for it, also after clocks were set back
         stamp = Stamp(held[:STAMP_BYTES])
-        may_be_purged = self.may_evict and life.node.wall_ms() - stamp.wall_ms > EARLY_REPAIR_MS
-        if may_be_purged and records.is_tombstone(held):
+        kept_ms = EARLY_REPAIR_MS if self.may_evict else life.node.config.tombstone_ttl_ms
+        if life.node.wall_ms() - stamp.wall_ms > kept_ms and records.is_tombstone(held):
             return None
         kind = " deleted" if records.is_tombstone(held) else ""
         expiry_ms = records.expiry_of(held)

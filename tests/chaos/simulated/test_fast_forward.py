@@ -133,3 +133,17 @@ def test_the_time_limit_applies_again_afterwards():
     run = attempt(scenario, horizon_s=5).run
     assert run.verdict is Verdict.NOT_LIVE
     assert run.duration_s == pytest.approx(HOUR_S + 5, abs=1)
+
+
+def test_a_node_may_lack_a_tombstone_that_is_old_enough_to_be_purged():
+    async def scenario(world):
+        pause = world.pause("n2")
+        async with world.cache() as cache:
+            await cache.set("key", 1)
+            await cache.delete("key")
+        assert (await world.copy_of("n1", "key")).endswith("deleted")
+        await fast_forward(world, MONTH_S)
+        pause.stop()
+        await world.settle(timeout=10, idle_s=0)
+
+    holds(scenario, nodes=3)
