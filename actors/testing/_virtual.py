@@ -237,6 +237,15 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
         """
         _MACHINE.set(machine)
 
+    def skip(self, seconds: float) -> None:
+        """Advance the time and the horizon. Timers and deadlines in between fire late."""
+        self._now += seconds
+        self.extend_horizon(seconds)
+
+    def extend_horizon(self, seconds: float) -> None:
+        """Let the run last longer."""
+        self._horizon_s += seconds
+
     def alarm(self) -> ClockAlarm:
         """Return an alarm that needs no cancel scope; see `actors._runtime.alarm`."""
         return ClockAlarm(self)

@@ -38,7 +38,7 @@ async def fast_forward(world: "SimulatedWorld", seconds: float) -> None:
     with trio.move_on_at(end_s):
         kept, threshold_s = {*_deadlines_s()}, PERIOD_S
         while True:
-            _extend_time_limit(world, min(PERIOD_S, end_s - world.now_s()))
+            world.cluster.clock.extend_horizon(min(PERIOD_S, end_s - world.now_s()))
             await trio.sleep(PERIOD_S)
             await _wait_until_idle(world)
             now_s = world.now_s()
@@ -58,7 +58,7 @@ async def _wait_until_idle(world: "SimulatedWorld") -> None:
         await alarm.wait(world.now_s())  # returns when no other task can run
         if is_idle(world.cluster):
             return
-        _extend_time_limit(world, IDLE_POLL_S)
+        world.cluster.clock.extend_horizon(IDLE_POLL_S)
         await trio.sleep(IDLE_POLL_S)
 
 
@@ -70,13 +70,8 @@ def _deadlines_s() -> Iterator[float]:
             yield at_s
 
 
-def _extend_time_limit(world: "SimulatedWorld", seconds: float) -> None:
-    world.cluster.clock._horizon_s += seconds  # noqa: SLF001 - the clock has no method for this
-
-
 def _skip(world: "SimulatedWorld", seconds: float) -> None:
     number = world.event("phase", f"fast-forward by {seconds:,.0f} s", lasting=True)
-    _extend_time_limit(world, seconds)
-    world.cluster.clock._now += seconds  # noqa: SLF001 - the clock has no method for this
+    world.cluster.clock.skip(seconds)
     world.cluster.skipped_s += seconds
     world.event_over(number)
