@@ -76,15 +76,17 @@ EXCEPTIONS = {
 
 A name stands for all parameters of a test. A new release starts without exceptions.
 """
-ENDLESS = {
-    # Their fake driver refuses every `replace`, with which a lock now confirms itself.
+LEFT_OUT = {
     "3d62ef34": (
+        # It takes the lock's new stamp for a waiter's mark, which races with the real mark.
+        "client/methods/test_lock_line.py::test_every_kind_of_client_lets_a_waiter_go_first",
+        # Their fake driver refuses every `replace`, with which a lock now confirms itself.
         "client/methods/test_lock.py::test_a_second_block_is_refused",
         "client/methods/test_lock.py::test_each_call_of_a_decorated_function",
         "client/methods/test_lock.py::test_wherever_a_signal_handler_raises",
     ),
 }
-"""For each release, prefixes of the tests that are left out because they would never end."""
+"""For each release, prefixes of the tests that would hang or fail only sometimes, and why."""
 
 
 def unpack(commit, folder, *paths):
@@ -151,7 +153,7 @@ def main():
     parser.add_argument("--release", default=LAST_RELEASE, help="the commit with the tests")
     parser.add_argument("--code", help="the commit with the product; default: the checkout")
     given, for_pytest = parser.parse_known_args()
-    for_pytest += [f"--deselect=tests/{each}" for each in ENDLESS.get(given.release, ())]
+    for_pytest += [f"--deselect=tests/{each}" for each in LEFT_OUT.get(given.release, ())]
     with tempfile.TemporaryDirectory() as folder:
         combine(given.release, given.code, Path(folder))
         passed = run_suites(Path(folder).resolve(), SUITES, *for_pytest)
