@@ -67,7 +67,7 @@ class Race:
 
 
 @attrs.define
-class Tally:
+class BatchTally:
     """The sums of a batch.
 
     Attributes:
@@ -157,7 +157,7 @@ class Batch:
             pool: creates the worker pool; called as `Pool`.
             clock: returns real seconds.
         """
-        self.tally: Final = Tally()
+        self.tally: Final = BatchTally()
         self._order: Final = order
         self._listener: Final = listener
         self._pool: Final = pool
@@ -167,7 +167,7 @@ class Batch:
         self._shrunk = 0
         self._seeds: Final = iter(range(order.first, order.first + order.seeds))
 
-    def run(self) -> Tally:
+    def run(self) -> BatchTally:
         """Play everything and return the tally.
 
         After an interrupt, `tally` has the results so far.

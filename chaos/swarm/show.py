@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from chaos.checkers.phrases import counted
 from chaos.runner.program import program
-from chaos.swarm.batch import Race, Tally
+from chaos.swarm.batch import BatchTally, Race
 from chaos.swarm.judge import QUIET_OPERATIONS, RunResult
 from chaos.swarm.kinds import DEFAULT_KINDS, text_of
 from chaos.swarm.plan import Plan, PlanSelection
@@ -74,7 +74,7 @@ def race_lines(race: Race, kinds: tuple[str, ...], nodes: int = 0) -> list[str]:
 
 
 def summary_lines(
-    tally: Tally,
+    tally: BatchTally,
     kinds: tuple[str, ...] = DEFAULT_KINDS,
     selection: PlanSelection | None = None,
     nodes: int = 0,
@@ -114,7 +114,7 @@ def summary_lines(
 
 
 def _to_repeat(
-    tally: Tally, kinds: tuple[str, ...], selection: PlanSelection | None, nodes: int
+    tally: BatchTally, kinds: tuple[str, ...], selection: PlanSelection | None, nodes: int
 ) -> list[str]:
     """List the commands that repeat failures, last, where a reader of a long output sees them."""
     bad = [(each.seed, ", ".join(sorted(each.signature))) for each in tally.failed]
@@ -125,7 +125,7 @@ def _to_repeat(
 
 
 def as_json(
-    tally: Tally, kinds: tuple[str, ...], shrunk: list[Shrunk], nodes: int = 0
+    tally: BatchTally, kinds: tuple[str, ...], shrunk: list[Shrunk], nodes: int = 0
 ) -> dict[str, Any]:
     """Return a batch as plain data."""
     return {

@@ -6,7 +6,7 @@ import pytest
 from chaos.history.result import Verdict
 from chaos.history.violation import DURABILITY, LIVENESS, NO_CRASH, Violation
 from chaos.swarm import show
-from chaos.swarm.batch import SHRUNK_MAX, Batch, BatchOrder, Tally
+from chaos.swarm.batch import SHRUNK_MAX, Batch, BatchOrder, BatchTally
 from chaos.swarm.judge import QUIET_OPERATIONS, RunResult
 from chaos.swarm.kinds import DEFAULT_KINDS
 from chaos.swarm.plan import PlanSelection
@@ -146,7 +146,7 @@ def test_the_exit_code_is_that_of_the_gravest(results, code):
 
     A batch is also not live if most of its runs have too few successes to count.
     """
-    assert Tally(results=results).exit_code == code
+    assert BatchTally(results=results).exit_code == code
 
 
 def test_a_run_in_which_little_succeeded_does_not_count_unless_it_failed():
@@ -156,10 +156,10 @@ def test_a_run_in_which_little_succeeded_does_not_count_unless_it_failed():
 
 
 def test_a_batch_of_which_too_few_runs_count_says_why_it_fails():
-    tally = Tally(results=[result(1, done=3), result(2, done=0), result(3)])
+    tally = BatchTally(results=[result(1, done=3), result(2, done=0), result(3)])
     assert "too few runs count, 1 of 3: this batch is inconclusive" in show.summary_lines(tally)
     assert show.as_json(tally, DEFAULT_KINDS, [])["too_few_count"]
-    most = Tally(results=[result(1, done=3), result(2), result(3)])
+    most = BatchTally(results=[result(1, done=3), result(2), result(3)])
     assert most.exit_code == 0
     assert not any("too few" in line for line in show.summary_lines(most))
 
@@ -245,4 +245,4 @@ def test_the_summary_and_the_json_tell_the_same():
 
 
 def test_a_batch_without_a_seed_says_so():
-    assert show.summary_lines(Tally()) == ["no seed was run"]
+    assert show.summary_lines(BatchTally()) == ["no seed was run"]
