@@ -245,11 +245,16 @@ class KeyHistory:
         ]
 
     def _reaches(self, write: Operation, touch: Operation, read: Operation) -> bool:
-        """Whether a touch asked an owner of the write, and the read asked an owner of the touch."""
+        """Whether a touch asked an owner of the write, and the read asked an owner of the touch.
+
+        A near cache may have asked as long ago as its lease, unless its own session has touched.
+        """
+        is_own = (touch.host or touch.client) == (read.host or read.client)
+        asked_s = read.invoke_s if is_own else min(read.invoke_s, read.complete_s - read.near_s)
         return (
             touch.outcome is OperationOutcome.OK
             and write.effect_end_s < touch.invoke_s
-            and touch.complete_s < read.invoke_s
+            and touch.complete_s < asked_s
             and self._meets(write, touch)
             and self._meets(touch, read)
         )

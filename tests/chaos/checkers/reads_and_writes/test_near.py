@@ -36,6 +36,18 @@ def test_it_may_be_as_old_as_its_lease_and_no_older(make):
     assert numbers(violation) == [1, 2, 4]
 
 
+@pytest.mark.parametrize(
+    ("writer", "read_at", "is_allowed"), [("c1", 4.1, True), ("c1", 5.0, False), ("c2", 4.1, False)]
+)
+def test_a_cached_miss_may_predate_a_renewal_by_another_session(make, writer, read_at, is_allowed):
+    make.set("c2", "old", (0, 0.1), "10", ttl_s=3)
+    make.get("c2", None, (3.3, 3.4), near_s=1.0)
+    make.set("c1", "new", (3.7, 3.75), "20")
+    make.add("expire", writer, (3.8, 3.9), ttl_s=60, found=True)
+    make.get("c2", None, (read_at, read_at), near_s=1.0)
+    assert kinds(check(make))[:1] == ([] if is_allowed else [NEAR_READS])
+
+
 def test_a_deleted_key_may_be_there_for_a_lease(make):
     make.set("c1", "old", (0, 1), "10")
     make.delete("c1", (2, 3), "20")
