@@ -163,7 +163,8 @@ class DjangoLock:
                 own = hold.lease
         try:
             # The lock may have changed hands, and another process may hold it with this token.
-            lease = own if own is not None and own.is_abandoned else self._find(token)
+            is_abandoned = own is not None and own.is_abandoned
+            lease = own if is_abandoned else self._find(token, to_release=True)
             was_owned = lease is not None and result_of(lease.release())
         except BaseException:
             if own is not None:
@@ -173,8 +174,9 @@ class DjangoLock:
             self.local.hold = None
         return was_owned
 
-    def _find(self, token: bytes) -> FixedLease | None:
-        return result_of(FixedLease.find(self._client()._session, encode_key(self.name), token))
+    def _find(self, token: bytes, *, to_release: bool = False) -> FixedLease | None:
+        calls, key = self._client()._session, encode_key(self.name)
+        return result_of(FixedLease.find(calls, key, token, to_release=to_release))
 
     def _token(self) -> Token:
         if (token := self.local.token) is None:

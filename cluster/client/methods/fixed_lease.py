@@ -22,9 +22,10 @@ from cluster.client.entry import Stamp
 from cluster.client.methods.calls import Calls, cluster_time_s
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.lease import Lease
-from cluster.client.methods.retry_pauses import PASSING, Waiting
+from cluster.client.methods.retry_pauses import PASSING, PAUSE_MAX_S, Waiting
 from cluster.core.storage import record as rec
 from cluster.core.values import MS_PER_S
+from cluster.errors import Unavailable
 
 # ruff: noqa: SLF001 - the internals of `Calls` belong to this package
 
@@ -35,6 +36,10 @@ ATTEMPTS: Final = 4
 
 RETRY_S_MAX: Final = 30.0
 """A caller that is willing to wait for the lock keeps trying, but at most for this long."""
+
+RELEASE_WAIT_S: Final = 10.0
+"""Seconds for which a caller tries to release a lock, even while no node can be reached. Its
+process may exit afterwards, which ends the task that would continue."""
 
 _DIGEST_BYTES: Final = 16
 _HEAD: Final = bytes((rec.BYTES,)) + rec.FIXED_LEASE_PREFIX
@@ -68,9 +73,12 @@ class FixedLease(Lease):
         return await _retried(calls, partial(calls._read_value, key, None))
 
     @classmethod
-    async def find(cls, calls: Calls, key: bytes, token: bytes) -> Self | None:
+    async def find(
+        cls, calls: Calls, key: bytes, token: bytes, *, to_release: bool = False
+    ) -> Self | None:
         """Return the lock if it is held with this token, by whichever process."""
-        record = await cls.read(calls, key)
+        retried = _persisted if to_release else _retried
+        record = await retried(calls, partial(calls._read_value, key, None))
         body = b"" if record is None else rec.body_of(record)
         if record is None or not (body.startswith(_HEAD) and body.endswith(_digest(token))):
             return None
@@ -104,7 +112,7 @@ class FixedLease(Lease):
         """
         try:
             if not self._is_released:
-                await self._delete(ATTEMPTS * min(self._call_timeout_s, RETRY_S_MAX))
+                await _persisted(self.calls, partial(self._delete, self._call_timeout_s))
         finally:
             self.release_soon()
         return not self.lost
@@ -167,3 +175,16 @@ async def _retried(calls: Calls, step: Callable[[], Awaitable[T]], wait_s: float
                 raise
             waiting = waiting or Waiting(driver, RETRY_S_MAX)
             await waiting.pause(error)
+
+
+async def _persisted(calls: Calls, step: Callable[[], Awaitable[T]]) -> T:
+    """Like `_retried`, but for `RELEASE_WAIT_S`, whether or not a node can be reached."""
+    driver = calls._driver
+    until = driver.deadline(RELEASE_WAIT_S)
+    while True:
+        try:
+            return await _retried(calls, step, until - driver.now())
+        except Unavailable:
+            if driver.is_closed or driver.now() >= until:
+                raise
+            await driver.sleep(PAUSE_MAX_S)

@@ -36,7 +36,7 @@ async def test_the_clients_are_cut_off_while_they_hold_locks(world):
             nursery.start_soon(load.run)
         await world.sleep(2)
         with world.partition("c*", world.nodes):
-            await world.sleep(8)
+            await world.sleep(20)
             nursery.cancel_scope.cancel()
     await world.sleep(10)
     for load in loads:

@@ -227,8 +227,25 @@ def test_a_failed_release_can_be_repeated():
         worker = world.start_worker(work)
         await world.sleep(1)
         with world.partition("c*", world.nodes):
-            await world.sleep(10)
+            await world.sleep(20)
         await worker.wait()
+
+    holds(scenario, nodes=3)
+
+
+@pytest.mark.parametrize("unreachable", [["n1", "n2", "n3"], ["n1", "n2"]])
+def test_a_short_job_releases_its_lock_after_a_brief_outage(unreachable):
+    def job():
+        with django_lock():
+            time.sleep(2)
+
+    async def scenario(world):
+        worker = world.start_worker(job)
+        await world.sleep(1)
+        with world.partition(unreachable, ["c1", *{"n3"}.difference(unreachable)]):
+            await world.sleep(5)
+        await worker.wait()
+        assert not await world.run_worker(django_lock().locked)
 
     holds(scenario, nodes=3)
 
