@@ -4,7 +4,6 @@ A replacement acts only in the simulation's own threads, and calls the original 
 module that is imported during a run can keep a replacement without harm.
 """
 
-import asyncio
 import os
 import sys
 import threading
@@ -119,7 +118,6 @@ def simulate_runtime(patches: Patches, scenario: Process) -> None:
         (trio.from_thread, "check_cancelled", _check_cancelled),
         (threading.Thread, "start", _start_thread),
         (trio, "run", partial(_refuse, "call trio.run: make the async function the worker")),
-        (asyncio.BaseEventLoop, "run_forever", partial(_refuse, "run asyncio: use real nodes")),
     ]
     replacements = {}
     for owner, name, simulated in table:

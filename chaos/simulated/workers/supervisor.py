@@ -15,6 +15,8 @@ from chaos.simulated.cluster import WALL_START_MS
 from chaos.simulated.workers.boundary import detect_escapes
 from chaos.simulated.workers.clients import simulate_clients
 from chaos.simulated.workers.clocks import simulate_clock
+from chaos.simulated.workers.concurrency import simulate_threading
+from chaos.simulated.workers.event_loops import simulate_asyncio
 from chaos.simulated.workers.patches import Patches, simulate_runtime
 from chaos.simulated.workers.process import Gates, Process, Simulation
 from chaos.simulated.workers.threads import WorkerThread
@@ -129,6 +131,8 @@ class WorkerSupervisor:
             trio.lowlevel.add_instrument(Gates(self.patches.enter_context(Watchdog())))
             simulate_runtime(self.patches, scenario)
             simulate_clock(self.patches, self.simulation.world.now_s)
+            simulate_threading(self.patches)
+            simulate_asyncio(self.patches)
             simulate_clients(self.patches)
             detect_escapes(self.patches)
         if "django.conf" in sys.modules and not self._has_django:
