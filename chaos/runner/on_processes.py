@@ -105,6 +105,8 @@ class _ProcessStage(ScenarioStage):
     def play(self, folder: Path, horizon_s: float) -> None:
         """Run the scenario, and record any error as its verdict."""
         try:
+            if self._scenario.redis:
+                raise ConfigError("REDIS works only in the simulation: leave out --processes")  # noqa: TRY301
             flags = flags_of(self._options)
             with awaited(self._scenario.path):
                 trio.run(self._run, flags, folder, horizon_s)

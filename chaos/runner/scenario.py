@@ -40,6 +40,7 @@ from chaos.simulated.cluster import SimulatedCluster
 from chaos.simulated.watch import Stuck, counters_of, replicator_counters
 from chaos.simulated.workers.patches import current_process
 from chaos.simulated.workers.points import is_users
+from chaos.simulated.workers.redis.server import NODE_OPTIONS
 from chaos.simulated.workers.watchdog import WorkerHung
 from chaos.simulated.world import DISK_LATENCY_S, SimulatedWorld, checked_options, crash_text
 from chaos.world import Client, Workload, World
@@ -74,6 +75,7 @@ class Scenario:
         path: the scenario's file, or "" if it has none.
         nodes: the number of nodes, unless the command line overrides it.
         options: the options of all nodes.
+        redis: whether the redis-py connections of workers go to a simulated Redis.
     """
 
     name: str
@@ -81,13 +83,14 @@ class Scenario:
     path: str = ""
     nodes: int = NODES_DEFAULT
     options: Mapping[str, Any] = attrs.field(factory=dict)
+    redis: bool = False
 
 
 def load(path: str | Path) -> Scenario:
     """Load a scenario from its file, or by the name of one in `chaos/scenarios`.
 
-    The module may define `NODES` (the number of nodes) and `OPTIONS` (node options). As with
-    `python FILE`, it can import modules from its own folder.
+    The module may define `NODES` (the number of nodes), `OPTIONS` (node options) and `REDIS`. As
+    with `python FILE`, it can import modules from its own folder.
 
     Raises:
         BadScenario: there is no such file, it does not load, or it defines no `scenario`.
@@ -118,7 +121,9 @@ def load(path: str | Path) -> Scenario:
     )
     if type(nodes) is not int or not has_named_options:
         raise BadScenario(f"{file}: NODES must be a number, and OPTIONS a dict of node options")
-    return Scenario(file.stem, play, str(path), nodes, dict(options))
+    if type(redis := getattr(module, "REDIS", False)) is not bool:
+        redis = False  # an existing scenario may use this name for a URL or a client
+    return Scenario(file.stem, play, str(path), nodes, dict(options), redis)
 
 
 def _find(path: Path) -> Path:
@@ -353,7 +358,8 @@ class _SimulatedStage(ScenarioStage):
         return error
 
     async def _run(self) -> None:
-        options = checked_options(self._nodes, by_field(self._options))
+        defaults = NODE_OPTIONS if self._scenario.redis else {}
+        options = checked_options(self._nodes, by_field({**defaults, **self._options}))
         if options.pop("transport", None):
             sys.stderr.write(f"chaos: warning: {TRANSPORT_IGNORED}\n")
         failure: BaseException | None = None
@@ -387,6 +393,8 @@ class _SimulatedStage(ScenarioStage):
         world.found(self._bootstrap_failures)
         try:
             with world.supervisor.checked():
+                if self._scenario.redis:
+                    world.supervisor.simulate_redis()
                 await self._scenario.play(world)
         finally:
             world.check_all()
@@ -471,10 +479,7 @@ def judged(error: BaseException, path: str) -> tuple[Verdict, str]:
     if isinstance(error, ScenarioError) or isinstance(owner, World):
         return Verdict.USAGE, text
     if isinstance(error, WrongContext) or NOT_TRIO.search(text):
-        hint = (
-            "a scenario runs on trio: run blocking code with world.run_worker, and test asyncio "
-            "with the hypercache_cluster fixture"
-        )
+        hint = "a scenario runs on trio: run blocking and asyncio code with world.run_worker"
         return Verdict.USAGE, f"{text}\n{hint}"
     scenario_traceback = _traceback_of(error) if path else ""
     if scenario_traceback:

@@ -3,6 +3,7 @@
 command        `python -m chaos run`
 pytest_runs    `chaos.test`, together with `pytest_plugin`
 fixture_cache  the cache that a simulated test's fixtures use
+fixture_redis  the Redis that they use
 findings       replays, shrinks and describes a failure
 timeline       lists the calls and steps of a failed run
 trials         runs one seed

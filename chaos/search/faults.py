@@ -33,6 +33,7 @@ from chaos.simulated.workers.points import (
     Point,
     point_here,
 )
+from chaos.simulated.workers.redis.commands import REDIS_REPLY
 from chaos.simulated.world import SimulatedWorld
 from chaos.swarm import kinds as swarm
 from chaos.world.base import UP
@@ -264,6 +265,11 @@ class RandomFaults:
             self.ttls.forget(client)
             self._run(self._restart_after, seconds, client)
             return f"{client} was killed (and restarted after {seconds:g} s)"
+        if kind == "lose_replies" and point.replies == REDIS_REPLY:
+            assert world.supervisor.redis is not None, "it has made the point"
+            text = f"{client} {world.supervisor.redis.lose_reply(point.timeout_s, rng)}"
+            world.event("fault", text, client)
+            return text
         self._has_hit_clients = True
         if kind in SWARM_KINDS:
             self._has_hit_nodes = True

@@ -29,9 +29,9 @@ def pytest_runtest_protocol(item: "pytest.Item") -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: "pytest.Item") -> None:
-    """Do not wait again for a fixture that has timed out."""
+    """Prepare a run of a simulated test, before any of its fixtures."""
     if test := getattr(item, "hypercache_test", None):
-        test.check_setup()
+        test.begin_setup()
 
 
 @pytest.hookimpl(tryfirst=True)

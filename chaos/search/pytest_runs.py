@@ -14,6 +14,7 @@ import warnings
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial, wraps
+from importlib.util import find_spec
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final
@@ -56,6 +57,7 @@ def test(
     nodes: int = 3,
     options: Mapping[str, Any] | None = None,
     time_limit: float = 600.0,
+    redis: bool = False,
 ) -> Any:
     """Decorate an async pytest test that takes a `world`, to run it in the simulation.
 
@@ -65,16 +67,21 @@ def test(
         nodes: the size of the cluster.
         options: node options by their TOML names.
         time_limit: virtual seconds after which a run fails.
+        redis: send all redis-py connections to a simulated Redis, whatever their address.
     """
     if function is None:
-        return partial(test, seeds=seeds, nodes=nodes, options=options, time_limit=time_limit)
+        return partial(
+            test, seeds=seeds, nodes=nodes, options=options, time_limit=time_limit, redis=redis
+        )
     parameters = dict(inspect.signature(function).parameters)
     if not inspect.iscoroutinefunction(function) or parameters.pop("world", None) is None:
         raise TypeError(f"chaos.test: write `async def {function.__name__}(world, ...)`")
     if type(seeds) is not int or seeds < 1:
         raise ValueError(f"chaos.test: seeds must be 1 or more, not {seeds!r}")
+    if type(redis) is not bool:
+        raise ValueError(f"chaos.test: redis must be True or False, not {redis!r}")
     path = inspect.getfile(inspect.unwrap(function))
-    scenario = Scenario(function.__name__, function, path, nodes, options or {})
+    scenario = Scenario(function.__name__, function, path, nodes, options or {}, redis)
     current: list[_Test] = []
 
     @wraps(function)
@@ -116,28 +123,38 @@ class _Test:
         self._first_error: BaseException | None = None
         self._fixture_failure = ""
         self._fixture_cache: FixtureCache | None = None
+        self._fixture_redis: Any = None
+        self._redis_patches: Final = Patches()
         self._interruption: BaseException | None = None
         self._is_setup_interrupted = False
         self._tally = Tally()
         self._tracks_origins = False
         self._unreported_s = 0.0
 
-    def check_setup(self) -> None:
-        """Raise the interruption that has ended the setup of an earlier run."""
+    def begin_setup(self) -> None:
+        """Guard the real Redis, and do not wait again for a fixture that has timed out."""
         __tracebackhide__ = True
         if self._interruption is not None and self._is_setup_interrupted:
             raise self._interruption
+        if self._scenario.redis and find_spec("redis") is not None:  # otherwise the run says so
+            from chaos.search.fixture_redis import FixtureRedis  # noqa: PLC0415 - optional
+
+            self._fixture_redis = FixtureRedis(self._redis_patches)
 
     def phase_ended(self, call: "pytest.CallInfo[None]") -> None:
         """Notice an interruption, and report the duration of the whole search."""
         if call.excinfo and is_of_signal_handler(call.excinfo.value):
             self._interruption = call.excinfo.value
             self._is_setup_interrupted = call.when == "setup"
+        if call.when == "teardown":
+            self._redis_patches.close()
         if call.when == "call" and self._trial.is_final:
             call.duration += self._unreported_s
 
     def guard_fixture(self) -> None:
         """Replace the cache and the clock of function-scoped fixtures, until they are torn down."""
+        if self._fixture_redis is not None:
+            self._fixture_redis.is_shared = False
         if self._fixture_cache is not None:
             return
         patches = Patches()
@@ -271,6 +288,8 @@ class _Test:
             world.tests_application = True
             if self._fixture_cache is not None:
                 await self._fixture_cache.copy_to(world)
+            if self._fixture_redis is not None:
+                await self._fixture_redis.copy_to(world)
             await play(world)
 
         folder = self._item.config.option.hypercache_trace if self._trial.is_final else None

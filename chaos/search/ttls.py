@@ -1,8 +1,8 @@
 """Tracks the TTLs that clients set, so that faults can outlast them.
 
 Outlasting a TTL of hours also expires sessions and counters that a test reasonably relies on. So by
-default, a long TTL is a target only if its key is a lock: one from `cache.lock`, or a key that
-another worker keeps trying to `add`.
+default, a long TTL is a target only if its key is a lock: one from `cache.lock` or redis-py, or a
+key that another worker keeps trying to `add`. `SET NX` counts as an `add`.
 """
 
 from collections import defaultdict, deque
@@ -31,6 +31,7 @@ class Ttls:
         self._ttls_s: Final = defaultdict[str, dict[bytes, float]](dict)
         self._added: Final = set[bytes]()
         """The keys that were created by `add`, and so may turn out to be locks."""
+        self._locks: Final = set[bytes]()
         self._refused: Final = defaultdict[str, deque[bytes]](partial(deque, maxlen=2))
         """For each client's last two requests: the key if it was an unsuccessful `add`."""
 
@@ -46,6 +47,8 @@ class Ttls:
                 self._ttls_s[client][point.key] = point.ttl_s
                 if point.request == "add":
                     self._added.add(point.key)
+                if point.is_lock or point.key.endswith(LOCK_SUFFIX):
+                    self._locks.add(point.key)
 
     def forget(self, client: str) -> None:
         """Forget the keys of a client that was killed."""
@@ -69,5 +72,5 @@ class Ttls:
             (key, ttl_s)
             for key, ttl_s in self._ttls_s[client].items()
             if ttl_s > SHORT_S_MAX
-            and (self.max_s is not None or key.endswith(LOCK_SUFFIX) or [key, key] in retries)
+            and (self.max_s is not None or key in self._locks or [key, key] in retries)
         ]

@@ -43,7 +43,6 @@ from cluster.environment import (
 from cluster.errors import NodeFailed
 from cluster.net.interface import ConnectionLimits
 from cluster.net.simulation.network import MemoryNetwork
-from cluster.redis.port.parsing import check_parser
 from cluster.services.journal.loading import LoadedJournal, load_journal, quarantine_journal
 from cluster.services.journal.memory_files import MemoryFiles
 from cluster.wire.client_messages import RingRequest, RingState
@@ -345,7 +344,6 @@ class SimulatedCluster:
     ) -> Node:
         ports = {}
         for kind in config.resp_addresses:
-            check_parser(kind.flag)
             ports[kind] = MemoryPort(
                 self.network, environment.transport, environment.random("port"), kind
             )

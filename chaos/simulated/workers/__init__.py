@@ -14,5 +14,6 @@ threads      runs blocking code in threads, one at a time
 process      a group of tasks that can be paused and killed
 points       the places in application code where faults can strike
 queries      records Django's queries for reports
+redis        sends redis-py connections to a simulated Redis
 watchdog     interrupts code that never gives control back
 """

@@ -18,6 +18,7 @@ DECODED_BYTES_MAX: Final = 4096
 KEYS_SHOWN: Final = 3
 PICKLE_START: Final = (b"\x80\x04\x95", b"\x80\x05\x95")
 """The protocol number and the first frame."""
+WORD: Final = re.compile(rb"[\w:./@{}+-]{1,80}")
 TABLE: Final = re.compile(r"\b(?:FROM|INTO|JOIN|^UPDATE) (\w+)")
 NOISE: Final = re.compile(r"[\"`]\w+[\"`]\.|[\"`]")
 """The quotes of names, and the tables of columns."""
@@ -42,6 +43,17 @@ def request_text(name: str, operation: BatchOperation, ttl_s: float) -> str:
 def result_text(operation: BatchOperation) -> str:
     """Describe the outcomes of a request that has ended."""
     return _listed([_outcome(operation, e) for e in operation.outcomes[:KEYS_SHOWN]], operation)
+
+
+def redis_text(value: object) -> str:
+    """Describe an argument or the reply of a Redis command."""
+    if isinstance(value, list):
+        return _cut(f"[{', '.join(map(redis_text, value[:CHARS_MAX]))}]")
+    if not isinstance(value, bytes):
+        return "nil" if value is None else _cut(str(value))
+    if WORD.fullmatch(value):
+        return value.decode()
+    return _value(bytes([record.BYTES]) + value).removeprefix("b" * (value[:3] not in PICKLE_START))
 
 
 def query_text(sql: object, parameters: object) -> tuple[str, tuple[str, ...]]:

@@ -1,10 +1,20 @@
 """The record of something that a worker did outside the simulation; see `boundary`."""
 
+import sys
+import traceback
 from typing import Final
 
 import attrs
 
 ESCAPES_KEPT: Final = 20
+USE_SIMULATED_REDIS: Final = "Simulate it with chaos.test(redis=True) or REDIS = True in a scenario"
+
+
+def advice_here(default: str) -> str:
+    """Return the advice for a real connection that the caller is using."""
+    stack = traceback.walk_stack(sys._getframe())  # noqa: SLF001 - documented
+    is_redis = any(frame.f_globals.get("__name__", "").startswith("redis.") for frame, _ in stack)
+    return USE_SIMULATED_REDIS if is_redis else default
 
 
 @attrs.frozen

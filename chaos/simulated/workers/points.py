@@ -17,11 +17,13 @@ BEFORE_QUERY: Final = "before a database query"
 AFTER_QUERY: Final = "after a database query"
 IN_SLEEP: Final = "in a sleep"
 
+SUBJECTS_MAX: Final = 100
+"""How many keys of a request are searched for conflicts in a failure report."""
 NO_PLACE: Final = "the client's own code"
 NOT_THE_USERS: Final = sys.stdlib_module_names | {"actors", "chaos", "cluster", "outcome", "trio"}
 ROOTS: Final = ("unrolled_run", "WorkerThread.run")
 """The functions below a task and a thread. Frames beyond them belong to pytest or its plugins."""
-PLUMBING: Final = ("django.core.cache.", "django.db.", "django.utils.")
+PLUMBING: Final = ("django.core.cache.", "django.db.", "django.utils.", "redis.")
 """Modules that only pass on the calls of a library, and so are not shown as its line."""
 
 
@@ -39,6 +41,7 @@ class Point:
         content: a checksum of its keys and values, for comparing runs.
         timeout_s: the time until its deadline.
         ttl_s: after a successful write, the TTL that it has set, or 0; otherwise None.
+        is_lock: whether the request is known to belong to a lock.
         at_s: the time of the visit.
         library: the line of an installed package that the application has called, if any.
         library_source: the text of that line.
@@ -56,6 +59,7 @@ class Point:
     content: int = 0
     timeout_s: float = 0.0
     ttl_s: float | None = None
+    is_lock: bool = False
     at_s: float = attrs.field(default=0.0, eq=False)
     library: str = attrs.field(default="", eq=False)
     library_source: str = attrs.field(default="", eq=False)

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import Context
 from functools import partial
+from importlib.util import find_spec
 from typing import Any, Final
 
 import trio
@@ -19,6 +20,7 @@ from chaos.simulated.workers.concurrency import simulate_threading
 from chaos.simulated.workers.event_loops import simulate_asyncio
 from chaos.simulated.workers.patches import Patches, simulate_runtime
 from chaos.simulated.workers.process import Gates, Process, Simulation
+from chaos.simulated.workers.redis.server import RedisServer
 from chaos.simulated.workers.threads import WorkerThread
 from chaos.simulated.workers.watchdog import Hung, Watchdog
 from chaos.world import Worker
@@ -112,6 +114,7 @@ class WorkerSupervisor:
 
     Attributes:
         patches: must be closed after the event loop has ended.
+        redis: the simulated Redis, if the scenario has asked for it.
     """
 
     def __init__(self, simulation: Simulation) -> None:
@@ -119,6 +122,7 @@ class WorkerSupervisor:
         self.workers: Final[dict[str, SimulatedWorker]] = {}
         self.patches: Final = Patches()
         self.is_active = False
+        self.redis: RedisServer | None = None
         self._has_django = False
         self._unfinished: list[Process] = []
 
@@ -140,6 +144,16 @@ class WorkerSupervisor:
 
             self._has_django = True
             simulate_django(self.patches)
+
+    def simulate_redis(self) -> None:
+        """Send redis-py's connections to the ordered port, which the nodes must have open."""
+        if find_spec("redis") is None:
+            raise ScenarioError("redis=True needs redis-py: pip install redis")
+        from chaos.simulated.workers.redis.redis_py import simulate_redis_py  # noqa: PLC0415 - optional
+
+        self.activate()
+        self.redis = RedisServer(self.simulation, self.patches)
+        simulate_redis_py(self.patches, self.redis)
 
     def start(self, function: Any, *arguments: Any) -> SimulatedWorker:
         """Start a new worker."""

@@ -126,13 +126,16 @@ class RequestParser:
     def __init__(
         self, value_max: int, request_max: int, budget: Callable[[], int] = lambda: BUDGET_BYTES_MAX
     ) -> None:
-        import hiredis  # noqa: PLC0415 - an extra, and `check_parser` has found it
-
         self.is_known = False
-        self._new_reader: Final = partial(hiredis.Reader, encoding=None)
-        self._error: Final = hiredis.HiredisError
-        self._write: Final = hiredis.pack_command
-        self._reader = self._new_reader()
+        try:
+            import hiredis  # noqa: PLC0415 - an extra
+        except ImportError:  # real nodes require it for speed, but simulated ones do not
+            self._reader = None
+        else:
+            self._new_reader: Final = partial(hiredis.Reader, encoding=None)
+            self._error: Final = hiredis.HiredisError
+            self._write: Final = hiredis.pack_command
+            self._reader = self._new_reader()
         self._value_max: Final = value_max
         self._bytes_max: Final = request_max
         self._budget: Final = budget
@@ -201,9 +204,9 @@ class RequestParser:
 
         That is safe if these commands, written as clients write them, are the same bytes.
         """
-        if not data.startswith(b"*") or _LONG_LIST.search(data):
-            return [], 0
         reader = self._reader
+        if reader is None or not data.startswith(b"*") or _LONG_LIST.search(data):
+            return [], 0
         commands: list[list[bytes]] = []
         written: list[bytes] = []
         reader.feed(data)

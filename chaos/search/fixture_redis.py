@@ -1,0 +1,111 @@
+"""The Redis that the fixtures of a test with `redis=True` use instead of the real one.
+
+Fixtures run before the simulation exists. So simple commands are executed in memory, and repeated
+on the simulated Redis when the run starts. Any other command fails the test.
+"""
+
+import time
+from collections.abc import Sequence
+from typing import Any, Final
+
+import pytest
+
+from chaos.search.fixture_cache import USE_A_WORKER
+from chaos.simulated.workers.patches import Patches
+from chaos.simulated.workers.points import point_here
+from chaos.simulated.workers.redis.commands import Command, take_values
+from chaos.simulated.workers.redis.redis_py import replace_sockets
+from chaos.simulated.workers.redis.sockets import Endpoint
+from chaos.simulated.world import SimulatedWorld
+from cluster.core.values import MS_PER_S
+from cluster.redis.core.commands.answers import OK, RESP3, Answer, encoded
+from cluster.redis.core.commands.calls import execute
+from cluster.redis.core.commands.cell import KeyCell
+from cluster.redis.core.commands.table import COMMANDS, Join, Trait
+
+VALUE_BYTES_MAX: Final = 512 << 20
+SHARED: Final = (
+    "a fixture with a wider scope than the function cannot use Redis in a test with redis=True, "
+    "because each seed starts with an empty Redis: make it function-scoped"
+)
+
+
+class FixtureRedis:
+    """Serves redis-py outside the simulation, until `patches` close.
+
+    Attributes:
+        is_shared: whether fixtures that outlive the test are being set up, as pytest does first.
+    """
+
+    def __init__(self, patches: Patches) -> None:
+        self.is_shared = True
+        self._cells: Final = dict[tuple[bytes, bytes], KeyCell]()
+        """By database and key."""
+        self._writes: Final = list[Sequence[bytes]]()
+        self._has_run = False
+        replace_sockets(patches, lambda: _Connection(self))
+
+    async def copy_to(self, world: SimulatedWorld) -> None:
+        """Repeat the writes on the simulated Redis."""
+        self._has_run, self.is_shared = True, False
+        self._cells.clear()
+        if self._writes:
+            assert world.supervisor.redis is not None, "the test has redis=True"
+            await world.supervisor.redis.load(self._writes)
+
+    def execute(self, database: bytes, command: Command) -> Answer:
+        """Return the reply to a command."""
+        __tracebackhide__ = True
+        row = COMMANDS.get(command.name)
+        if self.is_shared:
+            pytest.fail(SHARED)
+        if command.name == "ping":
+            return "PONG"
+        if command.name in ("flushdb", "flushall"):
+            for each in [*self._cells]:
+                if command.name == "flushall" or each[0] == database:
+                    del self._cells[each]
+            self._writes.extend([[b"SELECT", database], command.words] if self._writes else [])
+            return OK
+        is_simple = row and row.function and row.join in (Join.ONE, Join.SUM, Join.LIST, Join.OK)
+        if not (row and is_simple and row.takes(len(command.words))):
+            name = command.name.upper()
+            pytest.fail(f"a fixture of a simulated test cannot send Redis {name}. {USE_A_WORKER}")
+        if self._has_run and not command.is_write and not point_here("").library:
+            pytest.fail(f"the simulated Redis cannot be read after the run. {USE_A_WORKER}")
+        if command.is_write:
+            self._writes.extend([[b"SELECT", database], command.words])
+        answers: list[Any] = []
+        for key, call in row.calls_of(command.words):
+            empty = KeyCell(None, 0, int(time.time() * MS_PER_S), VALUE_BYTES_MAX)  # noqa: TID251 - simulated
+            answers += execute([call], self._cells.setdefault((database, key), empty)).answers
+        if row.join is Join.SUM:
+            return sum(answers)
+        return answers if row.join is Join.LIST else answers[0]
+
+
+class _Connection(Endpoint):
+    """Answers each command as soon as it is sent."""
+
+    def __init__(self, server: FixtureRedis) -> None:
+        super().__init__()
+        self._server: Final = server
+        self._received: Final = bytearray()
+        self._database, self._protocol = b"0", 2
+
+    def send(self, commands: Sequence[Any]) -> None:
+        __tracebackhide__ = True
+        self._received.extend(b"".join(commands))
+        for words, _ in take_values(self._received):
+            command, answer = Command(words), OK
+            if command.name == "hello":
+                self._protocol = RESP3
+                answer = {b"server": b"redis", b"version": b"7.2.0", b"proto": RESP3}
+            elif command.name == "select":
+                self._database = words[1]
+            elif Trait.GREETS not in command.traits:
+                answer = self._server.execute(self._database, command)
+            self.inbox += encoded(answer, self._protocol)
+
+    def wait(self, timeout_s: float | None) -> None:
+        """Return at once, since nothing more can arrive."""

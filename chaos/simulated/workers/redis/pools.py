@@ -1,0 +1,111 @@
+"""Gives each process its own redis-py pools and connections, as a fork would.
+
+Workers share module-level clients. So the attributes that hold sockets, locks and lists of
+connections are replaced with descriptors, which keep one value for each process. The object itself
+keeps the value for use outside the test, such as a connection to a real Redis.
+"""
+
+import asyncio
+import threading
+from collections.abc import Callable, Hashable
+from typing import Any, Final
+
+import redis
+import redis.asyncio
+
+from chaos.simulated.workers.patches import Patches, current_process
+from chaos.simulated.workers.process import Process
+
+Create = Callable[[Any, Any], Any]
+"""Returns the initial value of an attribute, given its object and an existing value."""
+
+
+def _empty(_: object, value: object) -> object:
+    return type(value)()
+
+
+def _nothing(*_: object) -> None:
+    return None
+
+
+def _lock(_: object, value: object) -> object:
+    if isinstance(value, asyncio.Lock | asyncio.Condition):
+        return type(value)()
+    return threading.RLock()
+
+
+def _free_slots(pool: Any, _: object) -> object:
+    slots = pool.queue_class(pool.max_connections)
+    while not slots.full():
+        slots.put_nowait(None)
+    return slots
+
+
+def _parser(connection: Any, parser: Any) -> object:
+    return type(parser)(socket_read_size=connection._socket_read_size)  # noqa: SLF001 - no getter
+
+
+_POOL: Final[dict[str, Create]] = {
+    **dict.fromkeys(("_available_connections", "_in_use_connections", "_connections"), _empty),
+    **dict.fromkeys(("_lock", "_condition"), _lock),
+    "_created_connections": _empty,
+    "pool": _free_slots,
+}
+_ATTRIBUTES: Final[dict[type, dict[str, Create]]] = {
+    redis.ConnectionPool: _POOL,
+    redis.asyncio.ConnectionPool: _POOL,
+    redis.connection.AbstractConnection: {"_sock": _nothing, "_parser": _parser},
+    redis.asyncio.connection.AbstractConnection: {
+        "_reader": _nothing, "_writer": _nothing, "_parser": _parser,
+    },
+    # RQ stores the server's version on the client, and would ask for it only in the first run.
+    redis.Redis: {"single_connection_lock": _lock, "__rq_redis_server_version": _nothing},
+    redis.asyncio.Redis: {"connection": _nothing, "_single_conn_lock": _lock},
+}  # fmt: skip
+
+
+def separate_pools(patches: Patches) -> None:
+    """Keep state per process. All code outside the simulation counts as one more process."""
+    outside: dict[Hashable, Any] = {}
+    for owner, attributes in _ATTRIBUTES.items():
+        for name, create in attributes.items():
+            patches.set(owner, name, _PerProcess(name, create, outside))
+    patches.redirect(redis.ConnectionPool, "__init__", _create_pool)
+
+
+class _PerProcess:
+    """A descriptor with a value for each process."""
+
+    def __init__(self, name: str, create: Create, outside: dict[Hashable, Any]) -> None:
+        self._name, self._create, self._outside = name, create, outside
+
+    def _values(self, instance: object) -> dict[str, Any]:
+        """Keep the instance alive, so that its id is unique and no finalizer runs."""
+        key, process = (_PerProcess, id(instance)), current_process()
+        create = lambda: {"": instance}  # noqa: E731
+        return process.local(key, create) if process else self._outside.setdefault(key, create())
+
+    def __get__(self, instance: object, _owner: type) -> Any:
+        if instance is None:
+            return self
+        if self._name not in vars(instance):
+            raise AttributeError(self._name)
+        values = self._values(instance)
+        if self._name not in values:
+            values[self._name] = self._create(instance, vars(instance)[self._name])
+        return values[self._name]
+
+    def __set__(self, instance: object, value: object) -> None:
+        if self._name not in vars(instance):
+            vars(instance)[self._name] = self._create(instance, value)
+            if isinstance(instance, redis.Redis) and self._create is _lock:
+                return  # its finalizer closes the connections of a short-lived client
+        self._values(instance)[self._name] = value
+
+
+def _create_pool(process: Process, create: Callable[..., None], *args: Any, **kwargs: Any) -> None:
+    """A pool draws a random id, which must not shift later UUIDs if only one run creates it."""
+    rng = process.entropy.__self__  # type: ignore[attr-defined]
+    state = rng.getstate()
+    create(*args, **kwargs)
+    rng.setstate(state)
