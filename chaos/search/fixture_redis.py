@@ -97,7 +97,8 @@ class _Connection(Endpoint):
         __tracebackhide__ = True
         self._received.extend(b"".join(commands))
         for words, _ in take_values(self._received):
-            command, answer = Command(words), OK
+            command = Command(words)
+            answer: Answer = OK
             if command.name == "hello":
                 self._protocol = RESP3
                 answer = {b"server": b"redis", b"version": b"7.2.0", b"proto": RESP3}
@@ -105,7 +106,7 @@ class _Connection(Endpoint):
                 self._database = words[1]
             elif Trait.GREETS not in command.traits:
                 answer = self._server.execute(self._database, command)
-            self.inbox += encoded(answer, self._protocol)
+            self.inbox.extend(encoded(answer, self._protocol))
 
     def wait(self, timeout_s: float | None) -> None:
         """Return at once, since nothing more can arrive."""

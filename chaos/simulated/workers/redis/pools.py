@@ -82,8 +82,8 @@ class _PerProcess:
     def _values(self, instance: object) -> dict[str, Any]:
         """Keep the instance alive, so that its id is unique and no finalizer runs."""
         key, process = (_PerProcess, id(instance)), current_process()
-        create = lambda: {"": instance}  # noqa: E731
-        return process.local(key, create) if process else self._outside.setdefault(key, create())
+        new: dict[str, Any] = {"": instance}
+        return process.local(key, new.copy) if process else self._outside.setdefault(key, new)
 
     def __get__(self, instance: object, _owner: type) -> Any:
         if instance is None:

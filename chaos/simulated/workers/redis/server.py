@@ -300,7 +300,7 @@ class Link(Endpoint):
                     return
                 self._expected.popleft()
                 self._finish(ended)
-            self.inbox += data
+            self.inbox.extend(data)
             self._changed.unpark_all()
 
     def _match(self, command: Command, reply: Any) -> list[Command]:
