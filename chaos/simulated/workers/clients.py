@@ -5,7 +5,6 @@ these keep for one process is stored in `Process.local` instead, so it starts em
 and for each seed. The client has no hooks for this, because real calls would pay for them.
 """
 
-import asyncio
 import os
 import zlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
@@ -19,7 +18,6 @@ import trio
 
 from chaos.simulated.cluster import PORT
 from chaos.simulated.workers.descriptions import key_text, request_text, result_text
-from chaos.simulated.workers.event_loops import NEEDS_ASYNCIO_RUN, in_trio, visit
 from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import (
     AFTER_REQUEST,
@@ -29,13 +27,12 @@ from chaos.simulated.workers.points import (
     point_here,
 )
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.threads import STEP_S, WorkerThread, block_on, on_loop, wait_at
+from chaos.simulated.workers.threads import WorkerThread, block_on, on_loop, wait_at
 from cluster.client import Cache, blocking, caching
-from cluster.client import asyncio as asyncio_client
 from cluster.client import trio as trio_client
 from cluster.client.adapters.location import Location
 from cluster.client.caching.results.codec import ResultCodec
-from cluster.client.drivers import host, on_asyncio, trio_block
+from cluster.client.drivers import host, trio_block
 from cluster.client.drivers.access import ClientAccess
 from cluster.client.drivers.background import result_of
 from cluster.client.drivers.base import Block
@@ -73,17 +70,14 @@ _WRITES: Final = (AtomicOperation, DeleteOperation, TouchOperation, WriteOperati
 
 
 def simulate_clients(patches: Patches) -> None:
-    """Redirect the clients for trio, asyncio and threads, and everything that is built on them."""
+    """Redirect the trio client, the blocking client, and everything that is built on them."""
     patches.redirect(host, "now", lambda process, _: process.simulation.world.now_s())
     patches.redirect(trio_block, "opened", _opened)
-    patches.redirect(trio_client, "near_cache", _near_cache)
+    patches.redirect(trio_client, "near_cache", simulated_near_cache)
     patches.redirect(blocking.Cache, "_begin", lambda *_: None)  # `_session` begins it when needed
     patches.redirect(blocking.Cache, "_start", _start)
     patches.redirect(blocking.Cache, "_session", _session)
     patches.redirect(blocking, "elsewhere", _only_in_workers)
-    patches.redirect(asyncio_client, "elsewhere", _no_asyncio)
-    patches.redirect(asyncio_client, "near_cache", _near_cache)
-    patches.redirect(asyncio_client, "AsyncioDriver", _AsyncioDriver)
     patches.redirect(Location, "begin_call", _begin_call)
     patches.set(caching._Results, "_codec", _CodecPerProcess())  # noqa: SLF001 - see the module
     patches.set(error_log, "_lines", LogThrottle())
@@ -143,11 +137,6 @@ def _only_in_workers(process: Process, *_: object) -> Exception:
     return process.simulation.refuse(error)
 
 
-def _no_asyncio(process: Process, *_: object) -> Exception:
-    error = WrongContext(f"the asyncio client needs asyncio, but {NEEDS_ASYNCIO_RUN}")
-    return process.simulation.refuse(error)
-
-
 def _route(
     process: Process, access: ClientAccess
 ) -> tuple[list[str], SimulatedEnvironment, ClientAccess]:
@@ -186,7 +175,7 @@ async def _opened(
         yield driver
 
 
-def _near_cache(
+def simulated_near_cache(
     process: Process,
     create: Callable[..., Any],
     settings: CacheSettings,
@@ -210,7 +199,9 @@ def _session(process: Process, _original: object, cache: blocking.Cache) -> Cach
         seeds, codec, settings, access = cache._arguments  # noqa: SLF001 - see the module
         driver = _BlockingDriver(process, codec, access)
         identity = near_identity(settings.near, seeds, access)
-        near = _near_cache(process, near_cache, settings, driver, None, identity, rest_every=1)
+        near = simulated_near_cache(
+            process, near_cache, settings, driver, None, identity, rest_every=1
+        )
         return Cache(driver, settings, near)
 
     return process.local(cache, begin)
@@ -237,7 +228,7 @@ class _CodecPerProcess:
         vars(results)["_codec"] = codec
 
 
-class _OnTrioDriver:
+class OnTrioDriver:
     """The common part of the drivers that pass a thread's requests to a trio driver."""
 
     def __init__(self, process: Process, codec: Any, access: ClientAccess) -> None:
@@ -254,9 +245,11 @@ class _OnTrioDriver:
 
     @property
     def is_closed(self) -> bool:
+        """See `Driver`."""
         return self._driver.is_closed
 
     def deadline(self, timeout_s: float) -> float:
+        """See `Driver`."""
         return self._driver.deadline(timeout_s)
 
     def _prepare(self, operation: BatchOperation, name: str) -> Callable[[], Awaitable[None]]:
@@ -266,54 +259,7 @@ class _OnTrioDriver:
         return partial(_request, self._driver, operation, name, here, self.process.reach, send)
 
 
-class _AsyncioDriver(_OnTrioDriver):
-    """Behaves like `AsyncioDriver`, from which it takes everything that concerns tasks."""
-
-    _real: Any = on_asyncio.AsyncioDriver
-    finish, start_soon = _real.finish, _real.start_soon
-    _start, _elsewhere = _real._start, _real._elsewhere  # noqa: SLF001 - see the module
-    new_event, new_block = on_asyncio._Event, on_asyncio._Block  # noqa: SLF001
-
-    def __init__(
-        self, process: Process, _real: object, _seeds: object, codec: Any, access: ClientAccess
-    ) -> None:
-        super().__init__(process, codec, access)
-        self._loop: Final = asyncio.get_running_loop()
-        self._tasks: Final = set[asyncio.Task[None]]()
-
-    def deadline(self, timeout_s: float) -> float:
-        if asyncio._get_running_loop() is not self._loop:  # noqa: SLF001 - documented
-            raise self._elsewhere()
-        return super().deadline(timeout_s)
-
-    async def start(self, timeout_s: float, *, required: bool) -> None:
-        self._is_started = True
-        await in_trio(partial(self._driver.start, timeout_s, required=required))
-
-    async def close(self) -> None:
-        if self.is_closed:
-            return
-        is_here = asyncio.get_running_loop() is self._loop
-        if not (is_here or self._loop.is_closed()):
-            raise self._elsewhere()
-        on_loop(self._driver.close)
-        if is_here and (tasks := self._tasks - {asyncio.current_task()}):
-            for task in tasks:
-                task.cancel()
-            await asyncio.wait(tasks)
-
-    async def run(self, operation: BatchOperation, name: str = "") -> None:
-        if not self._is_started:
-            await self.start(0.0, required=False)
-        await in_trio(self._prepare(operation, name))
-
-    async def sleep(self, seconds: float) -> None:
-        if seconds <= 0:  # after an answer from memory, such as a near cache hit
-            visit(self.process, point_here(AFTER_REQUEST))
-        await self.new_event().wait(max(seconds, STEP_S))
-
-
-class _BlockingDriver(_OnTrioDriver):
+class _BlockingDriver(OnTrioDriver):
     """A `Driver` for worker threads. It behaves like `ThreadsDriver`."""
 
     def __init__(self, process: Process, codec: Any, access: ClientAccess) -> None:

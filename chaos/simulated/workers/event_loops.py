@@ -1,121 +1,150 @@
 """Runs asyncio in workers.
 
-The standard event loop runs in a thread of the worker, and only its selector is replaced. When the
-loop is idle, the thread blocks in virtual time like any other. So its tasks are paused and killed
-with the process. Simulated connections are served by trio tasks, which `in_trio` starts.
+The standard event loop runs in a thread of the worker, with a selector that waits in virtual time.
+When the loop is idle, the thread blocks like any other, so its tasks are paused and killed with the
+process. Simulated connections are served by trio tasks, which `in_trio` starts.
 """
 
 import asyncio
+import os
+import signal
 import socket
 import sys
-from collections import deque
-from collections.abc import Awaitable, Callable
+import threading
+from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any, Final, TypeVar
-
-import trio
+from importlib import import_module
+from typing import Any, Final
 
 from chaos.errors import NotPossible
-from chaos.simulated.workers.loop_selector import VirtualSelector
+from chaos.simulated.workers.asyncio_client import simulate_asyncio_client
+from chaos.simulated.workers.asyncio_locks import separate_asyncio_locks
+from chaos.simulated.workers.loop import Loop, OrderedWeakSet
+from chaos.simulated.workers.loop_bridge import NEEDS_ASYNCIO_RUN, in_trio, visit
 from chaos.simulated.workers.patches import Patches, is_application
-from chaos.simulated.workers.points import IN_SLEEP, NO_PLACE, Point, point_here
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.threads import block_on, current_worker_thread, on_loop
+from chaos.simulated.workers.threads import current_worker_thread
 
-T = TypeVar("T")
+__all__ = ["in_trio", "simulate_asyncio", "visit"]
 
-NEEDS_ASYNCIO_RUN: Final = (
-    "an async worker runs on trio: to use asyncio, pass a plain function such as "
-    "`lambda: asyncio.run(main())`"
+_FOREIGN_LOOP: Final = (
+    "a simulated worker cannot run a custom event loop such as uvloop.Loop, or a loop that it has "
+    "not created: call asyncio.run or asyncio.new_event_loop in the worker"
 )
-
-
-class Loop(asyncio.SelectorEventLoop):
-    """An event loop of a simulated process."""
-
-    def __init__(self, process: Process) -> None:
-        self.process: Final = process
-        self.selector: Final = VirtualSelector(process)
-        super().__init__(self.selector)
-
-    def _make_self_pipe(self) -> None:
-        """Do nothing: the selector is woken without a socket."""
-
-    _close_self_pipe = _make_self_pipe
-
-    def _write_to_self(self) -> None:
-        self.selector.wake()
-
-    def call_later(self, delay: float, *args: Any, **kwargs: Any) -> asyncio.TimerHandle:  # type: ignore[override]
-        """Schedule a call. `asyncio.sleep` is a fault point, however it was imported."""
-        is_sleep = sys._getframe(1).f_code is asyncio.tasks.sleep.__code__  # noqa: SLF001 - documented
-        timer = super().call_later(delay, *args, **kwargs)
-        if is_sleep and (point := point_here(IN_SLEEP)).place != NO_PLACE:
-            visit(self.process, point)
-        return timer
 
 
 def simulate_asyncio(patches: Patches) -> None:
     """Give workers simulated event loops, and refuse all others."""
-    for module in (asyncio, asyncio.events):
-        patches.redirect(module, "new_event_loop", _new_event_loop)
-    patches.redirect(asyncio.BaseEventLoop, "run_forever", _run_forever)
+    events, new_loop = asyncio.events, partial(_new_loop, patches)
+    for module in (asyncio, events):
+        patches.redirect(module, "new_event_loop", new_loop)
+    patches.redirect(asyncio.SelectorEventLoop, "__init__", partial(_init_loop, patches))
+    patches.redirect(asyncio.BaseEventLoop, "run_forever", _run_loop)
+    patches.redirect_builtin(events, "_set_running_loop", _run_loop)
+    for name in vars(events).keys() & {"get_running_loop", "get_event_loop", "_get_event_loop"}:
+        patches.redirect(events, name, _find_loop)
+    if sys.version_info < (3, 14):
+        patches.redirect(events.BaseDefaultEventLoopPolicy, "get_event_loop", _main_loop)
+    for module in (asyncio, asyncio.tasks):
+        patches.redirect(module, "all_tasks", _all_tasks)
+        patches.redirect(module, "as_completed", _as_completed)
+    if uvloop := sys.modules.get("uvloop"):
+        patches.redirect(uvloop, "new_event_loop", new_loop)
+        patches.redirect(uvloop, "run", _run_uvloop)
+    if "anyio" in sys.modules:
+        patches.redirect(import_module("anyio._backends._asyncio").CancelScope, "__init__", _scope)
     patches.redirect(socket.socket, "send", _send)
+    patches.redirect_builtin(os, "kill", _send_signal)
+    patches.redirect_builtin(signal, "raise_signal", _send_signal)
+    separate_asyncio_locks(patches)
+    simulate_asyncio_client(patches)
 
 
-def in_trio(function: Callable[[], Awaitable[T]]) -> "asyncio.Future[T]":
-    """Run a trio function in the calling worker's process, and return a future of its event loop.
-
-    Cancelling the future cancels the function. Functions start in the order of these calls, and
-    without the caller's context.
-    """
-    loop, scope = asyncio.get_running_loop(), trio.CancelScope()
-    assert isinstance(loop, Loop), "workers cannot run other loops"
-    future: asyncio.Future[T] = loop.create_future()
-
-    async def run() -> None:
-        with scope:
-            try:
-                finish = partial(future.set_result, await function())
-            except Exception as error:  # noqa: BLE001 - raised in the caller
-                finish = partial(future.set_exception, error)
-            if not loop.is_closed():
-                loop.call_soon_threadsafe(lambda: future.done() or finish())
-
-    future.add_done_callback(lambda _: future.cancelled() and on_loop(scope.cancel))
-    async def run_oldest() -> None:  # trio shuffles the tasks that start together
-        await queue.popleft()()
-
-    queue = loop.process.local(in_trio, deque[Callable[[], Awaitable[None]]])
-    queue.append(run)
-    on_loop(partial(loop.process.spawn, run_oldest))
-    return future
-
-
-def visit(process: Process, point: Point) -> None:
-    """Visit a fault point in a worker's thread, which stops here if it is paused or killed."""
-
-    async def reach() -> None:
-        if process.reach(point):
-            await trio.lowlevel.checkpoint()
-
-    block_on(process, reach)
-
-
-def _new_event_loop(process: Process, original: Callable[[], Any]) -> Any:
+def _new_loop(patches: Patches, process: Process, original: Callable[[], Any]) -> Any:
+    """Create a simulated loop, even if the application has chosen uvloop."""
     __tracebackhide__ = True
     if current_worker_thread() is not None:
-        return Loop(process)
+        _init_loop(patches, process, original, loop := object.__new__(asyncio.SelectorEventLoop))
+        return loop
     if is_application():
         raise process.simulation.refuse(NotPossible(NEEDS_ASYNCIO_RUN))
     return original()
 
 
-def _run_forever(process: Process, run: Callable[[Any], None], loop: Any) -> None:
+def _init_loop(
+    patches: Patches, process: Process, original: Any, loop: Any, *args: Any, **kwargs: Any
+) -> None:
+    """Turn a standard loop into a simulated one, since servers create it by its class."""
+    if loop.__class__ == asyncio.SelectorEventLoop and current_worker_thread() is not None:
+        loop.__class__ = Loop
+        Loop.__init__(loop, process)
+        process.local(_init_loop, list[Loop]).append(loop)
+        patches.callback(loop.discard)
+    else:
+        original(loop, *args, **kwargs)
+
+
+def _run_loop(process: Process, run: Callable[[Any], None], loop: Any) -> None:
     __tracebackhide__ = True
-    if is_application() and not (isinstance(loop, Loop) and loop.process is process):
-        raise process.simulation.refuse(NotPossible("a worker needs its own event loop"))
+    if loop is not None and is_application() and getattr(loop, "process", None) is not process:
+        why = _FOREIGN_LOOP if current_worker_thread() else NEEDS_ASYNCIO_RUN
+        raise process.simulation.refuse(NotPossible(why))
     run(loop)
+
+
+def _run_uvloop(_: Process, run: Callable[..., Any], main: Any, **options: Any) -> Any:
+    __tracebackhide__ = True
+    if is_application():
+        return asyncio.run(main, debug=options.get("debug"))
+    return run(main, **options)
+
+
+def _find_loop(process: Process, find: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+    """Refuse asyncio's functions in a trio worker. Libraries may still ask whether a loop runs."""
+    __tracebackhide__ = True
+    if current_worker_thread() is None and is_application():
+        caller = sys._getframe(2)  # noqa: SLF001 - documented
+        is_asyncio = caller.f_globals.get("__package__") == "asyncio"
+        if is_asyncio and caller.f_code.co_name != "current_task":
+            raise process.simulation.refuse(NotPossible(NEEDS_ASYNCIO_RUN))
+    return find(*args, **kwargs)
+
+
+def _main_loop(_: Process, get: Callable[[Any], Any], policy: Any) -> Any:
+    """Create a loop on demand in a worker's first thread, as in the main thread of a program."""
+    is_first = threading.current_thread() is current_worker_thread()
+    if is_first and not policy._local._set_called:  # noqa: SLF001 - no public way
+        policy.set_event_loop(asyncio.new_event_loop())
+    return get(policy)
+
+
+def _all_tasks(_: Process, original: Callable[..., Any], loop: Any = None) -> set[Any]:
+    """Return the tasks in an order that those of other loops have not influenced."""
+    return set(sorted(original(loop), key=hash))  # noqa: C414 - insertion order decides collisions
+
+
+def _as_completed(_: Process, original: Callable[..., Any], fs: Any, **options: Any) -> Any:
+    """Start the coroutines in the given order, not in that of their addresses."""
+    if isinstance(fs, Iterable) and not asyncio.isfuture(fs) and current_worker_thread():
+        fs = [asyncio.ensure_future(each) for each in dict.fromkeys(fs)]
+    return original(fs, **options)
+
+
+def _scope(_: Process, create: Callable[..., None], scope: Any, *args: Any, **kwargs: Any) -> None:
+    """Make anyio cancel nested scopes in the order of their creation."""
+    create(scope, *args, **kwargs)
+    if hasattr(scope, "_child_scopes"):
+        scope._child_scopes = OrderedWeakSet()  # noqa: SLF001 - no public way
+
+
+def _send_signal(process: Process, send: Callable[..., None], *arguments: int) -> None:
+    """Pass a signal that a worker sends to itself to the handler of its event loop."""
+    *target, number = arguments
+    for loop in reversed(process.local(_init_loop, list[Loop])):
+        if number in loop.signal_handlers and target in ([], [os.getpid()]):
+            loop.call_soon_threadsafe(*loop.signal_handlers[number])
+            return
+    send(*arguments)
 
 
 def _send(_: Process, send: Callable[..., int], *arguments: Any) -> int:

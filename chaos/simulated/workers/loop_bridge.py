@@ -1,0 +1,61 @@
+"""Lets asyncio code in a worker wait for the simulation, which runs on trio."""
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final, TypeVar
+
+import trio
+
+from chaos.simulated.workers.patches import current_process
+from chaos.simulated.workers.points import Point
+from chaos.simulated.workers.process import Process
+from chaos.simulated.workers.threads import block_on, on_loop
+
+T = TypeVar("T")
+
+NEEDS_ASYNCIO_RUN: Final = (
+    "an async worker runs on trio: to use asyncio, pass a plain function such as "
+    "`lambda: asyncio.run(main())`"
+)
+
+
+def in_trio(function: Callable[[], Awaitable[T]]) -> "asyncio.Future[T]":
+    """Run a trio function in the calling worker's process, and return a future of its event loop.
+
+    Cancelling the future cancels the function. Functions start in the order of these calls, and
+    without the caller's context.
+    """
+    loop, scope, process = asyncio.get_running_loop(), trio.CancelScope(), current_process()
+    assert process is not None, "only the simulation calls this"
+    future: asyncio.Future[T] = loop.create_future()
+
+    async def run() -> None:
+        with scope:
+            try:
+                finish = partial(future.set_result, await function())
+            except Exception as error:  # noqa: BLE001 - raised in the caller
+                finish = partial(future.set_exception, error)
+            if not loop.is_closed():
+                loop.call_soon_threadsafe(lambda: future.done() or finish())
+
+    future.add_done_callback(lambda _: future.cancelled() and on_loop(scope.cancel))
+
+    async def run_oldest() -> None:  # trio shuffles the tasks that start together
+        await queue.popleft()()
+
+    queue = process.local(in_trio, deque[Callable[[], Awaitable[None]]])
+    queue.append(run)
+    on_loop(partial(process.spawn, run_oldest))
+    return future
+
+
+def visit(process: Process, point: Point) -> None:
+    """Visit a fault point in a worker's thread, which stops here if it is paused or killed."""
+
+    async def reach() -> None:
+        if process.reach(point):
+            await trio.lowlevel.checkpoint()
+
+    block_on(process, reach)
