@@ -13,10 +13,9 @@ import os
 import socket
 import ssl
 import sys
-import threading
 import traceback
 from collections.abc import Callable
-from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
@@ -24,11 +23,10 @@ from pathlib import PurePath
 from typing import Any, Final
 
 from chaos.errors import ScenarioError
-from chaos.simulated.workers.escapes import ESCAPES_KEPT, Escape
+from chaos.simulated.workers.escapes import ESCAPES_KEPT, Escape, advice_here
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.points import is_importing, point_here
 from chaos.simulated.workers.process import Process, Simulation
-from chaos.simulated.workers.threads import WorkerThread
 
 THREADS: Final = "threads"
 IS_EXPECTED: Final = ContextVar("is_expected", default=False)
@@ -36,7 +34,7 @@ IS_EXPECTED: Final = ContextVar("is_expected", default=False)
 
 _CONNECTION: Final = "connection to {}", "Use HyperCache's own client or a fake instead"
 _SUBPROCESS: Final = "subprocess {}", "Replace it with a fake or a worker"
-_THREAD: Final = "use of real {}", "Do the work in the worker itself, and wait with time.sleep"
+_THREAD: Final = "use of real {}", "Start them in the worker, with `threading`"
 _TRANSFERS: Final = ("send", "sendall", "sendmsg", "sendfile", "recv", "recv_into", "recvfrom")
 _PROGRAMS: Final[dict[tuple[str, str], Callable[..., Any]]] = {
     ("_posixsubprocess", "fork_exec"): lambda arguments, *_: arguments[0],
@@ -77,15 +75,17 @@ def detect_escapes(patches: Patches) -> None:
     for (module, name), program_of in _PROGRAMS.items():
         if hasattr(sys.modules.get(module), name):
             patches.redirect_builtin(sys.modules[module], name, partial(_spawn, program_of))
-    patches.redirect_builtin(_thread, "start_new_thread", _use_thread)
-    patches.redirect(ThreadPoolExecutor, "submit", _use_thread)
+    for name in vars(_thread).keys() & {"start_new_thread", "start_new", "start_joinable_thread"}:
+        patches.redirect_builtin(_thread, name, _use_thread)
     patches.redirect(ProcessPoolExecutor, "submit", _use_thread)
-    # Simulated threads take turns, so only a real one can wait for a condition or end such a wait.
-    patches.redirect(threading.Condition, "wait", _use_thread)
-    patches.redirect(threading.Condition, "notify", _notify)
 
 
-def _record(process: Process, kind: tuple[str, str], *names: str) -> None:
+def record_real_thread(process: Process) -> None:
+    """Record that a worker has exchanged work with a thread outside the simulation."""
+    record(process, _THREAD, THREADS)
+
+
+def record(process: Process, kind: tuple[str, str], *names: str) -> None:
     """Record the use of a service. An import is ignored, since only the first run does it."""
     simulation, known = process.simulation, process.simulation.known_services
     if process.environment is None or not process.is_alive or known.issuperset(names):
@@ -94,7 +94,7 @@ def _record(process: Process, kind: tuple[str, str], *names: str) -> None:
         return
     if known.isdisjoint(names) and not IS_EXPECTED.get():
         (what, advice), point = kind, point_here("")
-        remedy = f'{advice}, or declare it with world.allow_real("{names[0]}").'
+        remedy = f'{advice_here(advice)}, or declare it with world.allow_real("{names[0]}").'
         simulation.escapes.append(Escape(what.format(names[0]), point.place, point.source, remedy))
     known.update(names)
 
@@ -118,12 +118,12 @@ def _look_up(
     finally:
         name, addresses = _name_of((host, port)), [_name_of(each[-1]) for each in found]
         if host and port and name not in addresses:
-            _record(process, _CONNECTION, name, *addresses)
+            record(process, _CONNECTION, name, *addresses)
 
 
 def _connect(process: Process, connect: Callable[..., Any], end: Any, *arguments: Any) -> Any:
     __tracebackhide__ = True
-    _record(process, _CONNECTION, _name_of(arguments[-1]))
+    record(process, _CONNECTION, _name_of(arguments[-1]))
     return connect(end, *arguments)
 
 
@@ -133,9 +133,9 @@ def _transfer(
     __tracebackhide__ = True
     with suppress(OSError):  # it is not connected
         if peer := end.getpeername():
-            _record(process, _CONNECTION, _name_of(peer))
+            record(process, _CONNECTION, _name_of(peer))
         elif not _is_ours():  # a socket pair, which is how event loops are woken
-            _record(process, _THREAD, THREADS)
+            record_real_thread(process)
     return transfer(end, *args, **kwargs)
 
 
@@ -143,29 +143,20 @@ def _spawn(
     program_of: Callable[..., Any], process: Process, spawn: Any, *args: Any, **kwargs: Any
 ) -> Any:
     __tracebackhide__ = True
-    _record(process, _SUBPROCESS, PurePath(os.fsdecode(program_of(*args))).name)
+    record(process, _SUBPROCESS, PurePath(os.fsdecode(program_of(*args))).name)
     return spawn(*args, **kwargs)
 
 
 def _use_thread(process: Process, use: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     __tracebackhide__ = True
     if not _is_ours():
-        _record(process, _THREAD, THREADS)
+        record_real_thread(process)
     return use(*args, **kwargs)
-
-
-def _notify(process: Process, notify: Callable[..., None], condition: Any, n: int = 1) -> None:
-    if condition._waiters and not _is_ours():  # noqa: SLF001 - no public way to tell
-        _record(process, _THREAD, THREADS)
-    notify(condition, n)
 
 
 def _is_ours() -> bool:
     """Whether the simulation or trio's loop has called the standard library, and not a worker."""
     for frame, _ in traceback.walk_stack(sys._getframe()):  # noqa: SLF001 - documented
-        is_start = frame.f_code.co_qualname == "Thread.start"
-        if is_start and isinstance(frame.f_locals["self"], WorkerThread):
-            return True  # even through a wrapper, such as that of pytest-check or Sentry
         module = frame.f_globals.get("__name__", "")
         is_hook = module in {__name__, Patches.__module__}
         if not is_hook and module.partition(".")[0] not in sys.stdlib_module_names:

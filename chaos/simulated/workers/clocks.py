@@ -25,6 +25,7 @@ from chaos.simulated.workers.in_place import replace_builtin, replace_in_class
 from chaos.simulated.workers.patches import Patches, current_process, is_application
 from chaos.simulated.workers.points import IN_SLEEP, is_users, point_here
 from chaos.simulated.workers.threads import wait_at
+from chaos.simulated.workers.waits import can_wait
 
 NS_PER_S: Final = 10**9
 UPTIME_S: Final = 100_000.0
@@ -32,15 +33,10 @@ UPTIME_S: Final = 100_000.0
 FREE_READS: Final = 10_000
 READ_S: Final = 1e-5
 """What each further read at one instant takes outside workers, so that a busy wait ends."""
-REAL_TIME_USERS: Final = {
-    "_pytest",
-    "loguru",
-    "multiprocessing",
-    "queue",
-    "subprocess",
-    "threading",
-}
+REAL_TIME_USERS: Final = {"_pytest", "loguru", "multiprocessing", "subprocess"}
 """Packages that always get the real time, because they time real waits or the nodes' log."""
+WAITERS: Final = {"queue", "threading"}
+"""Packages that get the real time unless their waits are simulated."""
 _CLASSES: Final = (dt.datetime, dt.date)
 
 
@@ -184,7 +180,8 @@ def _clock_of(caller: FrameType | None) -> _Clock | None:
     clock = next(iter(_active), None)
     if clock is None or caller is None:
         return None
-    if caller.f_globals.get("__name__", "").partition(".")[0] in REAL_TIME_USERS:
+    package = caller.f_globals.get("__name__", "").partition(".")[0]
+    if package in REAL_TIME_USERS or (package in WAITERS and not can_wait()):
         return None
     if current_process() is not None:
         return clock

@@ -1,7 +1,237 @@
-"""Runs the threads of workers."""
+"""Runs the threads and thread pools of workers.
 
-from chaos.simulated.workers.patches import Patches
+An application's `Thread` really starts, so its name, ident and thread locals are its own, but it
+takes turns like any `WorkerThread`. As after a fork, a worker sees no threads of other workers,
+and gets an empty copy of each pool.
+"""
+
+import copy
+import itertools
+import logging
+import math
+import queue
+import sys
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextvars import Context
+from functools import partial
+from typing import Any, Final
+
+import trio
+
+from chaos.errors import NotPossible
+from chaos.simulated.workers.boundary import record_real_thread
+from chaos.simulated.workers.locks import simulate_locks
+from chaos.simulated.workers.patches import Patches, current_process
+from chaos.simulated.workers.points import is_importing
+from chaos.simulated.workers.process import Process
+from chaos.simulated.workers.threads import (
+    RunOver,
+    WorkerThread,
+    current_worker_thread,
+    on_loop,
+    unsimulated,
+)
+from chaos.simulated.workers.waits import wait_until, wake
+
+THREADS_MAX: Final = 1000
+"""The limit for the living threads of one worker."""
+_NUMBER: Final = "_chaos_number"
+
+
+class _ProcessState:
+    """The threading state of one process.
+
+    Attributes:
+        pools: its copy of each pool. A pool outlives garbage collection, whose timing could vary.
+        errors: the uncaught exceptions of its threads that no hook has handled.
+    """
+
+    def __init__(self) -> None:
+        self.pools: Final[dict[ThreadPoolExecutor, ThreadPoolExecutor]] = {}
+        self.errors: Final[dict[object, BaseException]] = {}
+        self.is_exiting = False
+
+
+_started: Final[dict[int, WorkerThread]] = {}
+"""The application's threads that have not ended, by the id of their `real`."""
 
 
 def simulate_threading(patches: Patches) -> None:
     """Redirect threads and their locks."""
+    simulate_locks(patches)
+    patches.callback(_started.clear)
+    table: list[tuple[object, str, Callable[..., Any]]] = [
+        (threading.Thread, "start", _start),
+        (threading.Thread, "join", _join),
+        (threading.Thread, "is_alive", _is_alive),
+        (threading, "enumerate", _enumerate),
+        (threading, "active_count", lambda *_: len(threading.enumerate())),
+        (threading, "excepthook", _excepthook),
+        (threading, "_counter", partial(_count, "threads", 1)),
+        (ThreadPoolExecutor, "_counter", partial(_count, "pools", 0)),
+        (ThreadPoolExecutor, "submit", _use_pool),
+        (ThreadPoolExecutor, "shutdown", _use_pool),
+    ]
+    for owner, name, simulated in table:
+        patches.redirect(owner, name, simulated)
+    for kind in (threading.Thread, Future):  # sets of them must have the same order in a replay
+        patches.redirect(kind, "__init__", _number)
+        patches.set(kind, "__hash__", lambda each: vars(each).get(_NUMBER, object.__hash__(each)))
+    logger = logging.getLogger("concurrent.futures")
+    logger.addFilter(_is_not_unwinding)
+    patches.callback(logger.removeFilter, _is_not_unwinding)
+
+
+async def join_threads(process: Process) -> None:
+    """Do what Python does at exit: finish the work of pools, and wait for non-daemon threads."""
+
+    def pending() -> list[WorkerThread]:
+        pooled = {thread for pool in state.pools.values() for thread in pool._threads}  # noqa: SLF001
+        own = [each for each in process.threads if each.real is not each]
+        return [each for each in own if not each.real.daemon or each.real in pooled]
+
+    def finish() -> None:
+        state.is_exiting = True
+        for pool in [*state.pools.values()]:
+            pool.shutdown(wait=False)
+        while threads := pending():
+            _wait_for(process, threads[0], math.inf)
+
+    state = _state(process)
+    if pending():
+        process.main = WorkerThread(process, finish, Context())
+        await process.main.serve()
+
+
+def _state(process: Process) -> _ProcessState:
+    return process.local(_ProcessState, _ProcessState)
+
+
+def _count(what: str, first: int, process: Process, count: Callable[[], int]) -> int:
+    if process.environment is None:
+        return count()
+    return next(process.local((_count, what), partial(itertools.count, first)))
+
+
+def _number(process: Process, create: Any, new: object, /, *args: Any, **kwargs: Any) -> None:
+    if process.environment is not None:
+        vars(new).setdefault(_NUMBER, _count("hashes", 1, process, int))
+    create(new, *args, **kwargs)
+
+
+def _start(process: Process, start: Callable[..., None], real: threading.Thread) -> None:
+    __tracebackhide__ = True
+    if process.environment is None:  # the scenario or a node
+        return start(real)
+    if real.ident is not None:
+        raise RuntimeError("threads can only be started once")
+    if not process.is_alive:
+        raise RunOver
+    if why := _why_not(process, real):
+        raise process.simulation.refuse(NotPossible(f"a simulated worker cannot {why}"))
+    thread = WorkerThread(process, partial(_run, process, real, real.run), Context())
+    _started[id(real)], thread.real = thread, real
+    thread.launch()
+    on_loop(partial(process.spawn, partial(_serve, thread)))
+    if current_worker_thread() is not None:
+        on_loop(trio.lowlevel.checkpoint)  # the seed decides which of the two continues first
+    return None
+
+
+def _why_not(process: Process, thread: threading.Thread) -> str:
+    modules = type(thread).__module__, getattr(vars(thread).get("_target"), "__module__", "")
+    if any(
+        str(each).startswith(("multiprocessing.", "concurrent.futures.process")) for each in modules
+    ):
+        return "use multiprocessing: use several workers, or a ThreadPoolExecutor"
+    if is_importing():
+        return "start a thread while it imports a module, which only the first seed would do"
+    if len(process.threads) >= THREADS_MAX:
+        return f"have more than {THREADS_MAX:,} threads"
+    return ""
+
+
+def _run(process: Process, real: threading.Thread, run: Callable[[], None]) -> None:
+    """Fail the run after an uncaught exception, unless a hook set during the run handles it."""
+    __tracebackhide__ = True
+    try:
+        run()
+    except (RunOver, SystemExit):
+        pass
+    except BaseException as error:
+        threading.excepthook(threading.ExceptHookArgs([*sys.exc_info(), real]))
+        if _state(process).errors.pop(real, None) or isinstance(error, AssertionError):
+            raise
+
+
+def _excepthook(process: Process, hook: Callable[[Any], object], arguments: Any) -> None:
+    if current_worker_thread() is None:
+        hook(arguments)
+    else:
+        _state(process).errors[arguments.thread] = arguments.exc_value
+
+
+async def _serve(thread: WorkerThread) -> None:
+    __tracebackhide__ = True
+    try:
+        await thread.serve()
+    except BaseException as error:
+        await trio.lowlevel.checkpoint_if_cancelled()  # errors while unwinding do not count
+        error.add_note(f"raised in {thread.describe()}")
+        raise
+    del _started[id(thread.real)]
+    wake(thread)
+
+
+def _is_alive(process: Process, is_alive: Callable[..., bool], real: threading.Thread) -> bool:
+    if (thread := _started.get(id(real))) is None:
+        return unsimulated(is_alive, real)
+    is_visible = thread.process is process or process.environment is None
+    return is_visible and thread.process.is_alive and not thread.has_ended
+
+
+def _join(process: Process, join: Any, real: threading.Thread, timeout: Any = None) -> None:
+    __tracebackhide__ = True
+    thread = real if isinstance(real, WorkerThread) else _started.get(id(real))
+    if thread is None or real is threading.current_thread():
+        if thread is None and real.is_alive():
+            record_real_thread(process)
+        unsimulated(join, real, timeout)
+    elif real.is_alive():
+        _wait_for(process, thread, math.inf if timeout is None else max(timeout, 0))
+
+
+def _wait_for(process: Process, thread: WorkerThread, timeout_s: float) -> None:
+    __tracebackhide__ = True
+    wait_until(process, thread, lambda: thread.has_ended, timeout_s, lambda: thread)
+
+
+def _enumerate(process: Process, list_all: Callable[[], list[Any]]) -> list[threading.Thread]:
+    if process.environment is None:
+        return list_all()
+    return [each.real for each in process.threads if each.real is not each or each is process.main]
+
+
+def _use_pool(process: Process, use: Any, pool: Any, /, *args: Any, **kwargs: Any) -> Any:
+    __tracebackhide__ = True
+    state = _state(process)
+    if process.environment is None or pool in state.pools.values():
+        return use(pool, *args, **kwargs)
+    if current_worker_thread() is None and pool._threads:  # noqa: SLF001 - it has real threads
+        record_real_thread(process)  # trio code may block on the result, which needs them
+        return unsimulated(partial(use, pool, *args, **kwargs))
+    if pool not in state.pools:
+        own = state.pools[pool] = copy.copy(pool)
+        vars(own).update(
+            _work_queue=queue.SimpleQueue(), _idle_semaphore=threading.Semaphore(0), _threads=set()
+        )
+        vars(own)["_shutdown"] |= state.is_exiting
+    return use(state.pools[pool], *args, **kwargs)
+
+
+def _is_not_unwinding(_record: logging.LogRecord) -> bool:
+    """Keep a pool's thread from logging `RunOver` as a critical error."""
+    process = current_process()
+    return process is None or process.is_alive

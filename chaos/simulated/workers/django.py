@@ -9,7 +9,6 @@ import sqlite3
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from threading import current_thread
 from typing import Any, Final
 
 import attrs
@@ -26,7 +25,7 @@ from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import BEFORE_QUERY, is_importing, point_here
 from chaos.simulated.workers.postgres import Session
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.threads import STEP_S, WorkerThread, back_off, wait_at
+from chaos.simulated.workers.threads import STEP_S, back_off, current_worker_thread, wait_at
 
 LOCK_WAIT_S: Final = 150.0
 """Virtual seconds for which a query waits for a lock of SQLite while no worker is paused."""
@@ -72,8 +71,8 @@ def _connect_in_process(
 
 
 def _connected(connection: Any, **_: object) -> None:
-    thread, raw = current_thread(), connection.connection
-    if not isinstance(thread, WorkerThread):
+    thread, raw = current_worker_thread(), connection.connection
+    if thread is None:
         return
     process = thread.process
     process.at_exit.callback(_disconnect, raw)

@@ -85,7 +85,8 @@ class Patches(ExitStack):
         if isinstance(original, property):
             self.set(owner, name, property(redirected))
         else:
-            self.set(owner, name, method if isinstance(owner, type) else redirected)
+            binds = isinstance(owner, type) and hasattr(original, "__get__")
+            self.set(owner, name, method if binds else redirected)
 
     def redirect_builtin(self, owner: object, name: str, simulated: Callable[..., Any]) -> None:
         """Like `redirect` for a C function, including the references that were stored earlier."""
@@ -116,7 +117,6 @@ def simulate_runtime(patches: Patches, scenario: Process) -> None:
         (trio.from_thread, "run", _run_on_loop),
         (trio.from_thread, "run_sync", _call_on_loop),
         (trio.from_thread, "check_cancelled", _check_cancelled),
-        (threading.Thread, "start", _start_thread),
         (trio, "run", partial(_refuse, "call trio.run: make the async function the worker")),
     ]
     replacements = {}
@@ -144,14 +144,6 @@ def _refuse(
     if is_application():
         raise process.simulation.refuse(NotPossible(f"a simulated worker cannot {what}"))
     return original(*args, **kwargs)
-
-
-def _start_thread(process: Process, start: Callable[..., None], thread: threading.Thread) -> None:
-    __tracebackhide__ = True
-    if process.environment is None:  # the scenario
-        start(thread)
-    else:
-        _refuse("start threads: use several workers", process, start, thread)
 
 
 class _TrioThread(WorkerThread):
@@ -205,7 +197,7 @@ def _run_on_loop(
     _: Process, original: Callable[..., Any], function: Any, *arguments: Any, **options: Any
 ) -> Any:
     """Simulate `trio.from_thread.run`, which is cancelled with the task that waits."""
-    thread = threading.current_thread()
+    thread = current_worker_thread()
     if not isinstance(thread, _TrioThread):
         return original(function, *arguments, **options)
 
@@ -224,14 +216,14 @@ def _call_on_loop(
     _: Process, original: Callable[..., Any], function: Any, *arguments: Any, **options: Any
 ) -> Any:
     """Simulate `trio.from_thread.run_sync`."""
-    thread = threading.current_thread()
+    thread = current_worker_thread()
     if not isinstance(thread, _TrioThread):
         return original(function, *arguments, **options)
     return thread.ask(partial(outcome.capture, function, *arguments)).unwrap()
 
 
 def _check_cancelled(_: Process, original: Callable[[], None]) -> None:
-    thread = threading.current_thread()
+    thread = current_worker_thread()
     if not isinstance(thread, _TrioThread):
         original()
     elif thread.cancelled is not None:

@@ -20,7 +20,7 @@ from django.db import OperationalError
 
 from chaos.errors import NotPossible
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.threads import WorkerThread, back_off, on_loop, wait_at
+from chaos.simulated.workers.threads import back_off, unsimulated, wait_at
 from cluster.core.values import MS_PER_S
 
 LOCK_TIMEOUT: Final = "55P03"
@@ -123,7 +123,7 @@ class Session:
         """Make attempts until another connection has seen who blocks them."""
         __tracebackhide__ = True
         probe = _Probe(self._connection, self._pid)
-        on_loop(probe.start)
+        unsimulated(probe.start)
         try:
             for _ in range(PROBES_MAX):
                 with suppress(_Blocked):
@@ -133,7 +133,7 @@ class Session:
                     raise _Blocked
         finally:
             probe.is_wanted = False
-            probe.join()
+            unsimulated(probe.join)
         error = NotPossible("PostgreSQL does not say who blocks a worker: connect without a pooler")
         raise self._process.simulation.refuse(error)
 
@@ -166,8 +166,6 @@ class _Blocked(Exception):
 
 class _Probe(threading.Thread):
     """Watches from another connection who blocks a server process."""
-
-    start = WorkerThread.start  # the original, since workers may not start threads
 
     def __init__(self, connection: Any, pid: int) -> None:
         super().__init__(name="chaos lock probe", daemon=True)

@@ -82,6 +82,8 @@ class Process:
 
     Attributes:
         at_exit: releases the resources that the operating system would release.
+        threads: the `WorkerThread`s that have been started and have not ended.
+        main: the thread that runs the worker's function, and later waits for the other threads.
         last_stacks: where its threads were waiting when the run ended.
     """
 
@@ -95,6 +97,8 @@ class Process:
         self.entropy: Final = random_stream(seed, "urandom").randbytes
         self.random_state = random_stream(seed, "random").getstate()
         self.at_exit: Final = ExitStack()
+        self.threads: Final[list[Any]] = []
+        self.main: Any = None
         self.last_stacks: Final[list[str]] = []
         self.is_alive = True
         self.is_stopped = False

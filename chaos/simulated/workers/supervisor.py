@@ -16,7 +16,7 @@ from chaos.simulated.cluster import WALL_START_MS
 from chaos.simulated.workers.boundary import detect_escapes
 from chaos.simulated.workers.clients import simulate_clients
 from chaos.simulated.workers.clocks import simulate_clock
-from chaos.simulated.workers.concurrency import simulate_threading
+from chaos.simulated.workers.concurrency import join_threads, simulate_threading
 from chaos.simulated.workers.event_loops import simulate_asyncio
 from chaos.simulated.workers.patches import Patches, simulate_runtime
 from chaos.simulated.workers.process import Gates, Process, Simulation
@@ -83,7 +83,9 @@ class SimulatedWorker(Worker):
     async def _live(self, process: Process) -> None:
         __tracebackhide__ = True
         try:
-            self._result = await self._call(process)
+            result = await self._call(process)
+            await join_threads(process)
+            self._result = result
         except Hung:
             raise
         except BaseException as error:

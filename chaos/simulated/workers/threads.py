@@ -8,7 +8,9 @@ time, and then passes control back. Unlike greenlets, threads keep `threading.lo
 such as Django's database connections.
 """
 
+import _thread
 import inspect
+import os
 import sys
 import threading
 import traceback
@@ -17,7 +19,7 @@ from contextlib import suppress
 from contextvars import Context
 from functools import partial
 from queue import Empty, SimpleQueue
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import outcome
 import trio
@@ -27,6 +29,8 @@ from chaos.simulated.workers.points import Point, format_stack, is_importing
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.watchdog import TICK_S, Hung, WorkerHung, interrupt
 
+T = TypeVar("T")
+
 STEP_S: Final = 0.001
 """The shortest sleep, so that virtual time advances in a polling loop."""
 RETRY_S_MAX: Final = 0.25
@@ -35,40 +39,97 @@ UNWIND_ATTEMPTS: Final = 1000
 ABANDON_S: Final = 0.25
 """Real seconds to wait for an interrupted thread, which may be blocked for good."""
 
+_get: Final = SimpleQueue.get  # the originals, which `locks` replaces
+_put: Final = SimpleQueue.put
+_release_save: Final = vars(_thread.RLock)["_release_save"]
+_acquire_restore: Final = vars(_thread.RLock)["_acquire_restore"]
+_running: Final[dict[int, "WorkerThread"]] = {}
+if hasattr(os, "register_at_fork"):  # a child process has no event loop that could serve them
+    os.register_at_fork(after_in_child=_running.clear)
+
 
 class RunOver(BaseException):
     """Unwinds the threads that remain after a run."""
 
 
 class WorkerThread(threading.Thread):
-    """A thread of a simulated process."""
+    """A thread of a simulated process.
 
-    start = threading.Thread.start  # the original, since workers may not start other threads
+    Attributes:
+        real: the thread that runs the function: this one, or an unstarted one of the application.
+        rlocks: those that it holds. They are really held only while it runs; see `locks`.
+        deferred: what its task calls when the thread next passes control.
+    """
+
+    start = threading.Thread.start  # the originals, which are not simulated
+    join = threading.Thread.join
 
     def __init__(self, process: Process, function: Callable[[], Any], context: Context) -> None:
-        super().__init__(name=process.name, daemon=True)
+        super().__init__(name=process.name, daemon=False)
         self.process: Final = process
+        self.real: threading.Thread = self
+        self.rlocks: Final[list[Any]] = []
+        self.deferred: Final[list[Callable[[], object]]] = []
+        self.has_ended = False
         self._function: Final = partial(context.run, function)
         self._requests: Final = SimpleQueue[Callable[[], Any] | None]()
         self._replies: Final[SimpleQueue[outcome.Outcome[Any]]] = SimpleQueue()
         self._result: outcome.Outcome[Any] = outcome.Value(None)
 
+    def launch(self) -> None:
+        """Start the real thread, which waits for `serve`."""
+        real, is_daemon = self.real, self.real.daemon
+        own_run = vars(real).get("run")
+
+        def enter() -> None:
+            reply = _get(self._replies)
+            vars(real).pop("run")
+            vars(real).update({"run": own_run} if own_run else {})
+            _running[threading.get_ident()] = self
+            try:
+                if isinstance(reply, outcome.Value):
+                    self.run()
+            finally:
+                del _running[threading.get_ident()]
+                self.has_ended = True
+                self._release_rlocks()
+                _put(self._requests, None)
+
+        # A daemon at first, or a thread that stays blocked would keep the interpreter from exiting.
+        vars(real).update(run=enter, _daemonic=True)
+        unsimulated(WorkerThread.start, real)
+        vars(real).update(_daemonic=is_daemon)
+        self.process.threads.append(self)
+        self.process.main = self.process.main or self
+
     def run(self) -> None:
         """Call the function; this is the body of the thread."""
         self._result = outcome.capture(self._function)
-        self._requests.put(None)
 
     def ask(self, request: Callable[[], Any]) -> Any:
         """From this thread, have its task call a function and await the result if necessary."""
         __tracebackhide__ = True
-        self._requests.put(request)
-        return self._replies.get().unwrap()
+        states = self._release_rlocks()
+        _put(self._requests, request)
+        reply = _get(self._replies)
+        for lock, state in states:
+            _acquire_restore(lock, state)
+        return reply.unwrap()
+
+    def _release_rlocks(self) -> list[tuple[Any, Any]]:
+        return [(lock, _release_save(lock)) for lock in self.rlocks if lock._is_owned()]  # noqa: SLF001 - as in `Condition`
 
     async def serve(self) -> Any:
-        """Start the thread, serve its requests, and return the function's result."""
+        """Run the thread, serve its requests, and return the function's result."""
         __tracebackhide__ = True
-        await trio.lowlevel.checkpoint_if_cancelled()
-        self.start()
+        if self.real.ident is None:
+            self.launch()
+        try:
+            await trio.lowlevel.checkpoint_if_cancelled()
+        except BaseException:
+            self._unwind()
+            raise
+        _put(self._replies, outcome.Value(None))
         while (request := self._next_request()) is not None:
             try:
                 reply = await _answer(request)
@@ -76,55 +137,71 @@ class WorkerThread(threading.Thread):
             except BaseException:
                 self._unwind()
                 raise
-            self._replies.put(reply)
-        self.join()
+            _put(self._replies, reply)
         return self._result.unwrap()
 
     def _next_request(self) -> Callable[[], Any] | None:
         try:
-            return self._poll()
+            request = self._poll()
         except Hung:
-            error = WorkerHung(self.name, self._stack())
+            error = WorkerHung(self.describe(), self.stack())
             self._abandon()
             raise error from None
         except BaseException:  # Ctrl-C or another signal
             self._abandon()
             raise
+        if request is None:
+            self.process.threads.remove(self)
+            unsimulated(WorkerThread.join, self.real)
+        while self.deferred:
+            self.deferred.pop(0)()
+        return request
 
     def _abandon(self) -> None:
         """End a thread that is running, or blocked in something real, without serving it again."""
         for _ in range(UNWIND_ATTEMPTS):
-            self._replies.put(outcome.Error(RunOver()))
-        interrupt(self, RunOver)
-        self.join(ABANDON_S)
+            _put(self._replies, outcome.Error(RunOver()))
+        interrupt(self.real, RunOver)
+        unsimulated(WorkerThread.join, self.real, ABANDON_S)
 
     def _poll(self) -> Callable[[], Any] | None:
         """Wait in slices, between which the watchdog's exception can arrive."""
         while True:
             with suppress(Empty):
-                return self._requests.get(timeout=TICK_S)
+                return _get(self._requests, timeout=TICK_S)
 
     def _unwind(self) -> None:
-        self.process.last_stacks.append(self._stack())
+        if stack := self.stack():
+            title = "" if self.real is self else f"  in thread {self.real.name}:\n"
+            self.process.last_stacks.append(title + stack)
         for _ in range(UNWIND_ATTEMPTS):
-            self._replies.put(outcome.Error(RunOver()))
+            _put(self._replies, outcome.Error(RunOver()))
             if self._next_request() is None:
-                self.join()
                 return
 
-    def _stack(self) -> str:
-        frame = sys._current_frames()[self.ident or 0]  # noqa: SLF001 - documented
+    def describe(self) -> str:
+        """Name the worker, and the thread if the application has started it."""
+        return self.name if self.real is self else f"thread {self.real.name} of {self.name}"
+
+    def stack(self) -> str:
+        """Format the application's part of the thread's stack."""
+        frame = sys._current_frames()[self.real.ident or 0]  # noqa: SLF001 - documented
         return format_stack(reversed(list(traceback.walk_stack(frame))))
 
 
 def current_worker_thread() -> WorkerThread | None:
-    """Return the calling thread if it is simulated.
+    """Return the calling thread if it is simulated. `threading.current_thread` is its `real`."""
+    return _running.get(threading.get_ident())
 
-    `threading.current_thread` would register a dummy for a thread that is still starting, and call
-    our replacements recursively while it does.
-    """
-    thread = vars(threading)["_active"].get(threading.get_ident())
-    return thread if isinstance(thread, WorkerThread) else None
+
+def unsimulated(function: Callable[..., T], *arguments: Any) -> T:
+    """Call a function as if outside any worker, so that its locks and waits are real."""
+    thread = _running.pop(threading.get_ident(), None)
+    try:
+        return Context().run(function, *arguments)
+    finally:
+        if thread is not None:
+            _running[threading.get_ident()] = thread
 
 
 async def _answer(request: Callable[[], Any]) -> "outcome.Outcome[Any]":
@@ -137,8 +214,8 @@ async def _answer(request: Callable[[], Any]) -> "outcome.Outcome[Any]":
 
 def on_loop(function: Callable[[], Any]) -> Any:
     """Call a synchronous function in the event loop's thread."""
-    thread = threading.current_thread()
-    return thread.ask(function) if isinstance(thread, WorkerThread) else function()
+    thread = current_worker_thread()
+    return function() if thread is None else thread.ask(function)
 
 
 def block_on(process: Process, function: Callable[[], Any]) -> Any:
@@ -148,8 +225,7 @@ def block_on(process: Process, function: Callable[[], Any]) -> Any:
         NotPossible: the caller is async code, or holds an import lock that other workers may need.
     """
     __tracebackhide__ = True
-    thread = threading.current_thread()
-    if not isinstance(thread, WorkerThread):
+    if (thread := current_worker_thread()) is None:
         why = "an async worker cannot block: await the trio equivalent, or use trio.to_thread"
     elif is_importing():
         why = "a worker cannot sleep or use the cache while it imports a module"

@@ -23,8 +23,8 @@ class WorkerHung(AssertionError):
     def __init__(self, name: str, stack: str) -> None:
         super().__init__(
             f"{name} hangs: it has not slept or used the cache for {HANG_S:g} real seconds. "
-            "Workers run one at a time, so they cannot wait for each other in a busy loop, a "
-            f"threading lock, a queue or another real resource. Its stack:\n{stack}"
+            "Workers and their threads run one at a time, so they cannot wait for each other in a "
+            f"busy loop, or on a socket, a pipe or another real resource. Its stack:\n{stack}"
         )
 
 

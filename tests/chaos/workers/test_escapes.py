@@ -132,12 +132,12 @@ def test_a_subprocess_is_reported(work, name):
     check(work, f"subprocess {name}", name)
 
 
-def test_work_for_an_existing_pool_is_reported(stack):
+def test_work_of_trio_code_for_an_existing_pool_is_reported(stack):
     pool = stack.enter_context(ThreadPoolExecutor(1))
     pool.submit(int).result()
 
-    def work():
-        pool.submit(int)
+    async def work():
+        pool.submit(time.sleep, 0.01).result()
 
     check(work, "use of real threads", "threads")
 
@@ -163,7 +163,7 @@ def test_work_for_another_event_loop_and_a_real_wait_are_reported(stack):
     def work():
         loop.call_soon_threadsafe(int)
 
-    def waits():
+    async def waits():
         threading.Event().wait(0.001)
 
     check(work, "use of real threads", "threads")

@@ -1,14 +1,14 @@
 """Simulated workers behave like processes, and follow the seed."""
 
-import asyncio
 import dataclasses
+import multiprocessing
 import os
 import random
 import secrets
 import threading
 import time
 import uuid
-from contextlib import closing, suppress
+from contextlib import suppress
 from time import monotonic, sleep
 
 import pytest
@@ -220,14 +220,11 @@ async def sleeps_without_await():
     time.sleep(1)  # noqa: ASYNC251 - the mistake
 
 
-def runs_asyncio():
-    with closing(asyncio.new_event_loop()) as loop:
-        loop.run_forever()
+def uses_multiprocessing():
+    multiprocessing.Queue().put(1)
 
 
-@pytest.mark.parametrize(
-    "work", [lambda: threading.Thread().start(), sleeps_without_await, runs_asyncio, None]
-)
+@pytest.mark.parametrize("work", [uses_multiprocessing, sleeps_without_await, None])
 def test_what_cannot_be_simulated_is_refused(work):
     async def scenario(world):
         await world.run_worker(work)
@@ -239,7 +236,7 @@ def test_what_cannot_be_simulated_is_refused(work):
 
 async def swallows_a_refusal(world):
     with suppress(NotPossible):
-        await world.run_worker(lambda: threading.Thread().start())
+        await world.run_worker(sleeps_without_await)
 
 
 async def swallows_a_call_outside_workers(world):
@@ -273,7 +270,7 @@ async def spins_in_trio(lock):
 
 def blocks(lock):
     with lock:
-        time.sleep(1)
+        lock.acquire()
 
 
 def polls(_):
