@@ -7,9 +7,10 @@ from chaos.runner.scenario import Scenario
 from chaos.search.trials import SeedTrial, play_trial
 
 
-def player(scenario, *, nodes=1, horizon_s=3600, **arguments):
+def player(scenario, *, nodes=1, horizon_s=3600, redis=False, **arguments):
     """Return a function that runs a trial and returns its result."""
-    whole = Scenario("test", partial(scenario, **arguments), inspect.getfile(scenario), nodes)
+    play, path = partial(scenario, **arguments), inspect.getfile(scenario)
+    whole = Scenario("test", play, path, nodes, redis=redis)
     return lambda trial: play_trial(whole, trial, flows=False, horizon_s=horizon_s)[0]
 
 
