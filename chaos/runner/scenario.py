@@ -479,7 +479,10 @@ def judged(error: BaseException, path: str) -> tuple[Verdict, str]:
     if isinstance(error, ScenarioError) or isinstance(owner, World):
         return Verdict.USAGE, text
     if isinstance(error, WrongContext) or NOT_TRIO.search(text):
-        hint = "a scenario runs on trio: run blocking and asyncio code with world.run_worker"
+        hint = (
+            "a scenario and its async workers run on trio: run blocking code with world.run_worker"
+            "(function), and asyncio with world.run_worker(lambda: asyncio.run(main()))"
+        )
         return Verdict.USAGE, f"{text}\n{hint}"
     scenario_traceback = _traceback_of(error) if path else ""
     if scenario_traceback:

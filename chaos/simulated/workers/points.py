@@ -11,6 +11,8 @@ from typing import Final
 
 import attrs
 
+from chaos.simulated.workers.origins import logical_stack
+
 BEFORE_REQUEST: Final = "before a cache request"
 AFTER_REQUEST: Final = "after a cache request"
 BEFORE_QUERY: Final = "before a database query"
@@ -85,7 +87,7 @@ def format_stack(frames: Iterable[tuple[FrameType, int]]) -> str:
 
 def point_here(moment: str) -> Point:
     """Describe the caller's place in the application."""
-    return point_in(moment, traceback.walk_stack(sys._getframe()))  # noqa: SLF001 - documented
+    return point_in(moment, logical_stack())
 
 
 def point_in(moment: str, stack: Iterable[tuple[FrameType, int]]) -> Point:

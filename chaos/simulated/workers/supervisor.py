@@ -21,6 +21,7 @@ from chaos.simulated.workers.event_loops import simulate_asyncio
 from chaos.simulated.workers.patches import Patches, simulate_runtime
 from chaos.simulated.workers.process import Gates, Process, Simulation
 from chaos.simulated.workers.redis.server import RedisServer
+from chaos.simulated.workers.signals import simulate_signals
 from chaos.simulated.workers.threads import WorkerThread
 from chaos.simulated.workers.watchdog import Hung, Watchdog
 from chaos.world import Worker
@@ -139,6 +140,7 @@ class WorkerSupervisor:
             simulate_clock(self.patches, self.simulation.world.now_s)
             simulate_threading(self.patches)
             simulate_asyncio(self.patches)
+            simulate_signals(self.patches)
             simulate_clients(self.patches)
             detect_escapes(self.patches)
         if "django.conf" in sys.modules and not self._has_django:

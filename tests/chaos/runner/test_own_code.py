@@ -83,9 +83,9 @@ def test_a_failure_names_the_place_in_the_application_and_the_call(run, written)
 
 
 @pytest.mark.slow
-def test_code_for_asyncio_is_pointed_to_the_fixture(run):
+def test_code_for_asyncio_is_pointed_to_a_worker(run):
     code, out = run("import asyncio", "await asyncio.sleep(1)")
-    assert (code, "hypercache_cluster" in out) == (EXIT_USAGE, True)
+    assert (code, "asyncio.run(main())" in out) == (EXIT_USAGE, True)
 
 
 @pytest.mark.slow

@@ -14,6 +14,7 @@ import pytest
 import redis
 import redis.asyncio
 import rq
+import rq.command
 from django.conf import settings
 from django.core.cache import cache, caches
 from django.http import HttpResponse
@@ -199,13 +200,12 @@ async def test_package_flask(world):
     def visit():
         return [site.test_client().get(url) for url in ("/limited", "/cached", "/limited")]
 
-    first = await world.run_worker(lambda: site.test_client().get("/cached").text)
     async with world.random_faults():
         visits = await world.run_workers(visit)
     assert sum(page.text == "ok" for visit in visits for page in visit) <= 2
-    assert await world.run_worker(lambda: site.test_client().get("/cached").text) != ""
-    assert [page.status_code for page in await world.run_worker(visit) * 2][-1] == 429
-    assert len(first) == 16
+    before, after = await world.run_worker(visit), await world.run_worker(visit)
+    assert [page.status_code for page in after] == [429, 200, 429]
+    assert after[1].text == before[1].text
 
 
 def ship(order):
@@ -228,3 +228,16 @@ async def test_package_rq(world):
     results = await world.run_worker(lambda: {job.return_value() for job in jobs} - {None})
     assert results <= set(map(int, await world.run_worker(store.smembers, "shipped")))
     assert await world.run_worker(len, queue) == 0
+
+
+@chaos.test(redis=True, seeds=1)
+async def test_package_rq_timeout_and_shutdown(world):
+    queue = rq.Queue(connection=store)
+    worker = world.start_worker(lambda: rq.SimpleWorker([queue], "ada", connection=store).work())
+    job = await world.run_worker(lambda: queue.enqueue(time.sleep, 100, job_timeout=3))
+    async with world.random_faults("pause"):
+        await world.sleep(5)
+    await world.sleep(5)
+    assert "JobTimeoutException" in (await world.run_worker(job.latest_result)).exc_string
+    await world.run_worker(rq.command.send_shutdown_command, store, "ada")
+    await worker.wait()

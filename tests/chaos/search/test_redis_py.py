@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import inspect
+import os
 import socket
 import sys
 import time
@@ -118,7 +119,9 @@ def test_commands_are_described_with_their_ttls():
         (b"n", "1", 30), (b"", "[1, 1]", None), (b"b", "OK", 7), (b"a", "1", 0),
     ]  # fmt: skip
     assert ended[0].call == "SET a 'two words' NX PX 1500"
-    assert {each.place.partition(":")[0] for each in ended} == {"tests/chaos/search/test_redis_py.py"}
+    assert {each.place.partition(":")[0] for each in ended} == {
+        "tests/chaos/search/test_redis_py.py"
+    }
     assert (result.tally.calls, len(result.points)) == (8, 16)
 
 
@@ -161,6 +164,7 @@ def test_sentinels_name_the_simulated_redis():
         (lambda: client().eval("return redis.pcall('sort', 'a')", 0), "SORT"),
         (lambda: client(db=16).ping(), "SELECT"),
         (lambda: client().set("a", bytes(17 << 20)), "value_max"),
+        (lambda: os.fork() or os._exit(0), "SimpleWorker"),
         (lambda: redis.RedisCluster("127.0.0.1", 1), "Redis Cluster"),
     ],
 )
@@ -215,7 +219,9 @@ def test_a_scenario_file_has_the_setting(tmp_path, monkeypatch):
         "import redis\nNODES = 1\nREDIS = True\nstore = redis.Redis('127.0.0.1', 1)\n"
         "async def scenario(world):\n    assert await world.run_worker(store.incr, 'n') == 1\n"
     )
-    result, _ = play_trial(load(tmp_path / "counts.py"), SeedTrial(1), trace=True, trace_dir=tmp_path)
+    result, _ = play_trial(
+        load(tmp_path / "counts.py"), SeedTrial(1), trace=True, trace_dir=tmp_path
+    )
     assert result.has_held, result.run.error
     assert [each.method for each in result.run.own_calls] == ["incrby"]
 
@@ -243,7 +249,7 @@ def test_isolation_delays_a_command_or_times_it_out():
 
 
 def test_an_outage_of_the_cluster_is_a_reset_and_loses_nothing():
-    store, errors, totals = client(socket_timeout=None), set(), []
+    store, errors, totals = client(socket_timeout=None, socket_connect_timeout=5), set(), []
     uses = (
         lambda: totals.append(store.incr("n")),
         lambda: store.pipeline().incr("m").get("m").execute(),
@@ -262,7 +268,7 @@ def test_an_outage_of_the_cluster_is_a_reset_and_loses_nothing():
             try:
                 use()
             except redis.RedisError as error:
-                errors.add((type(error), "chain" in str(error)))
+                errors.add(type(error))
             time.sleep(0.7)
 
     async def scenario(world):
@@ -278,7 +284,7 @@ def test_an_outage_of_the_cluster_is_a_reset_and_loses_nothing():
         assert int(await world.run_worker(store.get, "n")) >= totals[-1] >= len(set(totals)) > 5
 
     holds(scenario, nodes=3)
-    assert errors == {(redis.ConnectionError, False)}
+    assert errors == {redis.ConnectionError, redis.TimeoutError}
 
 
 @pytest.mark.parametrize("ttl_s", [5, 3600])

@@ -11,7 +11,7 @@ import attrs
 from chaos.simulated.workers.descriptions import key_text, redis_text
 from chaos.simulated.workers.points import AFTER_REQUEST, SUBJECTS_MAX, Point
 from cluster.redis.core.commands.answers import Problem, Push, encoded
-from cluster.redis.core.commands.table import COMMANDS, Trait
+from cluster.redis.core.commands.table import COMMANDS, Trait, plan_of
 
 REDIS_REPLY: Final = ("Redis",)
 """The `Point.replies` of a Redis command."""
@@ -76,7 +76,7 @@ class Command:
         self.name: Final = words[0].decode(errors="replace").lower()
         row = COMMANDS.get(self.name)
         self.traits: Final = row.traits if row else ()
-        self.keys: Final = row.keys_of(words) if row and row.has_arity(len(words)) else ()
+        self.keys: Final = plan_of(row, words).keys if row and row.takes(len(words)) else ()
         self.is_script: Final = self.name in ("eval", "evalsha")
         self.is_write: Final = self.is_script or bool(row and row.is_write)
         self.data: Final = encoded(_without_credentials(self.name, list(words)))

@@ -6,6 +6,7 @@ leads to the application, and no timeout is running.
 """
 
 import asyncio
+import os
 import sys
 import traceback
 from collections.abc import Callable, Iterator
@@ -38,6 +39,10 @@ LOCK_MODULES: Final = ("redis.lock", "redis.asyncio.lock")
 NO_LUA: Final = (
     "Lua scripts, which redis-py's locks also use, need the `lua` extra: "
     "pip install 'hypercache-cluster[lua]'"
+)
+NO_FORK: Final = (
+    "a forked process cannot use the simulated Redis: do the work in the worker itself, for "
+    "example with RQ's SimpleWorker"
 )
 ONLY_IN_WORKERS: Final = (
     "with redis=True, only workers can use Redis: call it with `await world.run_worker(function)`"
@@ -110,9 +115,18 @@ def simulate_redis_py(patches: Patches, server: RedisServer) -> None:
     ):
         patches.redirect(owner, "send_packed_command", partial(_send, server))
         patches.redirect(owner, "read_response", read)
+    if hasattr(os, "fork"):
+        patches.redirect(os, "fork", _fork)
     if hasattr(redis.connection, "CacheProxyConnection"):
         caching = partial(refuse, "client-side caching: create the client without a cache")
         patches.redirect(redis.connection.CacheProxyConnection, "__init__", caching)
+
+
+def _fork(process: Process, fork: Callable[[], int]) -> int:
+    __tracebackhide__ = True
+    if process.environment is not None:
+        raise process.simulation.refuse(NotPossible(NO_FORK))
+    return fork()
 
 
 def _send(

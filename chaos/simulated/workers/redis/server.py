@@ -285,6 +285,9 @@ class Link(Endpoint):
 
         while True:
             reply, data = await next_reply()
+            is_of_channel = not self._expected or Trait.PUBLISHES in self._expected[0].traits
+            if is_of_channel and isinstance(reply, Problem) and not is_error_of_redis(reply):
+                return  # an outage that `_note_answer` does not see
             is_event = self._is_subscribed and type(reply) is list and reply and reply[0] in _EVENTS
             if is_event or type(reply) is Push or not self._expected:
                 if reply[0] in _EVENTS[::3]:
