@@ -347,7 +347,7 @@ class _SimulatedStage(ScenarioStage):
         return None
 
     def _record_failure(self, error: BaseException) -> BaseException:
-        if isinstance(error, Deadlock | HorizonPassed | Spinning | WorkerHung):
+        if isinstance(error, Deadlock | HorizonPassed | Spinning | Stuck | WorkerHung):
             stacks = [] if self.world is None else [*self.world.supervisor.describe_unfinished()]
             error.args = ("\n".join([str(error), *stacks]),)
             self.fail(Verdict.NOT_LIVE, f"{type(error).__name__}: {error}")

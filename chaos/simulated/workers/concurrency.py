@@ -1,15 +1,11 @@
-"""Runs the threads and thread pools of workers.
+"""Runs the threads that workers start.
 
 An application's `Thread` really starts, so its name, ident and thread locals are its own, but it
-takes turns like any `WorkerThread`. As after a fork, a worker sees no threads of other workers,
-and gets an empty copy of each pool.
+takes turns like any `WorkerThread`. As after a fork, a worker sees no threads of other workers.
 """
 
-import copy
 import itertools
-import logging
 import math
-import queue
 import sys
 import threading
 from collections.abc import Callable
@@ -22,9 +18,11 @@ import trio
 
 from chaos.errors import NotPossible
 from chaos.simulated.workers.boundary import record_real_thread
+from chaos.simulated.workers.green_threads import detect_green_threads
 from chaos.simulated.workers.locks import simulate_locks
-from chaos.simulated.workers.patches import Patches, current_process
+from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.points import is_importing
+from chaos.simulated.workers.pools import Pools, simulate_pools
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.threads import (
     RunOver,
@@ -40,26 +38,13 @@ THREADS_MAX: Final = 1000
 _NUMBER: Final = "_chaos_number"
 
 
-class _ProcessState:
-    """The threading state of one process.
-
-    Attributes:
-        pools: its copy of each pool. A pool outlives garbage collection, whose timing could vary.
-        errors: the uncaught exceptions of its threads that no hook has handled.
-    """
-
-    def __init__(self) -> None:
-        self.pools: Final[dict[ThreadPoolExecutor, ThreadPoolExecutor]] = {}
-        self.errors: Final[dict[object, BaseException]] = {}
-        self.is_exiting = False
-
-
 _started: Final[dict[int, WorkerThread]] = {}
 """The application's threads that have not ended, by the id of their `real`."""
 
 
 def simulate_threading(patches: Patches) -> None:
     """Redirect threads and their locks."""
+    detect_green_threads(patches)
     simulate_locks(patches)
     patches.callback(_started.clear)
     table: list[tuple[object, str, Callable[..., Any]]] = [
@@ -71,42 +56,32 @@ def simulate_threading(patches: Patches) -> None:
         (threading, "excepthook", _excepthook),
         (threading, "_counter", partial(_count, "threads", 1)),
         (ThreadPoolExecutor, "_counter", partial(_count, "pools", 0)),
-        (ThreadPoolExecutor, "submit", _use_pool),
-        (ThreadPoolExecutor, "shutdown", _use_pool),
     ]
     for owner, name, simulated in table:
         patches.redirect(owner, name, simulated)
     for kind in (threading.Thread, Future):  # sets of them must have the same order in a replay
         patches.redirect(kind, "__init__", _number)
         patches.set(kind, "__hash__", lambda each: vars(each).get(_NUMBER, object.__hash__(each)))
-    logger = logging.getLogger("concurrent.futures")
-    logger.addFilter(_is_not_unwinding)
-    patches.callback(logger.removeFilter, _is_not_unwinding)
+    simulate_pools(patches)
 
 
 async def join_threads(process: Process) -> None:
     """Do what Python does at exit: finish the work of pools, and wait for non-daemon threads."""
 
     def pending() -> list[WorkerThread]:
-        pooled = {thread for pool in state.pools.values() for thread in pool._threads}  # noqa: SLF001
+        pooled = pools.threads()
         own = [each for each in process.threads if each.real is not each]
         return [each for each in own if not each.real.daemon or each.real in pooled]
 
     def finish() -> None:
-        state.is_exiting = True
-        for pool in [*state.pools.values()]:
-            pool.shutdown(wait=False)
+        pools.shut_down()
         while threads := pending():
             _wait_for(process, threads[0], math.inf)
 
-    state = _state(process)
+    pools = process.local(Pools, Pools)
     if pending():
         process.main = WorkerThread(process, finish, Context())
         await process.main.serve()
-
-
-def _state(process: Process) -> _ProcessState:
-    return process.local(_ProcessState, _ProcessState)
 
 
 def _count(what: str, first: int, process: Process, count: Callable[[], int]) -> int:
@@ -162,15 +137,16 @@ def _run(process: Process, real: threading.Thread, run: Callable[[], None]) -> N
         pass
     except BaseException as error:
         threading.excepthook(threading.ExceptHookArgs([*sys.exc_info(), real]))
-        if _state(process).errors.pop(real, None) or isinstance(error, AssertionError):
+        if real in process.local(_excepthook, list[object]) or isinstance(error, AssertionError):
             raise
 
 
 def _excepthook(process: Process, hook: Callable[[Any], object], arguments: Any) -> None:
+    """Stand in for the hook from before the run, and note which threads have reached it."""
     if current_worker_thread() is None:
         hook(arguments)
     else:
-        _state(process).errors[arguments.thread] = arguments.exc_value
+        process.local(_excepthook, list[object]).append(arguments.thread)
 
 
 async def _serve(thread: WorkerThread) -> None:
@@ -212,26 +188,3 @@ def _enumerate(process: Process, list_all: Callable[[], list[Any]]) -> list[thre
     if process.environment is None:
         return list_all()
     return [each.real for each in process.threads if each.real is not each or each is process.main]
-
-
-def _use_pool(process: Process, use: Any, pool: Any, /, *args: Any, **kwargs: Any) -> Any:
-    __tracebackhide__ = True
-    state = _state(process)
-    if process.environment is None or pool in state.pools.values():
-        return use(pool, *args, **kwargs)
-    if current_worker_thread() is None and pool._threads:  # noqa: SLF001 - it has real threads
-        record_real_thread(process)  # trio code may block on the result, which needs them
-        return unsimulated(partial(use, pool, *args, **kwargs))
-    if pool not in state.pools:
-        own = state.pools[pool] = copy.copy(pool)
-        vars(own).update(
-            _work_queue=queue.SimpleQueue(), _idle_semaphore=threading.Semaphore(0), _threads=set()
-        )
-        vars(own)["_shutdown"] |= state.is_exiting
-    return use(state.pools[pool], *args, **kwargs)
-
-
-def _is_not_unwinding(_record: logging.LogRecord) -> bool:
-    """Keep a pool's thread from logging `RunOver` as a critical error."""
-    process = current_process()
-    return process is None or process.is_alive

@@ -24,6 +24,7 @@ from chaos.simulated.workers.redis.server import RedisServer
 from chaos.simulated.workers.signals import simulate_signals
 from chaos.simulated.workers.threads import WorkerThread
 from chaos.simulated.workers.watchdog import Hung, Watchdog
+from chaos.simulated.workers.world_calls import serve_world_calls
 from chaos.world import Worker
 from cluster.client.drivers.limits import FRAME_BYTES_MAX
 from cluster.environment import SimulatedEnvironment, random_stream
@@ -139,6 +140,7 @@ class WorkerSupervisor:
             simulate_runtime(self.patches, scenario)
             simulate_clock(self.patches, self.simulation.world.now_s)
             simulate_threading(self.patches)
+            serve_world_calls(self.patches, self.simulation.world)
             simulate_asyncio(self.patches)
             simulate_signals(self.patches)
             simulate_clients(self.patches)

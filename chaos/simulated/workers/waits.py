@@ -29,6 +29,7 @@ from chaos.simulated.workers.threads import (
     current_worker_thread,
     unsimulated,
 )
+from chaos.simulated.workers.watchdog import Watchdog
 
 DEADLOCK_S: Final = 5.0
 """Virtual seconds between two checks for a deadlock. Two in a row must see it."""
@@ -138,8 +139,10 @@ def _needs_real_time(process: Process) -> bool:
 def _has_real_threads() -> bool:
     for top in sys._current_frames().values():  # noqa: SLF001 - documented
         modules = [frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_stack(top)]
-        callers = [each for each in modules if each != "chaos.simulated.workers.locks"]
-        if not any(each.startswith(_OURS) for each in callers):
+        # Any thread may be calling one of this package's replacements.
+        callers = [each for each in modules if not each.startswith(f"{__package__}.")]
+        is_ours = {WorkerThread.__module__, Watchdog.__module__}.intersection(modules)
+        if not is_ours and not any(each.startswith(_OURS) for each in callers):
             return True
     return False
 
@@ -157,6 +160,7 @@ async def _detect_deadlocks(process: Process) -> None:
     before: list[trio.Event] = []
     while True:
         await trio.sleep(DEADLOCK_S)
+        await trio.lowlevel.checkpoint_if_cancelled()  # another worker has just reported it
         cycle = _cycle_in(process)
         stuck = cycle or _all_if_stuck(process)
         events = [_waits[each].woken for each in stuck]

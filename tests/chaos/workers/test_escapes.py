@@ -1,5 +1,6 @@
 """A worker's real connections, subprocesses and threads are reported, unless they are declared."""
 
+import _thread
 import asyncio
 import os
 import pickle
@@ -9,7 +10,7 @@ import ssl
 import subprocess
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from os import system
 
@@ -221,4 +222,56 @@ def test_a_declaration_must_be_a_name(service):
         await world.run_worker(time.sleep, 1)
         world.allow_real(service)
 
+    assert attempt(scenario).run.verdict is Verdict.USAGE
+
+
+@pytest.mark.parametrize("allowed", [(), ("threads",)])
+def test_a_worker_gets_the_answer_of_a_real_thread(stack, allowed):
+    def answer():
+        for future in iter(jobs.get, None):
+            time.sleep(0.3)
+            future.set_result(1)
+
+    def work():
+        jobs.put(future := Future())
+        assert future.result(timeout=2 if allowed else None) == 1
+
+    jobs = queue.SimpleQueue()
+    thread = threading.Thread(target=answer)
+    thread.start()
+    stack.callback(thread.join)
+    stack.callback(jobs.put, None)
+    found = [each.what for each in escapes_of(work, *allowed)]
+    assert found == ([] if allowed else ["use of real threads"])
+
+
+def test_a_raw_thread_is_reported():
+    def work():
+        _thread.start_new_thread(int, ())
+
+    check(work, "use of real threads", "threads")
+
+
+@pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
+def test_a_fork_is_reported_and_its_child_is_not_simulated():
+    def work():
+        if not (child := os.fork()):
+            time.sleep(0.01)
+            os._exit(0)
+        assert os.waitpid(child, 0)[1] == 0
+
+    check(work, "subprocess fork", "fork")
+
+
+def test_gevent_is_reported_and_its_monkey_patches_are_refused():
+    gevent, monkey = pytest.importorskip("gevent"), pytest.importorskip("gevent.monkey")
+
+    def work():
+        gevent.spawn(int).join()
+        gevent.get_hub().destroy(destroy_loop=True)
+
+    async def scenario(world):
+        await world.run_worker(lambda: monkey.patch_all())  # noqa: PLW0108 - looked up in the run
+
+    check(work, "use of gevent", "gevent")
     assert attempt(scenario).run.verdict is Verdict.USAGE

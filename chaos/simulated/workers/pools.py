@@ -1,0 +1,105 @@
+"""Gives each worker an empty copy of a `ThreadPoolExecutor`, whose threads are then simulated.
+
+The original is never used, so it still works for other workers, in later seeds and after the test.
+"""
+
+import copy
+import logging
+import queue
+import threading
+import traceback
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
+from typing import Any, Final
+
+from chaos.simulated.workers.boundary import record_real_thread
+from chaos.simulated.workers.escapes import ESCAPES_KEPT, Escape
+from chaos.simulated.workers.patches import Patches, current_process
+from chaos.simulated.workers.points import point_in
+from chaos.simulated.workers.process import Process
+from chaos.simulated.workers.threads import RunOver, current_worker_thread, unsimulated
+
+
+class Pools:
+    """The copies of one process. They outlive garbage collection, whose timing could vary."""
+
+    def __init__(self) -> None:
+        self._copies: Final[dict[int, tuple[ThreadPoolExecutor, ThreadPoolExecutor]]] = {}
+        self._is_exiting = False
+
+    def copy_of(self, pool: ThreadPoolExecutor) -> ThreadPoolExecutor:
+        """Return this process's copy. A copy is its own copy."""
+        if id(pool) not in self._copies:
+            own = copy.copy(pool)
+            fields = vars(own)
+            fields.update(_work_queue=queue.SimpleQueue(), _threads=set())
+            fields.update(_idle_semaphore=threading.Semaphore(0))
+            fields["_shutdown"] |= self._is_exiting
+            self._copies[id(pool)] = self._copies[id(own)] = pool, own
+        return self._copies[id(pool)][1]
+
+    def threads(self) -> set[threading.Thread]:
+        """Return the threads that the copies have started."""
+        return {each for _, own in self._copies.values() for each in vars(own)["_threads"]}
+
+    def shut_down(self) -> None:
+        """Let the threads end after the remaining work, and accept no more."""
+        self._is_exiting = True
+        for _, own in [*self._copies.values()]:
+            ThreadPoolExecutor.shutdown(own, wait=False)
+
+
+def simulate_pools(patches: Patches) -> None:
+    """Redirect the pools, and warn of the exceptions that no code takes from their futures."""
+    unread: dict[Future[Any], Process] = {}
+    patches.callback(_report_unread, unread)
+    for name in ("submit", "shutdown"):
+        patches.redirect(ThreadPoolExecutor, name, partial(_use, unread))
+    for name in ("result", "exception", "cancel"):
+        patches.redirect(Future, name, partial(_read, unread))
+    logger = logging.getLogger("concurrent.futures")
+    logger.addFilter(_is_not_unwinding)
+    patches.callback(logger.removeFilter, _is_not_unwinding)
+
+
+def _use(unread: Any, process: Process, use: Any, pool: Any, /, *args: Any, **kwargs: Any) -> Any:
+    __tracebackhide__ = True
+    if process.environment is None:
+        return use(pool, *args, **kwargs)
+    if current_worker_thread() is None and vars(pool)["_threads"]:
+        record_real_thread(process)  # trio code may block on the result, which needs real threads
+        return unsimulated(partial(use, pool, *args, **kwargs))
+    if future := use(process.local(Pools, Pools).copy_of(pool), *args, **kwargs):
+        unread[future] = process
+    return future
+
+
+def _read(unread: Any, _: Process, read: Any, future: Any, /, *args: Any, **kwargs: Any) -> Any:
+    __tracebackhide__ = True
+    try:
+        return read(future, *args, **kwargs)
+    finally:
+        if future.done():
+            unread.pop(future, None)
+
+
+def _report_unread(unread: dict[Future[Any], Process]) -> None:
+    for future, process in [*unread.items()]:
+        error = future.exception() if future.done() and not future.cancelled() else None
+        world: Any = process.simulation.world
+        was_restarted = world.supervisor.workers[process.name].process is not process
+        if error is None or isinstance(error, RunOver) or was_restarted:
+            continue
+        point = point_in("", reversed(list(traceback.walk_tb(error.__traceback__))))
+        remedy = "No code has retrieved this error. Call the future's `result`, or catch it there."
+        escape = Escape(
+            f"the handling of a future's {type(error).__name__}", point.place, point.source, remedy
+        )
+        if escape not in (escapes := process.simulation.escapes) and len(escapes) < ESCAPES_KEPT:
+            escapes.append(escape)
+
+
+def _is_not_unwinding(_record: logging.LogRecord) -> bool:
+    """Keep a pool's thread from logging `RunOver` as a critical error."""
+    process = current_process()
+    return process is None or process.is_alive
