@@ -28,6 +28,7 @@ from chaos.simulated.workers.threads import (
     RunOver,
     WorkerThread,
     current_worker_thread,
+    is_unwinding,
     on_loop,
     unsimulated,
 )
@@ -102,13 +103,13 @@ def _start(process: Process, start: Callable[..., None], real: threading.Thread)
         return start(real)
     if real.ident is not None:
         raise RuntimeError("threads can only be started once")
-    if not process.is_alive:
+    if is_unwinding():
         raise RunOver
     if why := _why_not(process, real):
         raise process.simulation.refuse(NotPossible(f"a simulated worker cannot {why}"))
-    thread = WorkerThread(process, partial(_run, process, real, real.run), Context())
+    thread = WorkerThread(process, partial(_run, process, real, real.run), None)
     _started[id(real)], thread.real = thread, real
-    thread.launch()
+    thread.launch(start)
     on_loop(partial(process.spawn, partial(_serve, thread)))
     if current_worker_thread() is not None:
         on_loop(trio.lowlevel.checkpoint)  # the seed decides which of the two continues first
@@ -133,9 +134,9 @@ def _run(process: Process, real: threading.Thread, run: Callable[[], None]) -> N
     __tracebackhide__ = True
     try:
         run()
-    except (RunOver, SystemExit):
-        pass
     except BaseException as error:
+        if isinstance(error, SystemExit) or is_unwinding():
+            return
         threading.excepthook(threading.ExceptHookArgs([*sys.exc_info(), real]))
         if real in process.local(_excepthook, list[object]) or isinstance(error, AssertionError):
             raise

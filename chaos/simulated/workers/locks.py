@@ -37,6 +37,10 @@ _SHARED: Final = (
     "polling of {} that workers share",
     "Processes do not share them, so this can hide a race. Use a lock in the cache",
 )
+_SHARED_QUEUE: Final = (
+    "use of {} that workers share",
+    "Processes do not share them, so items can go astray. Create the queue in the worker",
+)
 
 _LOCK: Final = dict(vars(_thread.LockType))
 _RLOCK: Final = dict(vars(_thread.RLock))
@@ -46,6 +50,7 @@ _QUEUE: Final = dict(vars(queue.SimpleQueue))
 _holders: Final[dict[object, dict[Process, WorkerThread | None]]] = {}
 _owners: Final[dict[object, dict[Process, WorkerThread]]] = {}
 _permits: Final[dict[object, Counter[Process]]] = {}
+_producers: Final[dict[object, set[Process]]] = {}
 
 
 def simulate_locks(patches: Patches) -> None:
@@ -59,6 +64,8 @@ def simulate_locks(patches: Patches) -> None:
     patches.redirect(threading.Condition, "notify", _notify)
     patches.set(threading.Semaphore, "_value", property(_get_value, _set_value))
     patches.redirect(threading.Semaphore, "acquire", _acquire_semaphore)
+    patches.redirect(queue.Queue, "put", _produce)
+    patches.redirect(queue.Queue, "get", _consume)
 
 
 def _worker() -> Process | None:
@@ -86,6 +93,7 @@ def _release_all(process: Process | None = None) -> None:
     if process is None:
         _owners.clear()
         _permits.clear()
+        _producers.clear()
 
 
 # ---------------------------------------------------------------------- Lock
@@ -268,12 +276,28 @@ def _get(items: Any, block: bool = True, timeout: float | None = None) -> Any:
     if (process := _worker()) is None or not block or (timeout is not None and timeout < 0):
         return _QUEUE["get"](items, block, timeout)
     wait_until(process, items, lambda: not items.empty(), math.inf if timeout is None else timeout)
-    return _QUEUE["get_nowait"](items)
+    return _consume(process, _QUEUE["get_nowait"], items)
 
 
 def _put(items: Any, item: object, block: bool = True, timeout: float | None = None) -> None:
-    _QUEUE["put"](items, item, block, timeout)
+    _produce(_worker(), _QUEUE["put"], items, item, block, timeout)
     wake(items)
+
+
+def _produce(process: Process | None, put: Any, items: Any, *args: Any, **kwargs: Any) -> Any:
+    __tracebackhide__ = True
+    if process is not None and process.environment is not None:
+        _producers.setdefault(items, set()).add(process)
+    return put(items, *args, **kwargs)
+
+
+def _consume(process: Process, get: Any, items: Any, *args: Any, **kwargs: Any) -> Any:
+    """Warn if a background thread serves several workers, or one that has been killed."""
+    __tracebackhide__ = True
+    item, thread = get(items, *args, **kwargs), current_worker_thread()
+    if thread and thread.real is not thread and _producers.get(items, set()) - {process}:
+        record(process, _SHARED_QUEUE, "queues")
+    return item
 
 
 _METHODS: Final[dict[type, dict[str, Callable[..., Any]]]] = {

@@ -9,15 +9,21 @@ import queue
 import threading
 import traceback
 from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import thread as standard_pools
 from functools import partial
 from typing import Any, Final
 
 from chaos.simulated.workers.boundary import record_real_thread
 from chaos.simulated.workers.escapes import ESCAPES_KEPT, Escape
-from chaos.simulated.workers.patches import Patches, current_process
+from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.points import point_in
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.threads import RunOver, current_worker_thread, unsimulated
+from chaos.simulated.workers.threads import (
+    RunOver,
+    current_worker_thread,
+    is_unwinding,
+    unsimulated,
+)
 
 
 class Pools:
@@ -71,6 +77,8 @@ def _use(unread: Any, process: Process, use: Any, pool: Any, /, *args: Any, **kw
         return unsimulated(partial(use, pool, *args, **kwargs))
     if future := use(process.local(Pools, Pools).copy_of(pool), *args, **kwargs):
         unread[future] = process
+        for each in process.threads:  # Python joins these at exit, and one may ignore `RunOver`
+            vars(standard_pools)["_threads_queues"].pop(each.real, None)
     return future
 
 
@@ -101,5 +109,4 @@ def _report_unread(unread: dict[Future[Any], Process]) -> None:
 
 def _is_not_unwinding(_record: logging.LogRecord) -> bool:
     """Keep a pool's thread from logging `RunOver` as a critical error."""
-    process = current_process()
-    return process is None or process.is_alive
+    return not is_unwinding()

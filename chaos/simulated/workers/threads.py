@@ -58,25 +58,28 @@ class WorkerThread(threading.Thread):
     Attributes:
         real: the thread that runs the function: this one, or an unstarted one of the application.
         rlocks: those that it holds. They are really held only while it runs; see `locks`.
+        is_unwinding: whether it has got `RunOver`.
         deferred: what its task calls when the thread next passes control.
     """
 
     start = threading.Thread.start  # the originals, which are not simulated
     join = threading.Thread.join
 
-    def __init__(self, process: Process, function: Callable[[], Any], context: Context) -> None:
-        super().__init__(name=process.name, daemon=False)
+    def __init__(
+        self, process: Process, function: Callable[[], Any], context: Context | None
+    ) -> None:
+        super().__init__(name=process.name, daemon=process.main is not None)
         self.process: Final = process
         self.real: threading.Thread = self
         self.rlocks: Final[list[Any]] = []
         self.deferred: Final[list[Callable[[], object]]] = []
-        self.has_ended = False
-        self._function: Final = partial(context.run, function)
+        self.has_ended = self.is_unwinding = False
+        self._function: Final = function if context is None else partial(context.run, function)
         self._requests: Final = SimpleQueue[Callable[[], Any] | None]()
         self._replies: Final[SimpleQueue[outcome.Outcome[Any]]] = SimpleQueue()
         self._result: outcome.Outcome[Any] = outcome.Value(None)
 
-    def launch(self) -> None:
+    def launch(self, start: Callable[..., None] = start) -> None:
         """Start the real thread, which waits for `serve`."""
         real, is_daemon = self.real, self.real.daemon
         own_run = vars(real).get("run")
@@ -97,7 +100,7 @@ class WorkerThread(threading.Thread):
 
         # A daemon at first, or a thread that stays blocked would keep the interpreter from exiting.
         vars(real).update(run=enter, _daemonic=True)
-        unsimulated(WorkerThread.start, real)
+        unsimulated(start, real)
         vars(real).update(_daemonic=is_daemon)
         self.process.threads.append(self)
         self.process.main = self.process.main or self
@@ -159,6 +162,7 @@ class WorkerThread(threading.Thread):
 
     def _abandon(self) -> None:
         """End a thread that is running, or blocked in something real, without serving it again."""
+        self.is_unwinding = True
         for _ in range(UNWIND_ATTEMPTS):
             _put(self._replies, outcome.Error(RunOver()))
         interrupt(self.real, RunOver)
@@ -171,6 +175,7 @@ class WorkerThread(threading.Thread):
                 return _get(self._requests, timeout=TICK_S)
 
     def _unwind(self) -> None:
+        self.is_unwinding = True
         if stack := self.stack():
             title = "" if self.real is self else f"  in thread {self.real.name}:\n"
             self.process.last_stacks.append(title + stack)
@@ -196,12 +201,17 @@ def current_worker_thread() -> WorkerThread | None:
 
 def unsimulated(function: Callable[..., T], *arguments: Any) -> T:
     """Call a function as if outside any worker, so that its locks and waits are real."""
-    thread = _running.pop(threading.get_ident(), None)
+    if (thread := _running.pop(threading.get_ident(), None)) is None:
+        return Context().run(function, *arguments)  # the context names a task's process
     try:
-        return Context().run(function, *arguments)
+        return function(*arguments)
     finally:
-        if thread is not None:
-            _running[threading.get_ident()] = thread
+        _running[threading.get_ident()] = thread
+
+
+def is_unwinding() -> bool:
+    """Whether the calling thread only runs because the run is over."""
+    return (thread := current_worker_thread()) is not None and thread.is_unwinding
 
 
 async def _answer(request: Callable[[], Any]) -> "outcome.Outcome[Any]":

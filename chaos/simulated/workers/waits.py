@@ -11,6 +11,7 @@ import sys
 import threading
 import traceback
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -114,7 +115,8 @@ def wake(resource: object) -> None:
         else:
             wait.has_real_waker = True
             if wait.token is not None:
-                wait.token.run_sync_soon(wait.woken.set)
+                with suppress(trio.RunFinishedError):
+                    wait.token.run_sync_soon(wait.woken.set)
 
 
 def can_wait() -> bool:

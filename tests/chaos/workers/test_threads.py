@@ -7,13 +7,16 @@ import threading
 import time
 from concurrent.futures import Future, ThreadPoolExecutor, as_completed
 from contextlib import suppress
+from contextvars import ContextVar, copy_context
+from functools import partial
+from importlib import import_module
 
 import pytest
 import trio
 
 from chaos.errors import ScenarioError
 from chaos.history.result import Verdict
-from cluster.client import blocking
+from cluster.client import blocking, django
 from cluster.errors import ClusterError
 from tests.chaos.kit.applications import attempt, holds
 
@@ -381,3 +384,53 @@ def test_an_exception_that_stays_in_a_future_causes_a_warning(is_read):
 
     sources = [each.source for each in holds(scenario).tally.escapes]
     assert ["1 / 0" in each for each in sources] == ([] if is_read else [True])
+
+
+@pytest.mark.parametrize("kind", [queue.Queue, queue.SimpleQueue])
+def test_a_thread_that_gets_another_workers_item_causes_a_warning(kind):
+    async def scenario(world):
+        await world.run_worker(jobs.put, 1)
+        await world.run_worker(lambda: started(jobs.get) and time.sleep(1))
+
+    jobs = kind()
+    assert len(holds(scenario).tally.escapes) == 1
+
+
+def test_a_wrapper_of_start_can_pass_on_context_variables(monkeypatch):
+    def start(thread):
+        thread.run = partial(copy_context().run, thread.run)
+        original(thread)
+
+    def work(seen):
+        user.set("ann")
+        started(lambda: seen.append(user.get(None)))
+
+    user, original = ContextVar("user"), threading.Thread.start
+    monkeypatch.setattr(threading.Thread, "start", start)
+    result_of(work, seen := [])
+    assert seen == ["ann"]
+
+
+def test_threads_share_a_blocking_client_and_a_django_backend():
+    def count(cache):
+        for _ in range(3):
+            with cache.lock("counter", 5):
+                cache.set("n", cache.get("n", 0) + 1)
+
+    def work(cache):
+        with ThreadPoolExecutor(3) as pool:
+            list(pool.map(count, [cache] * 3))
+        return cache.get("n")
+
+    backend = django.Cache("127.0.0.1:1", {})
+    assert result_of(lambda: work(blocking.connect(near=5))) == result_of(work, backend) == 9
+
+
+def test_a_module_that_starts_a_thread_is_refused(tmp_path, monkeypatch):
+    (tmp_path / "starts_a_thread.py").write_text("import threading\nthreading.Thread().start()")
+    monkeypatch.syspath_prepend(tmp_path)
+
+    async def scenario(world):
+        await world.run_worker(import_module, "starts_a_thread")
+
+    assert attempt(scenario).origin.startswith("NotPossible")
