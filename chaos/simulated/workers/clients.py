@@ -22,12 +22,19 @@ from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import (
     AFTER_REQUEST,
     BEFORE_REQUEST,
+    SUBJECTS_MAX,
     Point,
     is_importing,
     point_here,
 )
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.threads import WorkerThread, block_on, on_loop, wait_at
+from chaos.simulated.workers.threads import (
+    WorkerThread,
+    block_on,
+    current_worker_thread,
+    on_loop,
+    wait_at,
+)
 from cluster.client import Cache, blocking, caching
 from cluster.client import trio as trio_client
 from cluster.client.adapters.location import Location
@@ -57,8 +64,6 @@ from cluster.errors import WrongContext
 
 PLACEHOLDER: Final = f"simulated.invalid:{PORT}"
 """The address of applications that have none. It is never dialled."""
-SUBJECTS_MAX: Final = 100
-"""How many keys of a batch are searched for conflicts in a failure report."""
 _REPLIES: Final = {
     AtomicOperation: ("AtomicReply",),
     DeleteOperation: ("WriteReply", "ReplicaWriteReply"),
@@ -77,7 +82,7 @@ def simulate_clients(patches: Patches) -> None:
     patches.redirect(blocking.Cache, "_begin", lambda *_: None)  # `_session` begins it when needed
     patches.redirect(blocking.Cache, "_start", _start)
     patches.redirect(blocking.Cache, "_session", _session)
-    patches.redirect(blocking, "elsewhere", _only_in_workers)
+    patches.redirect(blocking, "elsewhere", _wrong_place)
     patches.redirect(Location, "begin_call", _begin_call)
     patches.set(caching._Results, "_codec", _CodecPerProcess())  # noqa: SLF001 - see the module
     patches.set(error_log, "_lines", LogThrottle())
@@ -129,7 +134,15 @@ async def _request(
         await trio.lowlevel.cancel_shielded_checkpoint()
 
 
-def _only_in_workers(process: Process, *_: object) -> Exception:
+def _wrong_place(process: Process, elsewhere: Callable[[str], Exception], what: str) -> Exception:
+    if current_worker_thread() is None:
+        return _only_in_workers(process)
+    return process.simulation.refuse(
+        elsewhere(what)
+    )  # in asyncio, where it fails in production too
+
+
+def _only_in_workers(process: Process) -> Exception:
     error = WrongContext(
         "this client needs a worker of its kind: use `await world.run_worker(function)`, with a "
         "plain function for the blocking client"

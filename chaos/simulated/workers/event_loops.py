@@ -10,7 +10,6 @@ import os
 import signal
 import socket
 import sys
-import threading
 from collections.abc import Callable, Iterable
 from functools import partial
 from importlib import import_module
@@ -21,6 +20,7 @@ from chaos.simulated.workers.asyncio_client import simulate_asyncio_client
 from chaos.simulated.workers.asyncio_locks import separate_asyncio_locks
 from chaos.simulated.workers.loop import Loop, OrderedWeakSet
 from chaos.simulated.workers.loop_bridge import NEEDS_ASYNCIO_RUN, in_trio, visit
+from chaos.simulated.workers.origins import called_from_here
 from chaos.simulated.workers.patches import Patches, is_application
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.threads import current_worker_thread
@@ -39,7 +39,7 @@ def simulate_asyncio(patches: Patches) -> None:
     for module in (asyncio, events):
         patches.redirect(module, "new_event_loop", new_loop)
     patches.redirect(asyncio.SelectorEventLoop, "__init__", partial(_init_loop, patches))
-    patches.redirect(asyncio.BaseEventLoop, "run_forever", _run_loop)
+    patches.redirect(asyncio.BaseEventLoop, "_check_running", _run_loop)  # before it changes
     patches.redirect_builtin(events, "_set_running_loop", _run_loop)
     for name in vars(events).keys() & {"get_running_loop", "get_event_loop", "_get_event_loop"}:
         patches.redirect(events, name, _find_loop)
@@ -53,6 +53,7 @@ def simulate_asyncio(patches: Patches) -> None:
         patches.redirect(uvloop, "run", _run_uvloop)
     if "anyio" in sys.modules:
         patches.redirect(import_module("anyio._backends._asyncio").CancelScope, "__init__", _scope)
+        patches.redirect(import_module("anyio.to_thread"), "run_sync", _to_thread)
     patches.redirect(socket.socket, "send", _send)
     patches.redirect_builtin(os, "kill", _send_signal)
     patches.redirect_builtin(signal, "raise_signal", _send_signal)
@@ -75,7 +76,8 @@ def _init_loop(
     patches: Patches, process: Process, original: Any, loop: Any, *args: Any, **kwargs: Any
 ) -> None:
     """Turn a standard loop into a simulated one, since servers create it by its class."""
-    if loop.__class__ == asyncio.SelectorEventLoop and current_worker_thread() is not None:
+    is_standard = bool(type(loop) is asyncio.SelectorEventLoop)
+    if is_standard and current_worker_thread() is not None:
         loop.__class__ = Loop
         Loop.__init__(loop, process)
         process.local(_init_loop, list[Loop]).append(loop)
@@ -110,9 +112,9 @@ def _find_loop(process: Process, find: Callable[..., Any], *args: Any, **kwargs:
     return find(*args, **kwargs)
 
 
-def _main_loop(_: Process, get: Callable[[Any], Any], policy: Any) -> Any:
+def _main_loop(process: Process, get: Callable[[Any], Any], policy: Any) -> Any:
     """Create a loop on demand in a worker's first thread, as in the main thread of a program."""
-    is_first = threading.current_thread() is current_worker_thread()
+    is_first = (thread := current_worker_thread()) is not None and thread is process.main
     if is_first and not policy._local._set_called:  # noqa: SLF001 - no public way
         policy.set_event_loop(asyncio.new_event_loop())
     return get(policy)
@@ -135,6 +137,10 @@ def _scope(_: Process, create: Callable[..., None], scope: Any, *args: Any, **kw
     create(scope, *args, **kwargs)
     if hasattr(scope, "_child_scopes"):
         scope._child_scopes = OrderedWeakSet()  # noqa: SLF001 - no public way
+
+
+def _to_thread(_: Process, run_sync: Any, func: Any, *args: Any, **kwargs: Any) -> Any:
+    return run_sync(called_from_here(func), *args, **kwargs)
 
 
 def _send_signal(process: Process, send: Callable[..., None], *arguments: int) -> None:

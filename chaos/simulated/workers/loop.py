@@ -35,6 +35,7 @@ from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.threads import UNWIND_ATTEMPTS, RunOver
 
 _SLEEP: Final = asyncio.sleep.__code__
+_NO_FAILURES: Final = (RunOver, SystemExit, KeyboardInterrupt, asyncio.CancelledError)
 
 
 class OrderedWeakSet(WeakKeyDictionary[Hashable, None]):
@@ -146,9 +147,9 @@ class Loop(asyncio.SelectorEventLoop):
     def default_exception_handler(self, context: dict[str, Any]) -> None:
         """Fail the run because of an exception that production would only log."""
         error, future = context.get("exception"), context.get("future")
-        if self._is_checked or isinstance(error, RunOver):
+        if self._is_checked or isinstance(error, _NO_FAILURES):
             return
-        if isinstance(error, Exception) and getattr(future, "is_work", True):
+        if error is not None and getattr(future, "is_work", type(future) is not asyncio.Future):
             error.add_note(f"unhandled in worker {self.process.name}: {context['message']}")
             self.process.simulation.refuse(error)
         else:

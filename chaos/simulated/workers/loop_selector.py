@@ -1,7 +1,9 @@
 """The selector of a simulated event loop, which waits in virtual time."""
 
 import selectors
+import socket
 import threading
+from contextlib import ExitStack, suppress
 from functools import partial
 from math import inf
 from typing import Any, Final
@@ -40,12 +42,19 @@ class VirtualSelector(selectors.DefaultSelector):  # type: ignore[misc,valid-typ
         self._trio_thread: Final = on_loop(threading.get_ident)
         self._woken: trio.Event | None = None
         self._has_news = False
-        self._busy_turns = self._real_waits = 0
+        self._turn_at_s = 0.0
+        self._turns = self._real_waits = self._waits_in_vain = 0
 
     def register(self, *args: Any, **kwargs: Any) -> selectors.SelectorKey:
-        """Watch a real file."""
-        self.expect_reply()
-        return super().register(*args, **kwargs)
+        """Watch a real file. Drivers in C do this for each reply, and again while they wait."""
+        if self._waits_in_vain < REAL_WAITS:
+            self.expect_reply()
+        key = super().register(*args, **kwargs)
+        with suppress(OSError), ExitStack() as stack:  # it may be a pipe
+            end = socket.socket(fileno=key.fd)
+            stack.callback(end.detach)
+            end.recv(0)  # shows `boundary` the connection, even if C code has opened it
+        return key
 
     def expect_reply(self) -> None:
         """Give a real server time to answer."""
@@ -67,29 +76,33 @@ class VirtualSelector(selectors.DefaultSelector):  # type: ignore[misc,valid-typ
         __tracebackhide__ = True
         if not self._process.is_alive:
             raise RunOver
+        world = self._process.simulation.world
+        self._turns = self._turns + 1 if world.now_s() == self._turn_at_s else 0
+        self._turn_at_s = world.now_s()
+        if self._turns >= FREE_TURNS:
+            block_on(self._process, partial(world.sleep, STEP_S))
+            timeout = 0
         if timeout == 0:
-            self._busy_turns += 1
-            if self._busy_turns >= FREE_TURNS:
-                self._wait(STEP_S, self._process.simulation.world.sleep)
             return super().select(0) if self.get_map() else []
         left_s, waited_s = inf if timeout is None else timeout, 0.0
         while left_s > 0 and not self._has_news:
             step_s = left_s
             if self.get_map():
-                is_due, self._real_waits = self._real_waits > 0, max(0, self._real_waits - 1)
-                if ready := super().select(REAL_WAIT_S * is_due):
-                    self._real_waits = 1  # for the rest of a long reply
+                if ready := self._poll():
                     return ready
-                step_s = min(left_s, STEP_S if is_due else back_off(waited_s))
-            self._wait(step_s, self._sleep_until_woken)
+                step_s = min(left_s, STEP_S if self._real_waits else back_off(waited_s))
+            block_on(self._process, partial(self._sleep_until_woken, max(step_s, SHORTEST_WAIT_S)))
             left_s, waited_s = left_s - step_s, waited_s + step_s
         self._has_news = False
         return []
 
-    def _wait(self, seconds: float, sleep: Any) -> None:
-        __tracebackhide__ = True
-        self._busy_turns = 0
-        block_on(self._process, partial(sleep, max(seconds, SHORTEST_WAIT_S)))
+    def _poll(self) -> list[tuple[selectors.SelectorKey, int]]:
+        if ready := super().select(REAL_WAIT_S if self._real_waits else 0):
+            self._real_waits, self._waits_in_vain = 1, 0  # one more, for the rest of a long reply
+        elif self._real_waits:
+            self._real_waits -= 1
+            self._waits_in_vain += 1
+        return ready
 
     async def _sleep_until_woken(self, seconds: float) -> None:
         self._woken = woken = trio.Event()

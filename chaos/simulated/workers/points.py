@@ -25,7 +25,14 @@ NO_PLACE: Final = "the client's own code"
 NOT_THE_USERS: Final = sys.stdlib_module_names | {"actors", "chaos", "cluster", "outcome", "trio"}
 ROOTS: Final = ("unrolled_run", "WorkerThread.run")
 """The functions below a task and a thread. Frames beyond them belong to pytest or its plugins."""
-PLUMBING: Final = ("django.core.cache.", "django.db.", "django.utils.", "redis.")
+PLUMBING: Final = (
+    "anyio.",
+    "asgiref.",
+    "django.core.cache.",
+    "django.db.",
+    "django.utils.",
+    "redis.",
+)
 """Modules that only pass on the calls of a library, and so are not shown as its line."""
 
 

@@ -15,6 +15,7 @@ import pytest
 import trio
 
 from chaos.history.result import Verdict
+from chaos.simulated.workers import watchdog
 from chaos.simulated.workers.event_loops import in_trio
 from chaos.simulated.workers.loop import Loop
 from tests.chaos.kit.applications import attempt, holds
@@ -101,11 +102,12 @@ def test_tasks_timeouts_queues_and_threads_share_the_clock():
     assert result_of(main) == ([("task", 10), ("task", 20), ("thread", 25), ("coroutine", 30)], 40)
 
 
-def test_a_polling_loop_lets_time_pass():
+@pytest.mark.parametrize("pause", [partial(asyncio.sleep, 0), partial(asyncio.to_thread, int)])
+def test_a_polling_loop_lets_time_pass(pause):
     async def main():
-        task = asyncio.create_task(asyncio.sleep(0.05, "done"))
-        while not task.done():  # noqa: ASYNC110 - the subject
-            await asyncio.sleep(0)
+        task = asyncio.create_task(asyncio.sleep(0.01, "done"))
+        while not task.done():
+            await pause()
         return task.result()
 
     assert result_of(main) == "done"
@@ -293,6 +295,33 @@ def test_an_exception_that_nobody_retrieves_fails_the_run(mistake):
     assert attempt(in_worker(run, then_sleeps, mistake, [])).origin.startswith("ZeroDivisionError")
 
 
+def test_a_failed_check_counts_but_an_exit_and_an_abandoned_future_do_not():
+    async def checks(_):
+        asyncio.get_running_loop().call_soon(pytest.fail, "wrong")
+
+    async def exits():
+        for future in (asyncio.Future(), asyncio.get_running_loop().create_future()):
+            future.set_exception(ZeroDivisionError())
+        del future
+        sys.exit(0)
+
+    assert attempt(in_worker(run, then_sleeps, checks, [])).origin.startswith("Failed")
+    assert result_of(exits) is None
+
+
+def test_a_spinning_task_is_reported(monkeypatch):
+    async def spins():
+        while True:
+            pass
+
+    async def main():
+        await asyncio.gather(spins(), asyncio.sleep(1))
+
+    monkeypatch.setattr(watchdog, "HANG_S", 0.2)
+    result = attempt(in_worker(run, main))
+    assert (result.run.verdict, "in spins" in result.run.error) == (Verdict.NOT_LIVE, True)
+
+
 def test_a_killed_worker_is_excused_only_if_it_could_have_retrieved_the_exception():
     lost = attempt(killed_in(then_sleeps, drops_a_task, []))
     assert lost.origin.startswith("ZeroDivisionError")
@@ -399,3 +428,18 @@ def test_a_real_server_has_time_to_answer_and_is_reported():
         expected = [f"connection to 127.0.0.1:{server.getsockname()[1]}"]
         assert escapes_of(in_worker(run, main)) == expected
         thread.join()
+
+
+def test_a_connection_of_a_driver_in_c_is_reported():
+    async def main():
+        loop, readable = asyncio.get_running_loop(), asyncio.Event()
+        loop.add_reader(end.fileno(), readable.set)
+        await readable.wait()
+        loop.remove_reader(end.fileno())
+        assert os.read(end.fileno(), 1) == b"x"
+
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        end = socket.create_connection(address := server.getsockname())
+        with end, server.accept()[0] as other:
+            other.send(b"x")
+            assert escapes_of(in_worker(run, main)) == [f"connection to 127.0.0.1:{address[1]}"]
