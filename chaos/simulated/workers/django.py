@@ -13,6 +13,9 @@ from typing import Any, Final
 
 import attrs
 from django.conf import settings
+from django.core.cache.backends.dummy import DummyCache
+from django.core.cache.backends.filebased import FileBasedCache
+from django.core.cache.backends.locmem import LocMemCache
 from django.core.signals import got_request_exception
 from django.db import OperationalError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -20,7 +23,7 @@ from django.db.backends.signals import connection_created
 from django.test.signals import template_rendered
 
 from chaos.errors import NotPossible
-from chaos.simulated.workers.boundary import IS_EXPECTED
+from chaos.simulated.workers.boundary import IS_EXPECTED, record
 from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import BEFORE_QUERY, is_importing, point_here
 from chaos.simulated.workers.postgres import Session
@@ -43,6 +46,16 @@ def simulate_django(patches: Patches) -> None:
     patches.redirect(BaseDatabaseWrapper, "connect", _connect_to_database)
     for signal in (got_request_exception, template_rendered):
         patches.redirect(signal, "connect", _connect_in_process)
+    for backend in (DummyCache, FileBasedCache, LocMemCache):
+        patches.redirect(backend, "validate_key", _use_local_cache)
+
+
+def _use_local_cache(process: Process, validate: Callable[..., None], cache: Any, key: Any) -> None:
+    """Report a cache that no fault can reach. Test settings often select one."""
+    __tracebackhide__ = True
+    kind = "Django's {}", "Configure the backend that you use in production"
+    record(process, kind, type(cache).__name__)
+    validate(cache, key)
 
 
 def _connect_to_database(_: Process, connect: Callable[[Any], None], connection: Any) -> None:

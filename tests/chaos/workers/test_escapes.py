@@ -275,3 +275,11 @@ def test_gevent_is_reported_and_its_monkey_patches_are_refused():
 
     check(work, "use of gevent", "gevent")
     assert attempt(scenario).run.verdict is Verdict.USAGE
+
+
+def test_a_local_django_cache_is_reported():
+    pytest.importorskip("django.conf")
+    cache = pytest.importorskip("django.core.cache.backends.locmem").LocMemCache("escapes", {})
+    [escape] = escapes_of(lambda: cache.get("key"))
+    assert "LocMemCache" in escape.what
+    assert escapes_of(lambda: cache.get("key"), "LocMemCache") == []
