@@ -6,8 +6,6 @@ process. Simulated connections are served by trio tasks, which `in_trio` starts.
 """
 
 import asyncio
-import os
-import signal
 import socket
 import sys
 from collections.abc import Callable, Iterable
@@ -19,7 +17,7 @@ from chaos.errors import NotPossible
 from chaos.simulated.workers.asyncio_client import simulate_asyncio_client
 from chaos.simulated.workers.asyncio_locks import separate_asyncio_locks
 from chaos.simulated.workers.loop import Loop, OrderedWeakSet
-from chaos.simulated.workers.loop_bridge import NEEDS_ASYNCIO_RUN, in_trio, visit
+from chaos.simulated.workers.loop_bridge import NEEDS_ASYNCIO_RUN, in_trio, refuse_on_trio, visit
 from chaos.simulated.workers.origins import called_from_here
 from chaos.simulated.workers.patches import Patches, is_application
 from chaos.simulated.workers.process import Process
@@ -43,6 +41,8 @@ def simulate_asyncio(patches: Patches) -> None:
     patches.redirect_builtin(events, "_set_running_loop", _run_loop)
     for name in vars(events).keys() & {"get_running_loop", "get_event_loop", "_get_event_loop"}:
         patches.redirect(events, name, _find_loop)
+    patches.redirect(asyncio, "get_running_loop", _find_loop)
+    patches.redirect(asyncio.mixins._LoopBoundMixin, "_get_loop", _bind)  # noqa: SLF001 - of all locks
     if sys.version_info < (3, 14):
         patches.redirect(events.BaseDefaultEventLoopPolicy, "get_event_loop", _main_loop)
     for module in (asyncio, asyncio.tasks):
@@ -55,8 +55,6 @@ def simulate_asyncio(patches: Patches) -> None:
         patches.redirect(import_module("anyio._backends._asyncio").CancelScope, "__init__", _scope)
         patches.redirect(import_module("anyio.to_thread"), "run_sync", _to_thread)
     patches.redirect(socket.socket, "send", _send)
-    patches.redirect_builtin(os, "kill", _send_signal)
-    patches.redirect_builtin(signal, "raise_signal", _send_signal)
     separate_asyncio_locks(patches)
     simulate_asyncio_client(patches)
 
@@ -67,8 +65,7 @@ def _new_loop(patches: Patches, process: Process, original: Callable[[], Any]) -
     if current_worker_thread() is not None:
         _init_loop(patches, process, original, loop := object.__new__(asyncio.SelectorEventLoop))
         return loop
-    if is_application():
-        raise process.simulation.refuse(NotPossible(NEEDS_ASYNCIO_RUN))
+    refuse_on_trio(process)
     return original()
 
 
@@ -80,7 +77,6 @@ def _init_loop(
     if is_standard and current_worker_thread() is not None:
         loop.__class__ = Loop
         Loop.__init__(loop, process)
-        process.local(_init_loop, list[Loop]).append(loop)
         patches.callback(loop.discard)
     else:
         original(loop, *args, **kwargs)
@@ -89,8 +85,8 @@ def _init_loop(
 def _run_loop(process: Process, run: Callable[[Any], None], loop: Any) -> None:
     __tracebackhide__ = True
     if loop is not None and is_application() and getattr(loop, "process", None) is not process:
-        why = _FOREIGN_LOOP if current_worker_thread() else NEEDS_ASYNCIO_RUN
-        raise process.simulation.refuse(NotPossible(why))
+        refuse_on_trio(process)
+        raise process.simulation.refuse(NotPossible(_FOREIGN_LOOP))
     run(loop)
 
 
@@ -104,12 +100,21 @@ def _run_uvloop(_: Process, run: Callable[..., Any], main: Any, **options: Any) 
 def _find_loop(process: Process, find: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     """Refuse asyncio's functions in a trio worker. Libraries may still ask whether a loop runs."""
     __tracebackhide__ = True
-    if current_worker_thread() is None and is_application():
-        caller = sys._getframe(2)  # noqa: SLF001 - documented
-        is_asyncio = caller.f_globals.get("__package__") == "asyncio"
-        if is_asyncio and caller.f_code.co_name != "current_task":
-            raise process.simulation.refuse(NotPossible(NEEDS_ASYNCIO_RUN))
-    return find(*args, **kwargs)
+    caller = sys._getframe(2)  # noqa: SLF001 - documented
+    if caller.f_globals.get("__package__") == "asyncio" and caller.f_code.co_name != "current_task":
+        refuse_on_trio(process)
+    try:
+        return find(*args, **kwargs)
+    except RuntimeError as error:
+        if current_worker_thread() is None and is_application():
+            error.add_note(NEEDS_ASYNCIO_RUN)
+        raise
+
+
+def _bind(process: Process, get_loop: Callable[[object], object], primitive: object) -> object:
+    __tracebackhide__ = True
+    refuse_on_trio(process)
+    return get_loop(primitive)
 
 
 def _main_loop(process: Process, get: Callable[[Any], Any], policy: Any) -> Any:
@@ -141,16 +146,6 @@ def _scope(_: Process, create: Callable[..., None], scope: Any, *args: Any, **kw
 
 def _to_thread(_: Process, run_sync: Any, func: Any, *args: Any, **kwargs: Any) -> Any:
     return run_sync(called_from_here(func), *args, **kwargs)
-
-
-def _send_signal(process: Process, send: Callable[..., None], *arguments: int) -> None:
-    """Pass a signal that a worker sends to itself to the handler of its event loop."""
-    *target, number = arguments
-    for loop in reversed(process.local(_init_loop, list[Loop])):
-        if number in loop.signal_handlers and target in ([], [os.getpid()]):
-            loop.call_soon_threadsafe(*loop.signal_handlers[number])
-            return
-    send(*arguments)
 
 
 def _send(_: Process, send: Callable[..., int], *arguments: Any) -> int:

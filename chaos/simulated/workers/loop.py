@@ -32,7 +32,7 @@ from chaos.simulated.workers.points import (
     point_in,
 )
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.threads import UNWIND_ATTEMPTS, RunOver
+from chaos.simulated.workers.threads import UNWIND_ATTEMPTS, RunOver, current_worker_thread
 
 _SLEEP: Final = asyncio.sleep.__code__
 _NO_FAILURES: Final = (RunOver, SystemExit, KeyboardInterrupt, asyncio.CancelledError)
@@ -72,17 +72,13 @@ class Task(_Numbered, asyncio.Task[Any]):
 
 
 class Loop(asyncio.SelectorEventLoop):
-    """The standard loop, in virtual time.
-
-    Attributes:
-        signal_handlers: by signal. Only the process itself can send signals.
-    """
+    """The standard loop, in virtual time."""
 
     def __init__(self, process: Process) -> None:
         self.process: Final = process
         self.selector: Final = VirtualSelector(process)
         self.numbers: Final = process.local(Loop, lambda: count(1))
-        self.signal_handlers: Final[dict[int, tuple[Any, ...]]] = {}
+        self._signals: Final = set[int]()
         self._unfinished: Final[dict[asyncio.Task[Any], None]] = {}
         self._work: Final = WeakKeyDictionary[asyncio.Future[Any], None]()
         self._is_checked = False
@@ -121,6 +117,12 @@ class Loop(asyncio.SelectorEventLoop):
         future.is_work, self._work[future] = True, None
         return future
 
+    def call_soon_threadsafe(self, callback: Any, *args: Any, **kwargs: Any) -> Any:  # type: ignore[override]
+        """Schedule a call. A test client starts the task of each request this way."""
+        if current_worker_thread() is not None:
+            callback = called_from_here(callback)
+        return super().call_soon_threadsafe(callback, *args, **kwargs)
+
     def call_later(self, delay: float, *args: Any, **kwargs: Any) -> Any:  # type: ignore[override]
         """Schedule a call. `asyncio.sleep` is a fault point, however it was imported."""
         timer = super().call_later(delay, *args, **kwargs)
@@ -130,12 +132,19 @@ class Loop(asyncio.SelectorEventLoop):
         return timer
 
     def add_signal_handler(self, sig: int, callback: Any, *args: Any) -> None:  # type: ignore[override]
-        """Register a handler in the simulated process only."""
-        self.signal_handlers[signal.Signals(sig)] = callback, *args
+        """Register a handler for the signals that the process sends to itself; see `signals`."""
+        try:
+            signal.signal(sig, lambda *_: self.call_soon_threadsafe(callback, *args))
+        except ValueError as error:  # not in the main thread
+            raise RuntimeError(str(error)) from None
+        self._signals.add(sig)
 
     def remove_signal_handler(self, sig: int) -> bool:
         """Remove a handler, and return whether there was one."""
-        return self.signal_handlers.pop(sig, None) is not None
+        if was_handled := sig in self._signals:
+            self._signals.remove(sig)
+            signal.signal(sig, signal.SIG_DFL)
+        return was_handled
 
     async def subprocess_exec(self, *_: Any, **__: Any) -> NoReturn:
         """Refuse, because a real thread or signal would have to report the exit."""

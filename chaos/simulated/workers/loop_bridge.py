@@ -8,10 +8,11 @@ from typing import Final, TypeVar
 
 import trio
 
-from chaos.simulated.workers.patches import current_process
+from chaos.errors import NotPossible
+from chaos.simulated.workers.patches import current_process, is_application
 from chaos.simulated.workers.points import Point
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.threads import block_on, on_loop
+from chaos.simulated.workers.threads import block_on, current_worker_thread, on_loop
 
 T = TypeVar("T")
 
@@ -21,14 +22,23 @@ NEEDS_ASYNCIO_RUN: Final = (
 )
 
 
+def refuse_on_trio(process: Process) -> None:
+    """Fail the run if the caller, which needs asyncio, is a trio task of a worker."""
+    __tracebackhide__ = True
+    if current_worker_thread() is None and is_application():
+        raise process.simulation.refuse(NotPossible(NEEDS_ASYNCIO_RUN))
+
+
 def in_trio(function: Callable[[], Awaitable[T]]) -> "asyncio.Future[T]":
     """Run a trio function in the calling worker's process, and return a future of its event loop.
 
     Cancelling the future cancels the function. Functions start in the order of these calls, and
     without the caller's context.
     """
-    loop, scope, process = asyncio.get_running_loop(), trio.CancelScope(), current_process()
+    process = current_process()
     assert process is not None, "only the simulation calls this"
+    refuse_on_trio(process)
+    loop, scope = asyncio.get_running_loop(), trio.CancelScope()
     future: asyncio.Future[T] = loop.create_future()
 
     async def run() -> None:

@@ -370,6 +370,8 @@ def runs_uvloop():
     [
         ((uses_asyncio_on_trio, partial(asyncio.sleep, 1)), "asyncio.run(main())"),
         ((uses_asyncio_on_trio, asyncio.gather), "asyncio.run(main())"),
+        ((uses_asyncio_on_trio, asyncio.Event().wait), "asyncio.run(main())"),
+        ((uses_asyncio_on_trio, partial(in_trio, trio.sleep_forever)), "asyncio.run(main())"),
         ((starts_a_subprocess,), "subprocess.run"),
         ((runs_uvloop,), "uvloop"),
     ],

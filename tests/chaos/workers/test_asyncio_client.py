@@ -129,19 +129,23 @@ def test_a_client_fails_in_another_loop_and_after_closing():
 def test_points_name_the_line_that_waits():
     to_thread = pytest.importorskip("anyio.to_thread")
 
+    def hand_over(cache, loop):
+        asyncio.run_coroutine_threadsafe(cache.get("handed"), loop).result()
+
     async def main(other):
         async with connect() as cache:
             await cache.get("direct")
             await asyncio.gather(cache.get("gathered"))
             await asyncio.to_thread(other.get, "threaded")
             await to_thread.run_sync(other.get, "anyio")
+            await asyncio.to_thread(hand_over, cache, asyncio.get_running_loop())
             await asyncio.wait_for(asyncio.sleep(1), 2)
 
     points = [
         point for _, point in holds(in_worker(lambda: run(main, blocking.connect()))).points[1:]
     ]
-    assert [each.moment for each in points] == [*(BEFORE_REQUEST, AFTER_REQUEST) * 4, IN_SLEEP]
-    words = ["direct", "gathered", "threaded", "anyio", "wait_for"]
+    assert [each.moment for each in points] == [*(BEFORE_REQUEST, AFTER_REQUEST) * 5, IN_SLEEP]
+    words = ["direct", "gathered", "threaded", "anyio", "handed", "wait_for"]
     assert [word for each in points[::2] for word in words if word in each.source] == words
 
 
