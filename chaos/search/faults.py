@@ -34,6 +34,7 @@ from chaos.simulated.workers.points import (
     point_here,
 )
 from chaos.simulated.workers.redis.commands import REDIS_REPLY
+from chaos.simulated.workers.redis.server import RETRANSMIT_S
 from chaos.simulated.world import SimulatedWorld
 from chaos.swarm import kinds as swarm
 from chaos.world.base import UP
@@ -181,6 +182,8 @@ class RandomFaults:
     async def _recover(self) -> None:
         while self._repairs:
             await self._repairs.pop().wait()
+        if self._has_hit_clients and self._world.supervisor.redis is not None:
+            await trio.sleep(2 * RETRANSMIT_S)  # a delayed command must not race with the checks
         has_own_clients = len(self._world.clients) > len(self._world.supervisor.workers)
         if self._has_hit_nodes or (self._has_hit_clients and (has_own_clients or self._living())):
             self._has_hit_clients = self._has_hit_nodes = False

@@ -6,6 +6,7 @@ on the simulated Redis when the run starts. Any other command fails the test.
 
 import time
 from collections.abc import Sequence
+from fnmatch import fnmatchcase
 from typing import Any, Final
 
 import pytest
@@ -21,7 +22,7 @@ from cluster.core.values import MS_PER_S
 from cluster.redis.core.commands.answers import OK, RESP3, Answer, encoded
 from cluster.redis.core.commands.calls import execute
 from cluster.redis.core.commands.cell import KeyCell
-from cluster.redis.core.commands.table import COMMANDS, Join, Trait
+from cluster.redis.core.commands.table import COMMANDS, Join
 
 VALUE_BYTES_MAX: Final = 512 << 20
 SHARED: Final = (
@@ -67,6 +68,8 @@ class FixtureRedis:
                     del self._cells[each]
             self._writes.extend([[b"SELECT", database], command.words] if self._writes else [])
             return OK
+        if command.name in ("keys", "scan"):  # for fixtures that delete keys by pattern
+            return self._list_keys(database, command)
         is_simple = row and row.function and row.join in (Join.ONE, Join.SUM, Join.LIST, Join.OK)
         if not (row and is_simple and row.takes(len(command.words))):
             name = command.name.upper()
@@ -83,6 +86,14 @@ class FixtureRedis:
             return sum(answers)
         return answers if row.join is Join.LIST else answers[0]
 
+    def _list_keys(self, database: bytes, command: Command) -> Answer:
+        arguments = command.words[1:]
+        options = dict(zip(arguments[1::2], arguments[2::2], strict=False))
+        pattern = arguments[0] if command.name == "keys" else options.get(b"MATCH", b"*")
+        stored = (each for each, cell in self._cells.items() if cell.body is not None)
+        keys = [key for number, key in stored if number == database and fnmatchcase(key, pattern)]
+        return keys if command.name == "keys" else [b"0", keys]
+
 
 class _Connection(Endpoint):
     """Answers each command as soon as it is sent."""
@@ -92,6 +103,7 @@ class _Connection(Endpoint):
         self._server: Final = server
         self._received: Final = bytearray()
         self._database, self._protocol = b"0", 2
+        self._transaction: list[Answer] | None = None
 
     def send(self, commands: Sequence[Any]) -> None:
         __tracebackhide__ = True
@@ -104,8 +116,15 @@ class _Connection(Endpoint):
                 answer = {b"server": b"redis", b"version": b"7.2.0", b"proto": RESP3}
             elif command.name == "select":
                 self._database = words[1]
-            elif Trait.GREETS not in command.traits:
+            elif command.name == "multi":
+                self._transaction = []
+            elif command.name == "exec":
+                answer, self._transaction = self._transaction, None
+            elif not command.is_handshake:
                 answer = self._server.execute(self._database, command)
+                if self._transaction is not None:
+                    self._transaction.append(answer)
+                    answer = "QUEUED"
             self.inbox.extend(encoded(answer, self._protocol))
 
     def wait(self, timeout_s: float | None) -> None:

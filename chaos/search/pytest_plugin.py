@@ -31,7 +31,7 @@ def pytest_runtest_protocol(item: "pytest.Item") -> None:
 def pytest_runtest_setup(item: "pytest.Item") -> None:
     """Prepare a run of a simulated test, before any of its fixtures."""
     if test := getattr(item, "hypercache_test", None):
-        test.begin_setup()
+        test.check_setup()
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -131,7 +131,7 @@ class _Test:
         self._tracks_origins = False
         self._unreported_s = 0.0
 
-    def begin_setup(self) -> None:
+    def check_setup(self) -> None:
         """Guard the real Redis, and do not wait again for a fixture that has timed out."""
         __tracebackhide__ = True
         if self._interruption is not None and self._is_setup_interrupted:

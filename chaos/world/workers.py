@@ -32,8 +32,9 @@ class Application:
     def start_worker(self, function: Callable[..., Any], *arguments: Any) -> Worker:
         """Start a blocking or trio function as a simulated process with its own clients.
 
-        An uncaught exception fails the run, unless `Worker.wait` is waiting to raise it. The
-        scenario must not end while a worker is running.
+        A blocking one can start threads and call `asyncio.run`. An uncaught exception fails the
+        run, unless `Worker.wait` is waiting to raise it. The scenario must not end while a worker
+        is running.
         """
         del function, arguments
         raise NotPossible("workers run only in the simulation, not with --processes")

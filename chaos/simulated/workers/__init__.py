@@ -15,5 +15,6 @@ process      a group of tasks that can be paused and killed
 points       the places in application code where faults can strike
 queries      records Django's queries for reports
 redis        sends redis-py connections to a simulated Redis
+signals      gives each process its own signal handlers and alarm
 watchdog     interrupts code that never gives control back
 """

@@ -112,7 +112,9 @@ def point_in(moment: str, stack: Iterable[tuple[FrameType, int]]) -> Point:
         return Point(moment, NO_PLACE, "")
     inner = next((each for each in libraries if not _module(each[0]).startswith(PLUMBING)), None)
     library, source = _located(*inner) if inner else ("", "")
-    return Point(moment, *_located(*own or libraries[0]), library=library, library_source=source)
+    callers = (each for each in libraries if not _module(each[0]).startswith("redis."))
+    place = own or next(callers, libraries[-1])
+    return Point(moment, *_located(*place), library=library, library_source=source)
 
 
 def _located(frame: FrameType, line: int) -> tuple[str, str]:

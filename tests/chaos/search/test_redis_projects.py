@@ -25,7 +25,8 @@ def clean():
     single.flushall()
     store.set("old", 1)
     store.flushdb()
-    store.mset({"a": 1, "b": 2})
+    assert store.pipeline().mset({"a": 1, "b": 2}).sadd("other", 1).execute() == [True, 1]
+    assert store.delete(*store.scan_iter("o*")) == len(store.keys("b")) == 1
     assert (store.incr("a"), store.delete("b", "c"), store.mget("a", "b")) == (2, 1, [b"2", None])
     asyncio.run(redis.asyncio.from_url(URL).hset("h", "field", 3))
     yield

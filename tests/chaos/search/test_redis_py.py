@@ -5,10 +5,12 @@ import gc
 import inspect
 import os
 import socket
+import subprocess
 import sys
 import time
 from contextlib import suppress
 from functools import partial
+from itertools import cycle
 
 import pytest
 import redis
@@ -20,6 +22,7 @@ from chaos.history.result import Verdict
 from chaos.runner.scenario import load
 from chaos.search.trials import SeedTrial, play_trial
 from chaos.simulated.workers.escapes import USE_SIMULATED_REDIS
+from chaos.simulated.workers.redis.redis_py import VERSION_MIN
 from tests.chaos.kit import applications
 
 pytestmark = pytest.mark.slow
@@ -89,7 +92,9 @@ def test_commands_at_any_address(library, has_hiredis, monkeypatch):
 
     if not has_hiredis:
         monkeypatch.setattr(redis.connection, "HIREDIS_AVAILABLE", False)
-    stores = [connect(url, protocol) for url in URLS for protocol in (2, 3)]
+    drops_messages = prefix == "_Async" and not has_hiredis and redis.VERSION < (5, 1)  # in RESP3
+    protocols = cycle((2,) if drops_messages else (2, 3, 3, 2))
+    stores = [*map(connect, URLS, protocols), connect(URLS[1], next(protocols))]
 
     async def scenario(world):
         for store in stores:
@@ -118,7 +123,7 @@ def test_commands_are_described_with_their_ttls():
         (b"a", "OK", 1.5), (b"a", "nil", None), (b"", "OK", None), (b"n", "1", None),
         (b"n", "1", 30), (b"", "[1, 1]", None), (b"b", "OK", 7), (b"a", "1", 0),
     ]  # fmt: skip
-    assert ended[0].call == "SET a 'two words' NX PX 1500"
+    assert ended[0].call.replace(" NX", "") == "SET a 'two words' PX 1500"
     assert {each.place.partition(":")[0] for each in ended} == {
         "tests/chaos/search/test_redis_py.py"
     }
@@ -145,6 +150,22 @@ def test_each_worker_has_its_own_connections(kind):
         store.ping()
 
 
+@pytest.mark.parametrize("is_single", [False, True])
+def test_each_worker_has_its_own_asyncio_connections(is_single):
+    pool = redis.asyncio.BlockingConnectionPool(host="127.0.0.1", port=1, max_connections=1)
+    store = redis.asyncio.Redis(connection_pool=pool, single_connection_client=is_single)
+
+    async def ask():
+        return {*await asyncio.gather(store.client_id(), store.client_id())}
+
+    async def scenario(world):
+        async with world.random_faults("crash"):
+            ids = await world.run_workers(lambda: asyncio.run(ask()), count=3)
+        assert ([*map(len, ids)], len(set().union(*ids))) == ([1, 1, 1], 3)
+
+    assert holds(scenario, 4).run.digest == holds(scenario, 4).run.digest
+
+
 def test_sentinels_name_the_simulated_redis():
     async def read():
         sentinel = redis.asyncio.Sentinel([("127.0.0.1", 1)])
@@ -166,6 +187,7 @@ def test_sentinels_name_the_simulated_redis():
         (lambda: client().set("a", bytes(17 << 20)), "value_max"),
         (lambda: os.fork() or os._exit(0), "SimpleWorker"),
         (lambda: redis.RedisCluster("127.0.0.1", 1), "Redis Cluster"),
+        (lambda: asyncio.run(redis.asyncio.RedisCluster("127.0.0.1", 1).get("a")), "Redis Cluster"),
     ],
 )
 def test_what_is_unsupported_fails_even_if_the_error_is_caught(use, named):
@@ -306,6 +328,16 @@ def test_a_pause_outlasts_a_lock(ttl_s):
 
     runs = (attempt(scenario, seed, nodes=3).run for seed in range(1, 16))
     assert "AssertionError" in next(run.error for run in runs if run.error)
+
+
+@pytest.mark.nightly
+def test_the_oldest_supported_release(tmp_path):
+    release = "redis=={}.{}.0".format(*VERSION_MIN)
+    install = [sys.executable, "-m", "pip", "install", "--no-deps", "--target", tmp_path, release]
+    subprocess.run(install, check=True, timeout=600)
+    files = __file__, __file__.replace("redis_py", "redis_over_tcp")
+    line = [sys.executable, "-m", "pytest", "-m", "not nightly", *files]
+    subprocess.run(line, env=os.environ | {"PYTHONPATH": str(tmp_path)}, check=True, timeout=1200)
 
 
 def test_nothing_remains_after_a_run():

@@ -16,6 +16,7 @@ from cluster.redis.core.commands.table import COMMANDS, Trait, plan_of
 REDIS_REPLY: Final = ("Redis",)
 """The `Point.replies` of a Redis command."""
 WORDS_SHOWN: Final = 8
+_CLIENT_SETUP: Final = (b"setinfo", b"setname", b"maint_notifications")
 _TTL_COMMANDS: Final = {
     "setex": b"ex", "psetex": b"px", "expire": b"ex", "pexpire": b"px", "expireat": b"exat",
     "pexpireat": b"pxat",
@@ -80,7 +81,8 @@ class Command:
         self.is_script: Final = self.name in ("eval", "evalsha")
         self.is_write: Final = self.is_script or bool(row and row.is_write)
         self.data: Final = encoded(_without_credentials(self.name, list(words)))
-        self.is_handshake: Final = Trait.GREETS in self.traits
+        is_setup = self.name != "client" or b"".join(words[1:2]).lower() in _CLIENT_SETUP
+        self.is_handshake: Final = Trait.GREETS in self.traits and is_setup
         self.sent_s = 0.0
         self.is_queued = self.is_lost = False
         self.silence_s: float | None = None

@@ -1,12 +1,10 @@
 """Gives each process its own redis-py pools and connections, as a fork would.
 
-Workers share module-level clients. So the attributes that hold sockets, locks and lists of
-connections are replaced with descriptors, which keep one value for each process. The object itself
-keeps the value for use outside the test, such as a connection to a real Redis.
+Workers share module-level clients. So the attributes that hold sockets and connections are
+replaced with descriptors, which keep one value for each process. The object itself keeps the value
+for use outside the test, such as a connection to a real Redis.
 """
 
-import asyncio
-import threading
 from collections.abc import Callable, Hashable
 from typing import Any, Final
 
@@ -28,12 +26,6 @@ def _nothing(*_: object) -> None:
     return None
 
 
-def _lock(_: object, value: object) -> object:
-    if isinstance(value, asyncio.Lock | asyncio.Condition):
-        return type(value)()
-    return threading.RLock()
-
-
 def _free_slots(pool: Any, _: object) -> object:
     slots = pool.queue_class(pool.max_connections)
     while not slots.full():
@@ -45,22 +37,22 @@ def _parser(connection: Any, parser: Any) -> object:
     return type(parser)(socket_read_size=connection._socket_read_size)  # noqa: SLF001 - no getter
 
 
-_POOL: Final[dict[str, Create]] = {
-    **dict.fromkeys(("_available_connections", "_in_use_connections", "_connections"), _empty),
-    **dict.fromkeys(("_lock", "_condition"), _lock),
-    "_created_connections": _empty,
-    "pool": _free_slots,
-}
+_POOL: Final[dict[str, Create]] = dict.fromkeys(
+    ("_available_connections", "_in_use_connections", "_created_connections"), _empty
+)
+_BLOCKING_POOL: Final[dict[str, Create]] = {"_connections": _empty, "pool": _free_slots}
 _ATTRIBUTES: Final[dict[type, dict[str, Create]]] = {
     redis.ConnectionPool: _POOL,
-    redis.asyncio.ConnectionPool: _POOL,
+    redis.BlockingConnectionPool: _BLOCKING_POOL,
     redis.connection.AbstractConnection: {"_sock": _nothing, "_parser": _parser},
+    # RQ stores the server's version on the client, and would ask for it only in the first run.
+    redis.Redis: {"__rq_redis_server_version": _nothing},
+    redis.asyncio.ConnectionPool: _POOL,
+    redis.asyncio.BlockingConnectionPool: _BLOCKING_POOL,
     redis.asyncio.connection.AbstractConnection: {
         "_reader": _nothing, "_writer": _nothing, "_parser": _parser,
     },
-    # RQ stores the server's version on the client, and would ask for it only in the first run.
-    redis.Redis: {"single_connection_lock": _lock, "__rq_redis_server_version": _nothing},
-    redis.asyncio.Redis: {"connection": _nothing, "_single_conn_lock": _lock},
+    redis.asyncio.Redis: {"connection": _nothing},
 }  # fmt: skip
 
 
@@ -98,8 +90,6 @@ class _PerProcess:
     def __set__(self, instance: object, value: object) -> None:
         if self._name not in vars(instance):
             vars(instance)[self._name] = self._create(instance, value)
-            if isinstance(instance, redis.Redis) and self._create is _lock:
-                return  # its finalizer closes the connections of a short-lived client
         self._values(instance)[self._name] = value
 
 

@@ -115,6 +115,10 @@ def simulate_redis_py(patches: Patches, server: RedisServer) -> None:
     ):
         patches.redirect(owner, "send_packed_command", partial(_send, server))
         patches.redirect(owner, "read_response", read)
+    no_cluster = partial(refuse, "Redis Cluster: use redis.Redis in this test")
+    patches.redirect(redis.RedisCluster, "__init__", no_cluster)
+    patches.redirect(redis.RedisCluster, "execute_command", no_cluster)
+    patches.redirect(redis.asyncio.RedisCluster, "initialize", no_cluster)
     if hasattr(os, "fork"):
         patches.redirect(os, "fork", _fork)
     if hasattr(redis.connection, "CacheProxyConnection"):
@@ -142,11 +146,8 @@ def _send(
     __tracebackhide__ = True
     data = bytearray(command) if isinstance(command, bytes) else bytearray().join(command)
     commands = [Command(words) for words, _ in take_values(data)]
-    for each in commands:
-        if each.name == "cluster":
-            raise server.unsupported("Redis Cluster: use redis.Redis in this test")
-        if (each.is_script or each.name == "script") and find_spec("lupa") is None:
-            raise server.simulation.refuse(NotPossible(NO_LUA))
+    if any(each.is_script or each.name == "script" for each in commands) and not find_spec("lupa"):
+        raise server.simulation.refuse(NotPossible(NO_LUA))
 
     async def visit(here: Point) -> None:
         for each in commands:

@@ -297,7 +297,7 @@ class Link(Endpoint):
                 ended = self._match(command := self._expected[0], reply)
                 if _has_probe(command):
                     ttl_ms, _ = await next_reply()
-                    command.ttl_s = max(ttl_ms, 0) / MS_PER_S
+                    command.ttl_s = max(ttl_ms, 0) / MS_PER_S if type(ttl_ms) is int else None
                 if command.silence_s is not None:
                     await trio.sleep(command.silence_s)
                     return
