@@ -60,6 +60,7 @@ SWARM_KINDS: Final = {
 }
 RATES: Final = (1.0, 1.0, 0.6, 0.6, 0.3, 0.5, 0.1)
 """For each round of themes, the probability of a fault at the first write of a line."""
+REDIS_ADD: Final = ("add", BEFORE_REQUEST, REDIS_REPLY)
 FAULTS_MAX: Final = 12
 """The limit for one block. A fault that outlasts a TTL also counts once per `COUNTED_S`."""
 COUNTED_S: Final = 2.0
@@ -234,7 +235,9 @@ class RandomFaults:
         if victim and (client != victim or point.moment not in self._moments):
             return 0.0
         # An earlier pause would spoil the seeds that aim at the victim's first write.
-        return rate if point.key else FACTORS[point.moment] * (1 - rate if victim else rate)
+        is_acquiring = (point.request, point.moment, point.replies) == REDIS_ADD
+        is_write = point.key and not (victim and is_acquiring)  # aim at the writes under the lock
+        return rate if is_write else FACTORS[point.moment] * (1 - rate if victim else rate)
 
     def _living(self) -> list[str]:
         workers = self._world.supervisor.workers

@@ -191,8 +191,8 @@ class SimulatedWorld(World):
         """Declare real services that workers use on purpose, so that they cause no warning.
 
         Args:
-            services: each is a `host:port`, the path of a Unix socket, the name of a program, or
-                `threads`. Declare them before the workers use them.
+            services: each is a `host:port`, the path of a Unix socket, the name of a program,
+                `threads`, `locks` or `queues`. Declare them before the workers use them.
         """
         for service in services:
             declare(self.supervisor.simulation, service)

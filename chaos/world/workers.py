@@ -58,8 +58,8 @@ class Application:
         """Declare real services that workers use on purpose, so that they cause no warning.
 
         Args:
-            services: each is a `host:port`, the path of a Unix socket, the name of a program, or
-                `threads`. Declare them before the workers use them.
+            services: each is a `host:port`, the path of a Unix socket, the name of a program,
+                `threads`, `locks` or `queues`. Declare them before the workers use them.
         """
         del services
         raise NotPossible("workers run only in the simulation, not with --processes")

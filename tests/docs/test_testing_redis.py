@@ -23,7 +23,10 @@ def test_the_examples_fail_as_shown_and_the_fix_holds(tmp_path):
     fixed = FILES["test_coupons.py"].replace("store.get(code)", "store.delete(code)")
     (tmp_path / "test_fixed.py").write_text(fixed.replace("redis=True", "redis=True, seeds=3"))
     out = run_pytest(tmp_path, "-W", "error")
-    assert ("2 failed, 1 passed" in out, out.count("E       assert 2 <= 1")) == (True, 2), out
+    assert ("2 failed, 1 passed" in out, out.count("E       AssertionError: assert 2 <= 1")) == (
+        True,
+        2,
+    ), out
     shown = re.search(r"```text\n(.*?)```", GUIDE, re.DOTALL)[1]
-    for line in re.sub(r"E +([\d.]+ s)?|\.\.\.", "", shown).splitlines():
-        assert line.strip() in out
+    for part in re.split(r"E +(?:[\d.]+ s)?|\.\.\.", shown):
+        assert part.strip() in out

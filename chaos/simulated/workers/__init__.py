@@ -1,20 +1,41 @@
 """Runs unchanged application code as simulated processes.
 
-supervisor   starts, kills and restarts the workers of a world
-boundary     detects real connections, subprocesses and threads
-clients      gives each process its own clients, on the simulated network
-clocks       gives workers, the scenario and fixtures one clock
-descriptions describes requests, queries and results for reports
-django       schedules ORM queries, and rolls back the transactions of killed processes
-escapes      what `boundary` reports
-in_place     replaces C functions, including stored references to them
-postgres     simulates lock waits and deadlocks
-patches      redirects randomness and threads while a simulation runs
-threads      runs blocking code in threads, one at a time
-process      a group of tasks that can be paused and killed
-points       the places in application code where faults can strike
-queries      records Django's queries for reports
-redis        sends redis-py connections to a simulated Redis
-signals      gives each process its own signal handlers and alarm
-watchdog     interrupts code that never gives control back
+supervisor     starts, kills and restarts the workers of a world
+process        a group of tasks that can be paused and killed
+threads        runs blocking code in threads, one at a time
+patches        redirects randomness and trio's threads while a simulation runs
+in_place       replaces C functions, including stored references to them
+clocks         gives workers, the scenario and fixtures one clock
+signals        gives each process its own signal handlers and alarm
+watchdog       interrupts code that never gives control back
+
+Fault points and reports:
+points         the places in application code where faults can strike
+origins        continues a stack across tasks and executors
+descriptions   describes requests, queries and results
+boundary       detects real connections, subprocesses and threads
+escapes        what `boundary` reports
+
+Threads:
+concurrency    runs the threads that workers start
+locks          simulates locks, semaphores and queues
+pools          gives each worker its own copy of a thread pool
+waits          lets threads wait for each other, and detects deadlocks
+world_calls    lets a worker's threads call the world
+green_threads  reports gevent and eventlet
+
+asyncio:
+event_loops    gives workers simulated asyncio loops, and refuses others
+loop           the simulated loop: task order, unretrieved exceptions, cleanup
+loop_selector  waits in virtual time, and polls real sockets
+loop_bridge    lets asyncio code wait for trio functions
+asyncio_locks  gives each worker its own state of asyncio's locks and queues
+
+Clients and databases:
+clients        gives each process its own clients, on the simulated network
+asyncio_client does the same for the asyncio client
+redis          sends redis-py connections to a simulated Redis
+django         schedules ORM queries, and rolls back the transactions of killed processes
+postgres       simulates lock waits and deadlocks
+queries        records Django's queries for reports
 """

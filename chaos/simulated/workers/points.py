@@ -31,7 +31,6 @@ PLUMBING: Final = (
     "django.core.cache.",
     "django.db.",
     "django.utils.",
-    "redis.",
 )
 """Modules that only pass on the calls of a library, and so are not shown as its line."""
 
@@ -103,7 +102,7 @@ def point_in(moment: str, stack: Iterable[tuple[FrameType, int]]) -> Point:
     for frame, line in stack:
         if frame.f_code.co_qualname in ROOTS:
             break
-        if is_users(frame):
+        if is_users(frame) and not _module(frame).startswith("redis."):  # it counts as the client
             if "-packages" not in frame.f_code.co_filename:
                 own = frame, line
                 break
@@ -112,9 +111,7 @@ def point_in(moment: str, stack: Iterable[tuple[FrameType, int]]) -> Point:
         return Point(moment, NO_PLACE, "")
     inner = next((each for each in libraries if not _module(each[0]).startswith(PLUMBING)), None)
     library, source = _located(*inner) if inner else ("", "")
-    callers = (each for each in libraries if not _module(each[0]).startswith("redis."))
-    place = own or next(callers, libraries[-1])
-    return Point(moment, *_located(*place), library=library, library_source=source)
+    return Point(moment, *_located(*own or libraries[0]), library=library, library_source=source)
 
 
 def _located(frame: FrameType, line: int) -> tuple[str, str]:

@@ -33,6 +33,7 @@ def simulate_signals(patches: Patches) -> None:
         if hasattr(builtins, name):
             patches.redirect_builtin(builtins, name, partial(_in_workers, simulated))
     patches.redirect(os, "kill", partial(_in_workers, _kill))
+    patches.redirect(signal, "raise_signal", partial(_in_workers, _raise))
 
 
 class _Signals:
@@ -128,6 +129,11 @@ def _set_timer(
 
 def _alarm(signals: _Signals, _: object, seconds: int) -> int:
     return math.ceil(_set_timer(signals, None, signal.ITIMER_REAL, seconds)[0])
+
+
+def _raise(signals: _Signals, original: Callable[[int], None], number: int) -> None:
+    __tracebackhide__ = True
+    _kill(signals, lambda *_: original(number), os.getpid(), number)
 
 
 def _kill(signals: _Signals, kill: Callable[[int, int], None], pid: int, number: int) -> None:

@@ -92,7 +92,7 @@ def test_commands_at_any_address(library, has_hiredis, monkeypatch):
 
     if not has_hiredis:
         monkeypatch.setattr(redis.connection, "HIREDIS_AVAILABLE", False)
-    drops_messages = prefix == "_Async" and not has_hiredis and redis.VERSION < (5, 1)  # in RESP3
+    drops_messages = prefix == "_Async" and not has_hiredis and redis.VERSION < (7,)  # in RESP3
     protocols = cycle((2,) if drops_messages else (2, 3, 3, 2))
     stores = [*map(connect, URLS, protocols), connect(URLS[1], next(protocols))]
 
@@ -212,7 +212,7 @@ def test_a_missing_lua_extra_is_named(monkeypatch):
     async def scenario(world):
         await world.run_worker(work)
 
-    assert "hypercache-cluster[lua]" in attempt(scenario).run.error
+    assert "`lua` extra" in attempt(scenario).run.error
 
 
 def test_the_scenario_cannot_use_redis():

@@ -44,7 +44,10 @@ def test_a_thread_signals_its_own_worker():
         stopped = threading.Event()
         signal.signal(signal.SIGWINCH, lambda *_: stopped.set())  # harmless if it were real
         threading.Timer(1, os.kill, (os.getpid(), signal.SIGWINCH)).start()
-        return stopped.wait(5)
+        assert stopped.wait(5)
+        stopped.clear()
+        signal.raise_signal(signal.SIGWINCH)
+        return stopped.is_set()
 
     async def scenario(world):
         assert await world.run_worker(work)

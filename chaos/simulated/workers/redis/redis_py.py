@@ -36,10 +36,7 @@ from cluster.core.telemetry.calls import OK, Call
 VERSION_MIN: Final = (5, 0)
 CLASSES: Final = ("Connection", "SSLConnection", "UnixDomainSocketConnection")
 LOCK_MODULES: Final = ("redis.lock", "redis.asyncio.lock")
-NO_LUA: Final = (
-    "Lua scripts, which redis-py's locks also use, need the `lua` extra: "
-    "pip install 'hypercache-cluster[lua]'"
-)
+NO_LUA: Final = "scripts, which redis-py's locks also use, need the `lua` extra: pip install lupa"
 NO_FORK: Final = (
     "a forked process cannot use the simulated Redis: do the work in the worker itself, for "
     "example with RQ's SimpleWorker"
