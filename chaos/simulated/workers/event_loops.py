@@ -48,6 +48,7 @@ def simulate_asyncio(patches: Patches) -> None:
     for module in (asyncio, asyncio.tasks):
         patches.redirect(module, "all_tasks", _all_tasks)
         patches.redirect(module, "as_completed", _as_completed)
+    patches.redirect(vars(asyncio.tasks)["_GatheringFuture"], "__init__", _gather)
     if uvloop := sys.modules.get("uvloop"):
         patches.redirect(uvloop, "new_event_loop", new_loop)
         patches.redirect(uvloop, "run", _run_uvloop)
@@ -135,6 +136,12 @@ def _as_completed(_: Process, original: Callable[..., Any], fs: Any, **options: 
     if isinstance(fs, Iterable) and not asyncio.isfuture(fs) and current_worker_thread():
         fs = [asyncio.ensure_future(each) for each in dict.fromkeys(fs)]
     return original(fs, **options)
+
+
+def _gather(_: Process, create: Callable[..., None], future: Any, *args: Any, loop: Any) -> None:
+    create(future, *args, loop=loop)
+    if isinstance(loop, Loop):
+        loop.work[future] = None
 
 
 def _scope(_: Process, create: Callable[..., None], scope: Any, *args: Any, **kwargs: Any) -> None:

@@ -13,6 +13,7 @@ import socket
 import sys
 import traceback
 from collections.abc import Hashable
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import suppress
 from itertools import count
 from typing import Any, Final, NoReturn
@@ -72,15 +73,19 @@ class Task(_Numbered, asyncio.Task[Any]):
 
 
 class Loop(asyncio.SelectorEventLoop):
-    """The standard loop, in virtual time."""
+    """The standard loop, in virtual time.
+
+    Attributes:
+        work: the tasks, gathers and executor calls, whose exceptions somebody must retrieve.
+    """
 
     def __init__(self, process: Process) -> None:
-        self.process: Final = process
-        self.selector: Final = VirtualSelector(process)
+        self.process = process
+        self.selector = VirtualSelector(process)
         self.numbers: Final = process.local(Loop, lambda: count(1))
         self._signals: Final = set[int]()
         self._unfinished: Final[dict[asyncio.Task[Any], None]] = {}
-        self._work: Final = WeakKeyDictionary[asyncio.Future[Any], None]()
+        self.work: Final = WeakKeyDictionary[asyncio.Future[Any], None]()
         self._is_checked = False
         super().__init__(self.selector)
         self._asyncgens = OrderedWeakSet()
@@ -107,14 +112,16 @@ class Loop(asyncio.SelectorEventLoop):
             task = Task(coro, loop=self, name=name, **options)
         with suppress(AttributeError):  # the factory's class has slots
             task.origin = origin_here()  # type: ignore[attr-defined]
-        self._unfinished[task] = self._work[task] = None
+        self._unfinished[task] = self.work[task] = None
         task.add_done_callback(self._unfinished.pop)
         return task
 
     def run_in_executor(self, executor: Any, func: Any, *args: Any) -> Any:  # type: ignore[override]
         """Call a function in a thread."""
-        future: Any = super().run_in_executor(executor, called_from_here(func), *args)
-        future.is_work, self._work[future] = True, None
+        if not isinstance(executor, ProcessPoolExecutor):  # an origin cannot be pickled
+            func = called_from_here(func)
+        future: Any = super().run_in_executor(executor, func, *args)
+        future.is_work, self.work[future] = True, None
         return future
 
     def call_soon_threadsafe(self, callback: Any, *args: Any, **kwargs: Any) -> Any:  # type: ignore[override]
@@ -184,13 +191,14 @@ class Loop(asyncio.SelectorEventLoop):
                 with suppress(Exception):
                     transport._call_connection_lost(None)  # noqa: SLF001 - `abort` needs the loop
             self.close()
+            del self.process, self.selector  # anyio keeps the loops of killed workers for good
 
     def _real_transports(self) -> list[Any]:
         return list(vars(self)["_transports"].values())
 
     def _failed(self) -> list[Any]:
-        """Return the tasks and executor calls whose exceptions nobody has retrieved."""
-        return [each for each in self._work if each._log_traceback]  # noqa: SLF001 - no public way
+        """Return the work whose exceptions nobody has retrieved."""
+        return [each for each in self.work if each._log_traceback]  # noqa: SLF001 - no public way
 
     def _exit(self) -> None:
         """Report the remaining exceptions when the process ends, and drop its real connections."""

@@ -254,6 +254,10 @@ async def keeps_a_task(kept):
     kept.append(asyncio.create_task(fails()))
 
 
+async def keeps_a_gather(kept):
+    kept.append(asyncio.gather(fails()))
+
+
 async def keeps_a_task_in_a_cycle(_):
     cycle = [asyncio.create_task(fails())]
     cycle.append(cycle)
