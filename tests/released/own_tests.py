@@ -60,6 +60,15 @@ HANG_S = 300
 
 EXCEPTIONS = {
     "3d62ef34": {
+        "chaos/workers/test_workers.py::test_a_hanging_worker_fails_with_its_stack": (
+            "it expects two workers to hang on one `threading.Lock`, which each now has to itself"
+        ),
+        "chaos/workers/test_workers.py::test_code_that_did_not_run_cannot_pass": (
+            "it expects a worker's thread to be refused, which now runs"
+        ),
+        "chaos/workers/test_workers.py::test_what_cannot_be_simulated_is_refused": (
+            "it expects threads and asyncio to be refused, which now run"
+        ),
         "client/methods/test_lock_line.py::test_slow_nodes_get_a_release_once": (
             "it counts requests, and a long lock now takes one more to confirm itself"
         ),
