@@ -9,7 +9,7 @@ import math
 import sys
 import threading
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
 from contextvars import Context
 from functools import partial
 from typing import Any, Final
@@ -36,6 +36,7 @@ from chaos.simulated.workers.waits import wait_until, wake
 
 THREADS_MAX: Final = 1000
 """The limit for the living threads of one worker."""
+_MULTIPROCESSING: Final = "use multiprocessing: use several workers, or a ThreadPoolExecutor"
 _NUMBER: Final = "_chaos_number"
 
 
@@ -56,6 +57,7 @@ def simulate_threading(patches: Patches) -> None:
         (threading, "active_count", lambda *_: len(threading.enumerate())),
         (threading, "excepthook", _excepthook),
         (threading, "_counter", partial(_count, "threads", 1)),
+        (ProcessPoolExecutor, "_start_executor_manager_thread", _start_process_pool),
         (ThreadPoolExecutor, "_counter", partial(_count, "pools", 0)),
     ]
     for owner, name, simulated in table:
@@ -116,12 +118,19 @@ def _start(process: Process, start: Callable[..., None], real: threading.Thread)
     return None
 
 
+def _start_process_pool(process: Process, start: Callable[[Any], None], pool: Any) -> None:
+    """Refuse before the pool starts processes, for which the interpreter would wait at exit."""
+    __tracebackhide__ = True
+    if process.environment is not None and vars(pool)["_executor_manager_thread"] is None:
+        raise process.simulation.refuse(
+            NotPossible(f"a simulated worker cannot {_MULTIPROCESSING}")
+        )
+    start(pool)
+
+
 def _why_not(process: Process, thread: threading.Thread) -> str:
-    modules = type(thread).__module__, getattr(vars(thread).get("_target"), "__module__", "")
-    if any(
-        str(each).startswith(("multiprocessing.", "concurrent.futures.process")) for each in modules
-    ):
-        return "use multiprocessing: use several workers, or a ThreadPoolExecutor"
+    if str(getattr(vars(thread).get("_target"), "__module__", "")).startswith("multiprocessing."):
+        return _MULTIPROCESSING
     if is_importing():
         return "start a thread while it imports a module, which only the first seed would do"
     if len(process.threads) >= THREADS_MAX:

@@ -145,7 +145,8 @@ class WorkerThread(threading.Thread):
 
     def _next_request(self) -> Callable[[], Any] | None:
         try:
-            request = self._poll()
+            if (request := self._poll()) is None:
+                self._join()
         except Hung:
             error = WorkerHung(self.describe(), self.stack())
             self._abandon()
@@ -153,12 +154,16 @@ class WorkerThread(threading.Thread):
         except BaseException:  # Ctrl-C or another signal
             self._abandon()
             raise
-        if request is None:
-            self.process.threads.remove(self)
-            unsimulated(WorkerThread.join, self.real)
         while self.deferred:
             self.deferred.pop(0)()
         return request
+
+    def _join(self) -> None:
+        """Wait for the finalizers of thread locals. After importing eventlet, `join` never ends."""
+        self.process.threads.remove(self)
+        unsimulated(WorkerThread.join, self.real, TICK_S)
+        while unsimulated(self.real.is_alive) and self.real.ident in sys._current_frames():  # noqa: SLF001 - documented
+            unsimulated(WorkerThread.join, self.real, TICK_S)
 
     def _abandon(self) -> None:
         """End a thread that is running, or blocked in something real, without serving it again."""

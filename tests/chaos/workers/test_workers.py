@@ -8,6 +8,7 @@ import secrets
 import threading
 import time
 import uuid
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import suppress
 from time import monotonic, sleep
 
@@ -224,7 +225,14 @@ def uses_multiprocessing():
     multiprocessing.Queue().put(1)
 
 
-@pytest.mark.parametrize("work", [uses_multiprocessing, sleeps_without_await, None])
+def uses_a_process_pool():
+    with ProcessPoolExecutor(1) as pool:
+        pool.submit(int)
+
+
+@pytest.mark.parametrize(
+    "work", [uses_multiprocessing, uses_a_process_pool, sleeps_without_await, None]
+)
 def test_what_cannot_be_simulated_is_refused(work):
     async def scenario(world):
         await world.run_worker(work)
