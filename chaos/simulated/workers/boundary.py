@@ -63,7 +63,7 @@ def declare(simulation: Simulation, service: str) -> None:
 
 
 def detect_escapes(patches: Patches) -> None:
-    """Observe sockets, new processes, and the ways to hand work to an existing thread."""
+    """Observe sockets, new processes and raw threads."""
     patches.redirect_builtin(_socket, "getaddrinfo", _look_up)
     for name in ("connect", "connect_ex", "sendto"):
         patches.redirect(socket.socket, name, _connect)

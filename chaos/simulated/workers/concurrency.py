@@ -39,7 +39,6 @@ THREADS_MAX: Final = 1000
 _MULTIPROCESSING: Final = "use multiprocessing: use several workers, or a ThreadPoolExecutor"
 _NUMBER: Final = "_chaos_number"
 
-
 _started: Final[dict[int, WorkerThread]] = {}
 """The application's threads that have not ended, by the id of their `real`."""
 
@@ -57,7 +56,7 @@ def simulate_threading(patches: Patches) -> None:
         (threading, "active_count", lambda *_: len(threading.enumerate())),
         (threading, "excepthook", _excepthook),
         (threading, "_counter", partial(_count, "threads", 1)),
-        (ProcessPoolExecutor, "_start_executor_manager_thread", _start_process_pool),
+        (ProcessPoolExecutor, "submit", _submit_to_processes),
         (ThreadPoolExecutor, "_counter", partial(_count, "pools", 0)),
     ]
     for owner, name, simulated in table:
@@ -82,6 +81,7 @@ async def join_threads(process: Process) -> None:
             _wait_for(process, threads[0], math.inf)
 
     pools = process.local(Pools, Pools)
+    wake(process.main)  # a thread may be joining it
     if pending():
         process.main = WorkerThread(process, finish, Context())
         await process.main.serve()
@@ -108,7 +108,7 @@ def _start(process: Process, start: Callable[..., None], real: threading.Thread)
     if is_unwinding():
         raise RunOver
     if why := _why_not(process, real):
-        raise process.simulation.refuse(NotPossible(f"a simulated worker cannot {why}"))
+        raise _refusal(process, why)
     thread = WorkerThread(process, partial(_run, process, real, real.run), None)
     _started[id(real)], thread.real = thread, real
     thread.launch(start)
@@ -118,14 +118,18 @@ def _start(process: Process, start: Callable[..., None], real: threading.Thread)
     return None
 
 
-def _start_process_pool(process: Process, start: Callable[[Any], None], pool: Any) -> None:
+def _submit_to_processes(
+    process: Process, submit: Any, pool: Any, /, *args: Any, **kwargs: Any
+) -> Any:
     """Refuse before the pool starts processes, for which the interpreter would wait at exit."""
     __tracebackhide__ = True
-    if process.environment is not None and vars(pool)["_executor_manager_thread"] is None:
-        raise process.simulation.refuse(
-            NotPossible(f"a simulated worker cannot {_MULTIPROCESSING}")
-        )
-    start(pool)
+    if process.environment is not None and not vars(pool)["_processes"]:
+        raise _refusal(process, _MULTIPROCESSING)
+    return submit(pool, *args, **kwargs)
+
+
+def _refusal(process: Process, why: str) -> Exception:
+    return process.simulation.refuse(NotPossible(f"a simulated worker cannot {why}"))
 
 
 def _why_not(process: Process, thread: threading.Thread) -> str:

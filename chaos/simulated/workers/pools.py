@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from chaos.simulated.workers.boundary import record_real_thread
 from chaos.simulated.workers.escapes import ESCAPES_KEPT, Escape
+from chaos.simulated.workers.origins import called_from_here
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.points import point_in
 from chaos.simulated.workers.process import Process
@@ -59,8 +60,9 @@ def simulate_pools(patches: Patches) -> None:
     """Redirect the pools, and warn of the exceptions that no code takes from their futures."""
     unread: dict[Future[Any], Process] = {}
     patches.callback(_report_unread, unread)
-    for name in ("submit", "shutdown"):
-        patches.redirect(ThreadPoolExecutor, name, partial(_use, unread))
+    patches.redirect(ThreadPoolExecutor, "submit", partial(_submit, unread))
+    patches.redirect(ThreadPoolExecutor, "shutdown", _use)
+    patches.redirect(Future, "set_exception", _set_exception)
     for name in ("result", "exception", "cancel"):
         patches.redirect(Future, name, partial(_read, unread))
     logger = logging.getLogger("concurrent.futures")
@@ -68,18 +70,34 @@ def simulate_pools(patches: Patches) -> None:
     patches.callback(logger.removeFilter, _is_not_unwinding)
 
 
-def _use(unread: Any, process: Process, use: Any, pool: Any, /, *args: Any, **kwargs: Any) -> Any:
+def _use(process: Process, use: Any, pool: Any, /, *args: Any, **kwargs: Any) -> Any:
     __tracebackhide__ = True
     if process.environment is None:
         return use(pool, *args, **kwargs)
     if current_worker_thread() is None and vars(pool)["_threads"]:
         record_real_thread(process)  # trio code may block on the result, which needs real threads
         return unsimulated(partial(use, pool, *args, **kwargs))
-    if future := use(process.local(Pools, Pools).copy_of(pool), *args, **kwargs):
-        unread[future] = process
-        for each in process.threads:  # Python joins these at exit, and one may ignore `RunOver`
-            vars(standard_pools)["_threads_queues"].pop(each.real, None)
+    return use(process.local(Pools, Pools).copy_of(pool), *args, **kwargs)
+
+
+def _submit(
+    unread: Any, process: Process, submit: Any, pool: Any, job: Any, /, *args: Any, **kwargs: Any
+) -> Any:
+    __tracebackhide__ = True
+    if process.environment is None:
+        return submit(pool, job, *args, **kwargs)
+    future = _use(process, submit, pool, called_from_here(job), *args, **kwargs)
+    unread[future] = process
+    for each in process.threads:  # Python joins these at exit, and one may ignore `RunOver`
+        vars(standard_pools)["_threads_queues"].pop(each.real, None)
     return future
+
+
+def _set_exception(_: Process, set_exception: Any, future: Any, exception: Any) -> None:
+    """End a pool's thread that has caught `RunOver`, or it would run a killed worker's next job."""
+    if is_unwinding():
+        raise RunOver
+    set_exception(future, exception)
 
 
 def _read(unread: Any, _: Process, read: Any, future: Any, /, *args: Any, **kwargs: Any) -> Any:
@@ -96,7 +114,7 @@ def _report_unread(unread: dict[Future[Any], Process]) -> None:
         error = future.exception() if future.done() and not future.cancelled() else None
         world: Any = process.simulation.world
         was_restarted = world.supervisor.workers[process.name].process is not process
-        if error is None or isinstance(error, RunOver) or was_restarted:
+        if error is None or was_restarted:
             continue
         point = point_in("", reversed(list(traceback.walk_tb(error.__traceback__))))
         remedy = "No code has retrieved this error. Call the future's `result`, or catch it there."

@@ -343,6 +343,21 @@ def test_a_race_between_threads_is_found(is_fixed):
         assert all(attempt(scenario, seed).has_held for seed in range(1, 6)) == is_fixed
 
 
+def test_the_queued_jobs_of_a_killed_worker_never_run():
+    def work(log):
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(time.sleep, 10)
+            pool.submit(log.append, "late")
+
+    async def scenario(world):
+        worker = world.start_worker(work, log)
+        await world.sleep(1)
+        await world.crash(worker.name)
+
+    log = []
+    assert (holds(scenario).tally.escapes, log) == ({}, [])
+
+
 def test_a_worker_can_call_the_world():
     def work(world):
         cache = blocking.connect(timeout=0.5)
