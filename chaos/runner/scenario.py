@@ -348,8 +348,8 @@ class _SimulatedStage(ScenarioStage):
 
     def _record_failure(self, error: BaseException) -> BaseException:
         if isinstance(error, Deadlock | HorizonPassed | Spinning | Stuck | WorkerHung):
-            stacks = [] if self.world is None else [*self.world.supervisor.describe_unfinished()]
-            error.args = ("\n".join([str(error), *stacks]),)
+            if self.world is not None:
+                error.args = ("\n".join(self.world.supervisor.explain_waits(str(error))),)
             self.fail(Verdict.NOT_LIVE, f"{type(error).__name__}: {error}")
         elif isinstance(error, ConfigError):
             self.fail(Verdict.USAGE, str(error))

@@ -60,7 +60,7 @@ class SearchFinding:
                 yield f"{indent}{each.library}: {each.library_source}"
             if each.call:
                 yield f"{indent}{each.call} -> {each.result or 'unfinished'}"
-        is_applications = self.result.run.verdict is Verdict.FAILED
+        is_applications = self.result.run.verdict in (Verdict.FAILED, Verdict.NOT_LIVE)
         if is_applications and (rows := conflicts(self.result.points, faults)):
             yield from ("conflicting calls, in order of completion", *rows)
         if self.warning:

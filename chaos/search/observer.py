@@ -35,6 +35,7 @@ class Observer:
         self._world: Final = world
         self._faults: Final = faults
         self._workers_run: Final = set[str]()
+        self._workers_at_once = 0
         self._mistakes: Final = Counter[Mistake]()
         self._unsent_calls = 0
         self._errors: Final = dict[int, tuple[weakref.ref[ClusterError], bool, str]]()
@@ -51,6 +52,8 @@ class Observer:
 
     def _run_thread(self, process: Process, run: Callable[..., None], thread: object) -> None:
         self._workers_run.add(process.name)
+        alive = sum(each.process.is_alive for each in self._world.supervisor.workers.values())
+        self._workers_at_once = max(self._workers_at_once, alive)
         run(thread)
 
     def _create_error(
@@ -103,6 +106,7 @@ class Observer:
             outlasted_s=self._faults.outlasted_s,
             workers=frozenset(supervisor.workers),
             workers_run=frozenset(self._workers_run),
+            workers_at_once=self._workers_at_once,
             escapes=Counter(supervisor.simulation.escapes),
             mistakes=Counter({m: n for m, n in self._mistakes.items() if m.message != str(error)}),
         )

@@ -42,6 +42,10 @@ from cluster.client._interruption import is_of_signal_handler
 from cluster.errors import ClusterError
 
 OUR_TASK: Final = re.compile(r"  (/|chaos\.|cluster\.)\S+ waits at ")
+NEVER_ENDS: Final = (
+    "A worker may be waiting for something that never happens, such as the release of a killed "
+    "worker's lock. If the test only needs more time, raise its time_limit."
+)
 OUTSIDE: Final = "outside the test function"
 """The origin of a failure that only pytest has seen, such as one in a teardown."""
 UNEXPECTED_PASS: Final = re.compile(r"\[XPASS\(strict\)]|(Failed: )?Unexpected success")
@@ -349,7 +353,7 @@ def _shortened(error: BaseException) -> BaseException:
     """Remove the simulation's own frames and tasks from an error."""
     if isinstance(error, HorizonPassed | Stuck):
         lines = [line for line in str(error).splitlines() if not OUR_TASK.match(line)]
-        error.args = ("\n".join([*lines, "If the test needs more time, raise its time_limit."]),)
+        error.args = ("\n".join([*lines, NEVER_ENDS]),)
     frames, step = [], error.__traceback__
     while step:
         frames.append(step)

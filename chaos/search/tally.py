@@ -40,6 +40,7 @@ class Tally:
         outlasted_s: the longest TTL for which a pause was extended.
         workers: the workers that were started.
         workers_run: those whose function was called.
+        workers_at_once: the most that were alive at the same time.
         escapes: what the workers have used outside the simulation.
         mistakes: the errors that no fault has caused.
     """
@@ -54,6 +55,7 @@ class Tally:
     outlasted_s: float = 0.0
     workers: frozenset[str] = frozenset()
     workers_run: frozenset[str] = frozenset()
+    workers_at_once: int = 0
     escapes: Counter[Escape] = attrs.field(factory=Counter)
     mistakes: Counter[Mistake] = attrs.field(factory=Counter)
 
@@ -69,6 +71,7 @@ class Tally:
             outlasted_s=max(self.outlasted_s, other.outlasted_s),
             workers=self.workers | other.workers,
             workers_run=self.workers_run | other.workers_run,
+            workers_at_once=max(self.workers_at_once, other.workers_at_once),
             escapes=self.escapes + other.escapes,
             mistakes=self.mistakes + other.mistakes,
         )
@@ -90,6 +93,8 @@ class Tally:
         calls = f"{_counted(self.calls, 'cache call')}, {self.failed_calls:,} failed"
         if self.longest_ttl_s > max(self.outlasted_s, SHORT_S_MAX):
             calls += f"; no pause outlasted a TTL of {self.longest_ttl_s:,.0f} s (see max_ttl)"
+        if self.workers_at_once:
+            calls += f"; {_counted(self.workers_at_once, 'worker')} at a time"
         return f"{_counted(self.seeds, 'seed')}, {faults}; {calls}"
 
     def _lines_text(self) -> str:

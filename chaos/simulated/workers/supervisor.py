@@ -199,8 +199,11 @@ class WorkerSupervisor:
                 stack.callback(process.release)
                 stack.callback(process.kill)
 
-    def describe_unfinished(self) -> Iterator[str]:
-        """After the run, yield the stacks of the blocking workers that had not returned."""
+    def explain_waits(self, message: str) -> Iterator[str]:
+        """After the run, replace the tasks in a message with the stacks of unfinished workers."""
+        running = {each.name for each in self._unfinished if not any(each.last_stacks)}
+        hidden = tuple(f"  {name} waits at " for name in self.workers.keys() - running)
+        yield from (line for line in message.splitlines() if not line.startswith(hidden))
         for process in self._unfinished:
             for stack in filter(None, process.last_stacks):
                 yield f"{process.name} had not finished. Its stack:\n{stack}"

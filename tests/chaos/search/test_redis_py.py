@@ -4,6 +4,7 @@ import asyncio
 import gc
 import inspect
 import os
+import re
 import socket
 import subprocess
 import sys
@@ -20,6 +21,7 @@ from redis.retry import Retry
 
 from chaos.history.result import Verdict
 from chaos.runner.scenario import load
+from chaos.search.findings import SearchFinding
 from chaos.search.trials import SeedTrial, play_trial
 from chaos.simulated.workers.escapes import USE_SIMULATED_REDIS
 from chaos.simulated.workers.redis.redis_py import VERSION_MIN
@@ -40,10 +42,6 @@ URLS = (
 
 def client(**options):
     return redis.Redis("127.0.0.1", 1, **{"retry": Retry(NoBackoff(), 0)} | options)
-
-
-def calls_of(result):
-    return [f"{point.call} -> {point.result}" for _, point in result.points if point.result]
 
 
 async def done(value):
@@ -328,6 +326,19 @@ def test_a_pause_outlasts_a_lock(ttl_s):
 
     runs = (attempt(scenario, seed, nodes=3).run for seed in range(1, 16))
     assert "AssertionError" in next(run.error for run in runs if run.error)
+
+
+def test_a_lock_that_is_never_released_is_explained():
+    lock = partial(client().lock, "account", sleep=1)
+
+    async def scenario(world):
+        await world.run_worker(lambda: lock().acquire())
+        await world.run_workers(lambda: lock().acquire())
+
+    result = attempt(scenario, horizon_s=10)
+    assert (result.run.verdict, result.tally.workers_at_once) == (Verdict.NOT_LIVE, 2)
+    assert re.findall(r"(c\d) (?:had not finished|waits at)", result.run.error) == ["c2", "c3"]
+    assert sum("SET account" in line for line in SearchFinding(result, 0).lines()) == 3
 
 
 @pytest.mark.nightly
