@@ -90,11 +90,12 @@ def test_outcomes(project):
 def test_a_pass_says_what_was_tested(project):
     lines = dict(re.findall(r"^test_app.py::test_(\w+): (.*)$", project.output, re.MULTILINE))
     assert re.fullmatch(
-        r"2 seeds, 1 fault \(lose_replies 1\) at test_app.py:\d+; 2 cache calls, 1 failed",
+        r"2 seeds, 1 fault \(lose_replies 1\) at test_app.py:\d+; 2 cache calls, 1 failed"
+        "; 1 worker at a time",
         lines["random_faults"],
     )
-    assert lines["placed_fault"] == (
+    assert lines["placed_fault"].startswith(
         "2 seeds, 2 faults (placed by the test 2); 2 cache calls, 2 failed"
     )
-    assert lines["argument_is_invalid"].endswith("4 cache calls, 2 failed")
+    assert lines["argument_is_invalid"].split("; ")[1] == "4 cache calls, 2 failed"
     assert "\n  not simulated: connection to 127.0.0.1:" in project.output

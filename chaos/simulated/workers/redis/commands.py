@@ -112,7 +112,7 @@ class Command:
         """Note the reply, and the TTL that the command has set or removed."""
         self.result = redis_text(reply)
         if isinstance(reply, Problem):
-            self.error = reply.code
+            self.error = reply.code if reply.code != "NOSCRIPT" else ""  # redis-py then loads it
         elif self.is_write and not self.is_script and reply not in (None, 0):
             self.ttl_s = self._ttl_s()
 

@@ -33,6 +33,7 @@ from cluster.core.values import MS_PER_S
 from cluster.environment import random_stream
 from cluster.errors import ConnectionLost
 from cluster.net.interface import Connection
+from cluster.net.simulation.fault_rules import CLEAR
 from cluster.net.simulation.frame_faults import apply_faults
 from cluster.redis.core.commands.answers import ErrorCause, Problem, Push, encoded
 from cluster.redis.core.commands.table import Trait
@@ -235,8 +236,9 @@ class Link(Endpoint):
     async def _travel(self, source: str, target: str) -> None:
         """Wait until a segment has crossed the network, and retransmit it if it is lost."""
         network, arrived = self._server.simulation.cluster.network, trio.Event()
-        while not arrived.is_set():
-            if apply_faults(network.faults.path(source, target), b"segment", self._rng).parts:
+        # On a healthy path, the relay's own connection provides the latency.
+        while not arrived.is_set() and (path := network.faults.path(source, target)) is not CLEAR:
+            if apply_faults(path, b"segment", self._rng).parts:
                 network.delivery.run_after_latency(source, target, arrived.set)
             with trio.move_on_after(RETRANSMIT_S):
                 await arrived.wait()
