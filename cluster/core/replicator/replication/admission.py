@@ -48,6 +48,7 @@ TTL_MS_MAX: Final = 1000 * 3600 * 24 * 365 * 100
 TRIED_MAX: Final = 4
 """Most stamps under which a client has tried a write before a coordinator continues it."""
 
+_SET_OR_DELETE: Final = (Write, Delete)
 _FIXED_EXPIRIES: Final = range(rec.FIXED_EXPIRY + 1, rec.FIXED_EXPIRY + WALL_MS_MAX + 1)
 """Values of `ttl_ms` that name a moment on the wall clock instead of a duration."""
 
@@ -103,15 +104,14 @@ class Admission:
             return Refused(request.request_id, *invalid, detail=detail)
         if isinstance(request, Read):
             return None
-        if 0 < request.wall_deadline_ms < self._time.wall_ms:
+        if request.wall_deadline_ms and request.wall_deadline_ms < self._time.wall_ms:
             # Its caller has given up, and may have written the key again since. If the estimate
             # was wrong instead, the client corrects it from this reply and asks again.
             self._counters.requests_expired += 1
             text = f"the request reached {node} after its deadline: nothing was done"
             detail = FailureDetail.NOT_BEGUN.value
             return Refused(request.request_id, FailureCode.UNAVAILABLE, text, detail=detail)
-        is_handed_over = isinstance(request, (Write, Delete)) and request.tried
-        if is_handed_over and self._lacks_owners(request):
+        if isinstance(request, _SET_OR_DELETE) and request.tried and self._lacks_owners(request):
             self._counters.requests_unavailable += 1
             text = f"{node} reaches too few owners; ask another node"
             return Refused(request.request_id, FailureCode.UNAVAILABLE, text, RETRY_AFTER_MS)
