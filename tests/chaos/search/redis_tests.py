@@ -230,11 +230,15 @@ async def test_package_rq(world):
     assert await world.run_worker(len, queue) == 0
 
 
+def nap():
+    time.sleep(100)
+
+
 @chaos.test(redis=True, seeds=1)
 async def test_package_rq_timeout_and_shutdown(world):
     queue = rq.Queue(connection=store)
     worker = world.start_worker(lambda: rq.SimpleWorker([queue], "ada", connection=store).work())
-    job = await world.run_worker(lambda: queue.enqueue(time.sleep, 100, job_timeout=3))
+    job = await world.run_worker(lambda: queue.enqueue(nap, job_timeout=3))
     async with world.random_faults("pause"):
         await world.sleep(5)
     await world.sleep(5)

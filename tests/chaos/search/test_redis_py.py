@@ -164,6 +164,23 @@ def test_each_worker_has_its_own_asyncio_connections(is_single):
     assert holds(scenario, 4).run.digest == holds(scenario, 4).run.digest
 
 
+def test_a_worker_changes_only_its_own_settings():
+    pool = client(socket_timeout=1).connection_pool
+
+    def change():
+        before = pool.connection_kwargs["socket_timeout"]
+        pool.connection_kwargs["socket_timeout"] = 400
+        return before, pool.make_connection().socket_timeout
+
+    async def scenario(world):
+        pool.connection_kwargs["socket_timeout"] = 2
+        assert await world.run_workers(change) == [(2, 400)] * 2
+        await world.run_worker(client().ping)
+
+    holds(scenario)
+    assert pool.connection_kwargs["socket_timeout"] == 2
+
+
 def test_sentinels_name_the_simulated_redis():
     async def read():
         sentinel = redis.asyncio.Sentinel([("127.0.0.1", 1)])

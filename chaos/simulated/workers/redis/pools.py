@@ -62,6 +62,9 @@ def separate_pools(patches: Patches) -> None:
     for owner, attributes in _ATTRIBUTES.items():
         for name, create in attributes.items():
             patches.set(owner, name, _PerProcess(name, create, outside))
+    has_property = isinstance(vars(redis.ConnectionPool).get("connection_kwargs"), property)
+    name = "_connection_kwargs" if has_property else "connection_kwargs"
+    patches.set(redis.ConnectionPool, name, _Settings(name, lambda _, value: {**value}, outside))
     patches.redirect(redis.ConnectionPool, "__init__", _create_pool)
 
 
@@ -90,6 +93,18 @@ class _PerProcess:
     def __set__(self, instance: object, value: object) -> None:
         if self._name not in vars(instance):
             vars(instance)[self._name] = self._create(instance, value)
+        self._values(instance)[self._name] = value
+
+
+class _Settings(_PerProcess):
+    """A pool's settings, which an RQ worker changes. Workers start with those of the test."""
+
+    def _values(self, instance: object) -> dict[str, Any]:
+        process = current_process()
+        return super()._values(instance) if process and process.environment else vars(instance)
+
+    def __set__(self, instance: object, value: object) -> None:
+        vars(instance).setdefault(self._name, value)  # the constructor still adds to it
         self._values(instance)[self._name] = value
 
 
