@@ -53,8 +53,7 @@ def simulate_asyncio(patches: Patches) -> None:
         patches.redirect(uvloop, "new_event_loop", new_loop)
         patches.redirect(uvloop, "run", _run_uvloop)
     if "anyio" in sys.modules:
-        patches.redirect(import_module("anyio._backends._asyncio").CancelScope, "__init__", _scope)
-        patches.redirect(import_module("anyio.to_thread"), "run_sync", _to_thread)
+        _simulate_anyio(patches)
     patches.redirect(socket.socket, "send", _send)
     separate_asyncio_locks(patches)
     simulate_asyncio_client(patches)
@@ -144,6 +143,14 @@ def _gather(_: Process, create: Callable[..., None], future: Any, *args: Any, lo
         loop.work[future] = None
 
 
+def _simulate_anyio(patches: Patches) -> None:
+    backend = import_module("anyio._backends._asyncio")
+    patches.redirect(backend.CancelScope, "__init__", _scope)
+    patches.redirect(import_module("anyio.to_thread"), "run_sync", _to_thread)
+    if hasattr(backend, "WorkerThreadPool"):  # before anyio 4.17, each loop has its own threads
+        patches.redirect(backend.WorkerThreadPool, "submit", _submit_to_own_pool)
+
+
 def _scope(_: Process, create: Callable[..., None], scope: Any, *args: Any, **kwargs: Any) -> None:
     """Make anyio cancel nested scopes in the order of their creation."""
     create(scope, *args, **kwargs)
@@ -153,6 +160,14 @@ def _scope(_: Process, create: Callable[..., None], scope: Any, *args: Any, **kw
 
 def _to_thread(_: Process, run_sync: Any, func: Any, *args: Any, **kwargs: Any) -> Any:
     return run_sync(called_from_here(func), *args, **kwargs)
+
+
+def _submit_to_own_pool(process: Process, submit: Any, pool: Any, *args: Any, **kwargs: Any) -> Any:
+    """Give each worker a new pool in place of anyio's global one, which keeps only real threads."""
+    __tracebackhide__ = True
+    if process.environment is not None:
+        pool = process.local(pool, type(pool))
+    return submit(pool, *args, **kwargs)
 
 
 def _send(_: Process, send: Callable[..., int], *arguments: Any) -> int:
