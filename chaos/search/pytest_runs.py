@@ -280,7 +280,7 @@ class _Test:
             pytest.fail(f"a fixture failed:\n{self._fixture_failure}", pytrace=False)
         if tally.error:
             raise ScenarioError(tally.error)
-        lines = filter(None, [tally.summary(), tally.not_simulated()])
+        lines = [tally.summary(), *tally.escape_lines()]
         self._item.add_report_section("call", "simulation", "\n  ".join(lines))
         for doubt in tally.doubts():
             _warn(doubt, self._item)

@@ -106,17 +106,18 @@ class Tally:
         more = len(self.lines) - LINES_SHOWN
         return " ".join(sorted(parts)) + (f" and {counted(more, 'more line')}" if more > 0 else "")
 
-    def not_simulated(self) -> str:
-        """Name the escapes in one line; empty if there are none."""
-        parts = [f"{each.what} at {each.place}" for each in self.escapes]
-        if len(parts) > DOUBTS_SHOWN:
-            parts[DOUBTS_SHOWN:] = [f"{len(parts) - DOUBTS_SHOWN} more"]
-        return f"not simulated: {'; '.join(parts)}" if parts else ""
+    def escape_lines(self) -> Iterator[str]:
+        """Name the escapes, in one line for each kind."""
+        for kind in sorted({each.kind for each in self.escapes}):
+            parts = [f"{each.what} at {each.place}" for each in self.escapes if each.kind == kind]
+            if len(parts) > DOUBTS_SHOWN:
+                parts[DOUBTS_SHOWN:] = [f"{len(parts) - DOUBTS_SHOWN} more"]
+            yield f"{kind}: {'; '.join(parts)}"
 
     def surprises(self) -> Iterator[str]:
         """Explain the escapes, and the errors that no fault has caused."""
         for escape, _ in self.escapes.most_common(DOUBTS_SHOWN):
-            yield f"not simulated: {escape.what} at {escape.place}. {escape.remedy}"
+            yield f"{escape.kind}: {escape.what} at {escape.place}. {escape.remedy}"
         for each, count in self.mistakes.most_common(DOUBTS_SHOWN):
             yield (
                 f"{each.error} was raised {_counted(count, 'time')} at {each.place}, and no fault "

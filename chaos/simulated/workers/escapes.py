@@ -7,6 +7,8 @@ from typing import Final
 import attrs
 
 ESCAPES_KEPT: Final = 20
+NOT_SIMULATED: Final = "not simulated"
+NEVER_RETRIEVED: Final = "never retrieved"
 USE_SIMULATED_REDIS: Final = "Simulate it with chaos.test(redis=True) or REDIS = True in a scenario"
 
 
@@ -19,16 +21,18 @@ def advice_here(default: str) -> str:
 
 @attrs.frozen
 class Escape:
-    """Something real that a worker has used.
+    """Something real that a worker has used, or an exception that it has left unretrieved.
 
     Attributes:
         what: such as "connection to 127.0.0.1:9200".
         place: the file and line number in the application.
         source: the text of that line.
         remedy: one sentence that says what to do about it.
+        kind: `NOT_SIMULATED` or `NEVER_RETRIEVED`, with which its warning begins.
     """
 
     what: str
     place: str
     source: str
     remedy: str
+    kind: str = NOT_SIMULATED

@@ -21,7 +21,7 @@ from warnings import catch_warnings
 from weakref import WeakKeyDictionary
 
 from chaos.errors import NotPossible
-from chaos.simulated.workers.escapes import Escape
+from chaos.simulated.workers.escapes import NEVER_RETRIEVED, Escape
 from chaos.simulated.workers.loop_bridge import visit
 from chaos.simulated.workers.loop_selector import VirtualSelector
 from chaos.simulated.workers.origins import Origin, called_from_here, origin_here
@@ -211,9 +211,9 @@ class Loop(asyncio.SelectorEventLoop):
                 self.call_exception_handler({"message": message, "exception": error})
             elif not world.supervisor.workers[name].will_restart:
                 point = point_in("", reversed(list(traceback.walk_tb(error.__traceback__))))
-                what = f"the handling of a task's {type(error).__name__}"
+                what = f"a task's {type(error).__name__}"
                 remedy = f"{name} ended before it retrieved this error. Handle it in the task."
-                escape = Escape(what, point.place, point.source, remedy)
+                escape = Escape(what, point.place, point.source, remedy, NEVER_RETRIEVED)
                 self.process.simulation.escapes.append(escape)
         self._is_checked = True
         for transport in self._real_transports():

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, Final
 
 from chaos.simulated.workers.boundary import record_real_thread
-from chaos.simulated.workers.escapes import ESCAPES_KEPT, Escape
+from chaos.simulated.workers.escapes import ESCAPES_KEPT, NEVER_RETRIEVED, Escape
 from chaos.simulated.workers.origins import called_from_here
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.points import point_in
@@ -63,8 +63,9 @@ def simulate_pools(patches: Patches) -> None:
     patches.redirect(ThreadPoolExecutor, "submit", partial(_submit, unread))
     patches.redirect(ThreadPoolExecutor, "shutdown", _use)
     patches.redirect(Future, "set_exception", _set_exception)
-    for name in ("result", "exception", "cancel"):
+    for name in ("result", "exception"):
         patches.redirect(Future, name, partial(_read, unread))
+    patches.redirect(Future, "cancel", partial(_cancel, unread))
     logger = logging.getLogger("concurrent.futures")
     logger.addFilter(_is_not_unwinding)
     patches.callback(logger.removeFilter, _is_not_unwinding)
@@ -109,6 +110,12 @@ def _read(unread: Any, _: Process, read: Any, future: Any, /, *args: Any, **kwar
             unread.pop(future, None)
 
 
+def _cancel(unread: Any, _: Process, cancel: Any, future: Any) -> Any:
+    """Expect no read even if the job is running, as when `map` cancels the rest after an error."""
+    unread.pop(future, None)
+    return cancel(future)
+
+
 def _report_unread(unread: dict[Future[Any], Process]) -> None:
     for future, process in [*unread.items()]:
         error = future.exception() if future.done() and not future.cancelled() else None
@@ -117,10 +124,9 @@ def _report_unread(unread: dict[Future[Any], Process]) -> None:
         if error is None or was_restarted:
             continue
         point = point_in("", reversed(list(traceback.walk_tb(error.__traceback__))))
-        remedy = "No code has retrieved this error. Call the future's `result`, or catch it there."
-        escape = Escape(
-            f"the handling of a future's {type(error).__name__}", point.place, point.source, remedy
-        )
+        what = f"a pool job's {type(error).__name__}"
+        remedy = "Call the future's `result`, iterate over `map`, or catch the error in the job."
+        escape = Escape(what, point.place, point.source, remedy, NEVER_RETRIEVED)
         if escape not in (escapes := process.simulation.escapes) and len(escapes) < ESCAPES_KEPT:
             escapes.append(escape)
 

@@ -16,6 +16,7 @@ import trio
 
 from chaos.errors import ScenarioError
 from chaos.history.result import Verdict
+from chaos.simulated.workers.escapes import NEVER_RETRIEVED
 from cluster.client import blocking, django
 from cluster.errors import ClusterError
 from tests.chaos.kit.applications import attempt, holds
@@ -399,6 +400,33 @@ def test_an_exception_that_stays_in_a_future_causes_a_warning(is_read):
 
     sources = [each.source for each in holds(scenario).tally.escapes]
     assert ["1 / 0" in each for each in sources] == ([] if is_read else [True])
+
+
+def fails_after(seconds):
+    time.sleep(seconds)
+    raise ValueError(seconds)
+
+
+@pytest.mark.parametrize("seconds", [(1, 2), (2, 1)])
+def test_handling_the_first_error_of_map_is_enough(seconds):
+    def work():
+        with pytest.raises(ValueError, match=str(seconds[0])), ThreadPoolExecutor(2) as pool:
+            list(pool.map(fails_after, seconds))
+
+    result_of(work)
+
+
+def test_an_error_of_a_map_that_is_never_read_causes_a_warning():
+    def work():
+        with ThreadPoolExecutor(2) as pool:
+            pool.map(fails_after, [1, 2])
+
+    async def scenario(world):
+        await world.run_worker(work)
+
+    tally = holds(scenario).tally
+    lines = [*tally.surprises(), *tally.escape_lines()]
+    assert [line.partition(":")[0] for line in lines] == [NEVER_RETRIEVED] * 2
 
 
 @pytest.mark.parametrize("kind", [queue.Queue, queue.SimpleQueue])
