@@ -11,8 +11,9 @@ from typing import Any, Final
 from chaos.history.result import Run, RunEvent
 from chaos.search.faults import WORKER_KINDS, RandomFaults
 from chaos.search.tally import PLACED, Mistake, Tally
-from chaos.simulated.workers.points import NO_PLACE, is_users, point_here, point_in
+from chaos.simulated.workers.points import NO_PLACE, Point, is_users, point_here, point_in
 from chaos.simulated.workers.process import Process
+from chaos.simulated.workers.redis.commands import Command
 from chaos.simulated.workers.threads import WorkerThread
 from chaos.simulated.world import SimulatedWorld
 from cluster.core.telemetry.calls import OK
@@ -43,6 +44,7 @@ class Observer:
         patches = world.supervisor.patches
         patches.redirect(WorkerThread, "run", self._run_thread)
         patches.redirect(ClusterError, "__init__", self._create_error)
+        patches.redirect(Command, "after", self._end_redis_command)
         patches.set(ClusterError, "__del__", lambda error: self._judge(error))  # noqa: PLW0108 - a function binds
         patches.callback(self._judge_all)
         if "django.db" in sys.modules:
@@ -85,8 +87,19 @@ class Observer:
         if place == NO_PLACE or is_users(stack[0][0]):  # handled by us, or raised by a mock
             return
         self._unsent_calls += not error.chain
-        mistake = Mistake(type(error).__name__, place, str(error))
-        if not is_explained and (mistake in self._mistakes or len(self._mistakes) < MISTAKES_KEPT):
+        if not is_explained:
+            self._note(Mistake(type(error).__name__, place, str(error)))
+
+    def _end_redis_command(
+        self, _: Process, after: Callable[..., Point], command: Command, here: Point, error: str
+    ) -> Point:
+        point = after(command, here, error)
+        if command.mistake and not error:
+            self._note(Mistake("ResponseError", point.place, command.mistake))
+        return point
+
+    def _note(self, mistake: Mistake) -> None:
+        if mistake in self._mistakes or len(self._mistakes) < MISTAKES_KEPT:
             self._mistakes[mistake] += 1
 
     def tally(self, run: Run, error: BaseException | None) -> Tally:
@@ -95,6 +108,7 @@ class Observer:
         calls = sum(run.calls.values()) + self._unsent_calls
         struck = [each for each in self._faults.injected if calls or each.kind in WORKER_KINDS]
         faults = Counter(each.kind for each in struck) + Counter({PLACED: self._count_placed(run)})
+        mistakes = {each: n for each, n in self._mistakes.items() if each.message not in str(error)}
         return Tally(
             seeds=1,
             faults=faults,
@@ -108,7 +122,7 @@ class Observer:
             workers_run=frozenset(self._workers_run),
             workers_at_once=self._workers_at_once,
             escapes=Counter(supervisor.simulation.escapes),
-            mistakes=Counter({m: n for m, n in self._mistakes.items() if m.message != str(error)}),
+            mistakes=Counter(mistakes),
         )
 
     def _count_placed(self, run: Run) -> int:

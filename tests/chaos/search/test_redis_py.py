@@ -217,6 +217,60 @@ def test_what_is_unsupported_fails_even_if_the_error_is_caught(use, named):
     assert (run.verdict, named in run.error) == (Verdict.USAGE, True), run.error
 
 
+def mistakes_of(*uses):
+    def work():
+        store = client()
+        store.set("text", "a")
+        store.xgroup_create("stream", "group", mkstream=True)
+        for use in uses:
+            with pytest.raises(redis.ResponseError):
+                use(store)
+
+    async def scenario(world):
+        await world.run_worker(work)
+
+    return holds(scenario).tally.mistakes
+
+
+def test_caught_error_replies_are_mistakes():
+    uses = (
+        lambda store: store.hget("text", "a"),
+        lambda store: store.incr("text"),
+        lambda store: store.set("a", 1, ex=-1),
+        lambda store: store.pipeline().get("a").lpush("text", 1).execute(),
+        lambda store: store.pipeline().execute_command("GET", "a", "b").execute(),
+        lambda store: store.eval("return redis.call('lpush', KEYS[1], 1)", 1, "text"),
+        lambda store: store.eval("return (", 0),
+        lambda _: asyncio.run(redis.asyncio.Redis(host="127.0.0.1", port=1).llen("text")),
+    )
+    mistakes = mistakes_of(*uses)
+    assert [*mistakes.values()] == [1] * len(uses)
+    first = next(iter(mistakes))
+    assert first.place.endswith(f"test_redis_py.py:{uses[0].__code__.co_firstlineno}")
+    assert (first.error, first.message.split()[0]) == ("ResponseError", "WRONGTYPE")
+
+
+def test_errors_that_are_provoked_on_purpose_are_no_mistakes():
+    assert not mistakes_of(
+        lambda store: store.evalsha("0" * 40, 0),
+        lambda store: store.xgroup_create("stream", "group"),
+        lambda store: store.xreadgroup("other", "me", {"stream": ">"}),
+        lambda store: store.xinfo_groups("missing"),
+        lambda store: store.rename("missing", "b"),
+        lambda store: store.eval("return redis.error_reply('WRONGTYPE of coupon')", 0),
+        lambda store: store.eval("error('sold out')", 0),
+        lambda store: store.eval("return redis.call('incrby', KEYS[1], 1)", 1, "text"),
+    )
+
+
+def test_an_error_reply_that_fails_the_run_is_reported_once():
+    async def scenario(world):
+        await world.run_worker(client().pipeline().set("a", "b").incr("a").execute)
+
+    result = attempt(scenario)
+    assert (result.run.verdict, result.tally.mistakes) == (Verdict.FAILED, {})
+
+
 def test_a_missing_lua_extra_is_named(monkeypatch):
     monkeypatch.setitem(sys.modules, "lupa", None)
 

@@ -1,5 +1,6 @@
 """Parses Redis commands and replies, and describes them as fault points."""
 
+import re
 import time
 import zlib
 from collections.abc import Sequence
@@ -12,6 +13,7 @@ from chaos.simulated.workers.descriptions import key_text, redis_text
 from chaos.simulated.workers.points import AFTER_REQUEST, SUBJECTS_MAX, Point
 from cluster.redis.core.commands.answers import Problem, Push, encoded
 from cluster.redis.core.commands.table import COMMANDS, Trait, plan_of
+from cluster.redis.core.redis_errors import is_error_of_redis
 
 REDIS_REPLY: Final = ("Redis",)
 """The `Point.replies` of a Redis command."""
@@ -24,6 +26,15 @@ _TTL_COMMANDS: Final = {
 """The option of SET that corresponds to each command's second argument."""
 _TTL_OPTIONS_AT: Final = {"set": 3, "getex": 2}
 _UNITS_S: Final = {b"ex": 1.0, b"px": 0.001, b"exat": 1.0, b"pxat": 0.001}
+_PROVOKED: Final = re.compile(
+    r"(NOSCRIPT|BUSYGROUP|NOGROUP|NOTBUSY|EXECABORT) "
+    r"|ERR (no such key|No such client|index out of range|The XGROUP subcommand requires"
+    r"|The ID specified in XADD is equal or smaller|CONFIG SET failed)"
+)
+"""Correct code uses these errors to find out what exists. EXECABORT repeats an earlier error."""
+_PROVOKED_IN_SCRIPTS: Final = ("ERR value is not an integer", "ERR increment or decrement would")
+"""django-redis tries INCRBY in a script, and falls back to GET and SET."""
+_RAISED_IN_SCRIPT: Final = re.compile(r" script: \w+, on @user_script:\d+\.$")
 
 
 def take_values(buffer: bytearray) -> list[tuple[Any, bytes]]:
@@ -69,6 +80,7 @@ class Command:
         silence_s: if a fault loses the reply, the time until the connection is reset.
         result: describes the reply; empty until there is one.
         error: the code of the reply if it is an error, such as `WRONGTYPE`.
+        mistake: the message of that error if it shows a bug in the application.
         ttl_s: see `Point.ttl_s`.
     """
 
@@ -86,7 +98,7 @@ class Command:
         self.sent_s = 0.0
         self.is_queued = self.is_lost = False
         self.silence_s: float | None = None
-        self.result = self.error = ""
+        self.result = self.error = self.mistake = ""
         self._point: Point | None = None
         self.ttl_s: float | None = None
 
@@ -113,8 +125,16 @@ class Command:
         self.result = redis_text(reply)
         if isinstance(reply, Problem):
             self.error = reply.code if reply.code != "NOSCRIPT" else ""  # redis-py then loads it
+            self.mistake = reply.removeprefix("ERR ") if self._is_mistake(reply) else ""
         elif self.is_write and not self.is_script and reply not in (None, 0):
             self.ttl_s = self._ttl_s()
+
+    def _is_mistake(self, error: str) -> bool:
+        if self.name.startswith("eval") and not error.startswith("ERR Error compiling script"):
+            is_own_reply = not _RAISED_IN_SCRIPT.search(error)
+            if is_own_reply or error.startswith(_PROVOKED_IN_SCRIPTS):
+                return False
+        return is_error_of_redis(error) and not _PROVOKED.match(error)
 
     def _ttl_s(self) -> float | None:
         if self.name in _TTL_COMMANDS:
