@@ -12,6 +12,7 @@ import time
 from contextlib import suppress
 from functools import partial
 from itertools import cycle
+from unittest.mock import Mock
 
 import pytest
 import redis
@@ -42,6 +43,20 @@ URLS = (
 
 def client(**options):
     return redis.Redis("127.0.0.1", 1, **{"retry": Retry(NoBackoff(), 0)} | options)
+
+
+class FakeConnection(redis.Connection):
+    def _connect(self):
+        return Mock(socket.socket)
+
+
+class FakeAsyncConnection(redis.asyncio.Connection):
+    async def _connect(self):
+        self._reader, self._writer = asyncio.StreamReader(), Mock(["close", "writelines"])
+
+
+def client_with(library, kind):
+    return library.Redis(connection_pool=library.ConnectionPool(connection_class=kind))
 
 
 async def done(value):
@@ -203,6 +218,11 @@ def test_sentinels_name_the_simulated_redis():
         (lambda: os.fork() or os._exit(0), "SimpleWorker"),
         (lambda: redis.RedisCluster("127.0.0.1", 1), "Redis Cluster"),
         (lambda: asyncio.run(redis.asyncio.RedisCluster("127.0.0.1", 1).get("a")), "Redis Cluster"),
+        (lambda: client_with(redis, FakeConnection).get("a"), "FakeConnection"),
+        (
+            lambda: asyncio.run(client_with(redis.asyncio, FakeAsyncConnection).get("a")),
+            "FakeAsyncConnection",
+        ),
     ],
 )
 def test_what_is_unsupported_fails_even_if_the_error_is_caught(use, named):
@@ -215,6 +235,18 @@ def test_what_is_unsupported_fails_even_if_the_error_is_caught(use, named):
 
     run = attempt(scenario).run
     assert (run.verdict, named in run.error) == (Verdict.USAGE, True), run.error
+
+
+def test_a_connection_class_can_extend_the_real_one():
+    class Tuned(redis.Connection):
+        def _connect(self):
+            (connected := super()._connect()).settimeout(3)
+            return connected
+
+    async def scenario(world):
+        assert await world.run_worker(client_with(redis, Tuned).incr, "n") == 1
+
+    holds(scenario)
 
 
 def mistakes_of(*uses):

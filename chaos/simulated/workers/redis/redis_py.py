@@ -41,6 +41,10 @@ NO_FORK: Final = (
     "a forked process cannot use the simulated Redis: do the work in the worker itself, for "
     "example with RQ's SimpleWorker"
 )
+OWN_SOCKET: Final = (
+    "{} brings its own socket, so it cannot reach the simulated Redis. With redis=True, use the "
+    "real redis-py client and its connection classes instead of a fake: no server is contacted"
+)
 ONLY_IN_WORKERS: Final = (
     "with redis=True, only workers can use Redis: call it with `await world.run_worker(function)`"
 )
@@ -141,6 +145,9 @@ def _send(
 ) -> Any:
     """Visit the fault point before each command, and give the socket `Command` objects."""
     __tracebackhide__ = True
+    if (socket := _socket_of(connection)) is not None and not hasattr(socket, "end"):
+        name = f"{type(connection).__module__}.{type(connection).__qualname__}"
+        raise server.simulation.refuse(NotPossible(OWN_SOCKET.format(name)))
     data = bytearray(command) if isinstance(command, bytes) else bytearray().join(command)
     commands = [Command(words) for words, _ in take_values(data)]
     if any(each.is_script or each.name == "script" for each in commands) and not find_spec("lupa"):
@@ -162,9 +169,16 @@ def _send(
     return send(connection, commands, *args, **kwargs)
 
 
+def _socket_of(connection: Any) -> object:
+    """Return a connection's socket or asyncio transport, or None if it is not connected."""
+    if isinstance(connection, redis.connection.AbstractConnection):
+        return connection._sock  # noqa: SLF001 - see `replace_sockets`
+    return getattr(connection._writer, "transport", connection._writer)  # noqa: SLF001
+
+
 def _read(process: Process, read: Any, connection: Any, *args: Any, **kwargs: Any) -> Any:
     __tracebackhide__ = True
-    with _reported(process, connection._sock):  # noqa: SLF001 - see `replace_sockets`
+    with _reported(process, _socket_of(connection)):
         return read(connection, *args, **kwargs)
 
 
@@ -172,7 +186,7 @@ async def _read_async(
     process: Process, read: Any, connection: Any, *args: Any, **kwargs: Any
 ) -> Any:
     __tracebackhide__ = True
-    with _reported(process, connection._writer and connection._writer.transport):  # noqa: SLF001
+    with _reported(process, _socket_of(connection)):
         return await read(connection, *args, **kwargs)
 
 
