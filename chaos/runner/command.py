@@ -122,12 +122,13 @@ def _show_what_happened(run: Run) -> None:
     if run.error and run.failed_calls:
         _say("  the last failed calls")
         files = sorted(Path(run.trace_dir).glob("*.trace")) if run.trace_dir else []
-        why = explain_calls(files, [each.chain for each in run.failed_calls])
+        why = explain_calls(files, [each.chain for each in run.failed_calls if each.chain])
         for each in run.failed_calls:
             _say(f"    {each.at_s:9.3f} s  {each.text}")
             if each.chain in why:
                 _say(f"    {why[each.chain]}")
-            _show_trace_command(run, each.chain)
+            if each.chain:
+                _show_trace_command(run, each.chain)
 
 
 def _listed(counts: dict[str, int]) -> str:

@@ -91,9 +91,13 @@ class RunTraces:
             yield FailedCall(call.started - self.start_s, text, call.chain)
 
     def logs(self, events: Sequence[RunEvent], duration_s: float) -> Iterator[TraceLog]:
-        """Yield a trace for each client that has made a call, and one for the faults, if any."""
-        for client in dict(self._calls):
-            calls = (call for name, call in self._calls if name == client)
+        """Yield a trace for each client that has made a call, and one for the faults, if any.
+
+        Calls of redis-py are left out: they have no trace id, and no steps that explain them.
+        """
+        traced = [(client, call) for client, call in self._calls if call.chain]
+        for client in dict(traced):
+            calls = (call for name, call in traced if name == client)
             yield trace_of_calls(client, calls, self.anchor_s)
         # A mark pairs a time with a frame that a network fault hit, or with the event number of any
         # other kind of fault.

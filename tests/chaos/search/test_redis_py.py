@@ -20,6 +20,7 @@ import redis.asyncio
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from chaos.__main__ import main
 from chaos.history.result import Verdict
 from chaos.runner.scenario import load
 from chaos.search.findings import SearchFinding
@@ -347,6 +348,19 @@ def test_a_scenario_file_has_the_setting(tmp_path, monkeypatch):
     )
     assert result.has_held, result.run.error
     assert [each.method for each in result.run.own_calls] == ["incrby"]
+
+
+def test_a_failed_command_gets_no_explanation_from_traces(tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr(sys, "path", [*sys.path])
+    (file := tmp_path / "fails.py").write_text(
+        "import redis\nNODES = 1\nREDIS = True\nstore = redis.Redis('127.0.0.1', 1)\n"
+        "async def scenario(world):\n    await world.run_worker(store.rename, 'a', 'b')\n"
+    )
+    assert main(["run", str(file), "--trace", str(tmp_path / "kept")])
+    out = capsys.readouterr().out
+    assert "c1 rename a: ERR" in out
+    assert not re.search("look:|nothing was sent", out)
+    assert [each.name for each in tmp_path.glob("kept/*.trace")] == ["n1-life1.trace"]
 
 
 def test_isolation_delays_a_command_or_times_it_out():
