@@ -215,7 +215,8 @@ class RandomFaults:
             return False
         self._left -= 1
         self._hits[line] += 1
-        text = f"{what} at {point.place}, {point.moment}"
+        moment = "during a cache request" if kind == "lose_replies" else point.moment
+        text = f"{what} at {point.place}, {moment}"
         self.injected.append(
             InjectedFault(
                 fault_id, self._world.now_s(), text, point.source, kind, point.place,

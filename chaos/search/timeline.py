@@ -32,7 +32,8 @@ def conflicts(points: Sequence[Visit], faults: Sequence[InjectedFault]) -> list[
     repeated, writers = set[str](), set[str]()
     for client, point in calls:
         is_commit = point.call in COMMITS and client in writers
-        text = f"{client}  {point.call} -> {point.result}  ({point.library or point.place})"
+        via = f" via {point.library}" if point.library not in ("", point.place) else ""
+        text = f"{client}  {point.call} -> {point.result}  ({point.place}{via})"
         if (is_commit or shared.intersection(point.subjects)) and text not in repeated:
             if point.key and point.ttl_s is not None:  # a change, after which polls matter again
                 repeated.clear()

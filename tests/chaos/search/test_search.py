@@ -198,7 +198,8 @@ def test_a_report_shows_the_library_and_the_conflicting_calls(tmp_path):
     [fault] = finding.result.faults
     assert (fault.source, fault.library) == ("like(connect())", "likes.py:3")
     assert (fault.call, fault.result) == ("set 'likes' = 1", "ok")
-    calls = re.findall(r"s  (c\d)  (.*?)  \((?:likes.py:(\d))?", "\n".join(finding.lines()))
+    row = r"s  (c\d)  (.*?)  \(\S*test_search.py:\d+(?: via likes.py:(\d))?\)"
+    calls = re.findall(row, "\n".join(finding.lines()))
     assert calls == [
         ("c1", "get 'likes' -> nothing", "2"),
         ("c2", "get 'likes' -> nothing", "2"),
