@@ -2,7 +2,7 @@
 
 The standard event loop runs in a thread of the worker, with a selector that waits in virtual time.
 When the loop is idle, the thread blocks like any other, so its tasks are paused and killed with the
-process. Simulated connections are served by trio tasks, which `in_trio` starts.
+process. Simulated connections are served by trio tasks, which `loop_bridge` starts.
 """
 
 import asyncio
@@ -17,13 +17,11 @@ from chaos.errors import NotPossible
 from chaos.simulated.workers.asyncio_client import simulate_asyncio_client
 from chaos.simulated.workers.asyncio_locks import separate_asyncio_locks
 from chaos.simulated.workers.loop import Loop, OrderedWeakSet
-from chaos.simulated.workers.loop_bridge import NEEDS_ASYNCIO_RUN, in_trio, refuse_on_trio, visit
+from chaos.simulated.workers.loop_bridge import NEEDS_ASYNCIO_RUN, refuse_on_trio
 from chaos.simulated.workers.origins import called_from_here
 from chaos.simulated.workers.patches import Patches, is_application
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.threads import current_worker_thread
-
-__all__ = ["in_trio", "simulate_asyncio", "visit"]
 
 _FOREIGN_LOOP: Final = (
     "a simulated worker cannot run a custom event loop such as uvloop.Loop, or a loop that it has "

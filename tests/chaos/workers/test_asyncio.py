@@ -16,8 +16,8 @@ import trio
 
 from chaos.history.result import Verdict
 from chaos.simulated.workers import watchdog
-from chaos.simulated.workers.event_loops import in_trio
 from chaos.simulated.workers.loop import Loop
+from chaos.simulated.workers.loop_bridge import in_trio
 from tests.chaos.kit.applications import attempt, holds
 
 pytestmark = pytest.mark.slow

@@ -22,7 +22,7 @@ import redis.asyncio
 import trio
 
 from chaos.errors import NotPossible
-from chaos.simulated.workers.event_loops import in_trio
+from chaos.simulated.workers.loop_bridge import in_trio
 from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import BEFORE_REQUEST, Point, point_here
 from chaos.simulated.workers.process import Process

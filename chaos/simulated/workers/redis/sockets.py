@@ -7,7 +7,7 @@ import os
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from chaos.simulated.workers.event_loops import in_trio
+from chaos.simulated.workers.loop_bridge import in_trio
 
 ADDRESS: Final = ("127.0.0.1", 6379)
 """Only reported to redis-py, and never dialled."""
