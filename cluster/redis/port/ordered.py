@@ -524,6 +524,8 @@ class OrderedCommands:
 
     def _note_refusals(self, call: OrderedCall, outcome: TransactionOutcome) -> None:
         transaction = call.request.transaction
+        if transaction.kind is TransactionKind.WATCH and outcome.ending in _SUCCEEDED:
+            return  # its answers are random tokens, which may begin like an error
         if call.is_left_out and any(answer.startswith(b"-") for answer in outcome.answers):
             self._refusals.note_dropped(self._client, transaction.commands)
             return

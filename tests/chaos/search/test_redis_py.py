@@ -11,7 +11,7 @@ import sys
 import time
 from contextlib import suppress
 from functools import partial
-from itertools import cycle
+from itertools import count, cycle
 from unittest.mock import Mock
 
 import pytest
@@ -27,6 +27,7 @@ from chaos.search.findings import SearchFinding
 from chaos.search.trials import SeedTrial, play_trial
 from chaos.simulated.workers.escapes import USE_SIMULATED_REDIS
 from chaos.simulated.workers.redis.redis_py import VERSION_MIN
+from cluster.redis.core.ordered.leading import execution
 from tests.chaos.kit import applications
 
 pytestmark = pytest.mark.slow
@@ -302,6 +303,14 @@ def test_an_error_reply_that_fails_the_run_is_reported_once():
 
     result = attempt(scenario)
     assert (result.run.verdict, result.tally.mistakes) == (Verdict.FAILED, {})
+
+
+def test_a_watch_token_is_not_taken_for_an_error(monkeypatch):
+    async def scenario(world):
+        await world.run_worker(client().transaction, lambda pipeline: pipeline.get("n"), "n")
+
+    monkeypatch.setattr(execution, "count", lambda _: count(ord("-") << 120))
+    holds(scenario)
 
 
 def test_a_missing_lua_extra_is_named(monkeypatch):
