@@ -14,7 +14,7 @@ import gc
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import cache
-from types import BuiltinFunctionType
+from types import BuiltinFunctionType, ModuleType
 from typing import Any, Final
 
 _METH_VARARGS_KEYWORDS: Final = 0x3
@@ -41,7 +41,11 @@ def replace_builtin(
     assert type(function) is BuiltinFunctionType, "other objects have other fields"
     original = _new_builtin(function, function.__self__)
     _fields(original).raw = _fields_for(original, function)
-    stand_in = _new_builtin(function, wrap(original))
+    target = wrap(original)
+    if isinstance(function.__self__, ModuleType):  # or it would be named and pickled as a method
+        callable_module = type("module", (ModuleType,), {"__call__": staticmethod(target)})
+        target = callable_module(function.__self__.__name__)
+    stand_in = _new_builtin(function, target)
     _exchange(function, stand_in)
     stack.callback(_exchange, function, stand_in)
 

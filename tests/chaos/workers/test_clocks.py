@@ -3,6 +3,7 @@
 import asyncio
 import calendar
 import datetime as dt
+import pickle
 import queue
 import threading
 import time
@@ -165,3 +166,17 @@ def test_the_simulated_clock_overrides_a_frozen_one(freeze, is_outermost):
     with freeze("2001-02-03"):
         assert dt.datetime.now(dt.UTC).year == time.gmtime().tm_year == 2001
     assert min(time.time(), dt.datetime.now(dt.UTC).timestamp()) > START_S + 10**7
+
+
+def test_a_replaced_function_keeps_its_name():
+    """Task queues such as RQ store a function by its name."""
+
+    def work():
+        time.sleep(1)
+        return time.sleep.__module__, time.sleep.__qualname__, pickle.dumps(time.sleep)
+
+    async def scenario(world):
+        assert await world.run_worker(work) == ("time", "sleep", pickled)
+
+    pickled = pickle.dumps(time.sleep)
+    holds(scenario)
