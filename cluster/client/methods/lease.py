@@ -397,7 +397,7 @@ class Lease:
         condition = has_stamp(self._last_stamp)
         stamp, record = await self._ask(kind, body=body, condition=condition, limit_s=limit_s)
         if not stamp and record is not None and body_of(record) == self._body:
-            assert stamp_of(record) != self._last_stamp, "otherwise the condition was met"
+            assert has_stamp(stamp_of(record)) != condition, "otherwise the condition was met"
             self._last_stamp, self._may_be_marked = stamp_of(record), True
             return None
         self._last_stamp = stamp or self._last_stamp
