@@ -14,9 +14,9 @@ import pytest
 from chaos.search.fixture_cache import USE_A_WORKER
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.points import point_here
-from chaos.simulated.workers.redis.commands import Command, take_values
+from chaos.simulated.workers.redis.commands import SentCommand, take_values
 from chaos.simulated.workers.redis.redis_py import replace_sockets
-from chaos.simulated.workers.redis.sockets import Endpoint
+from chaos.simulated.workers.redis.sockets import RedisEndpoint
 from chaos.simulated.world import SimulatedWorld
 from cluster.core.values import MS_PER_S
 from cluster.redis.core.commands.answers import OK, RESP3, Answer, encoded
@@ -54,7 +54,7 @@ class FixtureRedis:
             assert world.supervisor.redis is not None, "the test has redis=True"
             await world.supervisor.redis.load(self._writes)
 
-    def execute(self, database: bytes, command: Command) -> Answer:
+    def execute(self, database: bytes, command: SentCommand) -> Answer:
         """Return the reply to a command."""
         __tracebackhide__ = True
         row = COMMANDS.get(command.name)
@@ -86,7 +86,7 @@ class FixtureRedis:
             return sum(answers)
         return answers if row.join is Join.LIST else answers[0]
 
-    def _list_keys(self, database: bytes, command: Command) -> Answer:
+    def _list_keys(self, database: bytes, command: SentCommand) -> Answer:
         arguments = command.words[1:]
         options = dict(zip(arguments[1::2], arguments[2::2], strict=False))
         pattern = arguments[0] if command.name == "keys" else options.get(b"MATCH", b"*")
@@ -95,7 +95,7 @@ class FixtureRedis:
         return keys if command.name == "keys" else [b"0", keys]
 
 
-class _Connection(Endpoint):
+class _Connection(RedisEndpoint):
     """Answers each command as soon as it is sent."""
 
     def __init__(self, server: FixtureRedis) -> None:
@@ -109,7 +109,7 @@ class _Connection(Endpoint):
         __tracebackhide__ = True
         self._received.extend(b"".join(commands))
         for words, _ in take_values(self._received):
-            command = Command(words)
+            command = SentCommand(words)
             answer: Answer = OK
             if command.name == "hello":
                 self._protocol = RESP3

@@ -13,7 +13,7 @@ from chaos.search.faults import WORKER_KINDS, RandomFaults
 from chaos.search.tally import PLACED, Mistake, Tally
 from chaos.simulated.workers.points import NO_PLACE, Point, is_users, point_here, point_in
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.redis.commands import Command
+from chaos.simulated.workers.redis.commands import SentCommand
 from chaos.simulated.workers.threads import WorkerThread
 from chaos.simulated.world import SimulatedWorld
 from cluster.core.telemetry.calls import OK
@@ -44,7 +44,7 @@ class Observer:
         patches = world.supervisor.patches
         patches.redirect(WorkerThread, "run", self._run_thread)
         patches.redirect(ClusterError, "__init__", self._create_error)
-        patches.redirect(Command, "after", self._end_redis_command)
+        patches.redirect(SentCommand, "after", self._end_redis_command)
         patches.set(ClusterError, "__del__", lambda error: self._judge(error))  # noqa: PLW0108 - a function binds
         patches.callback(self._judge_all)
         if "django.db" in sys.modules:
@@ -91,7 +91,7 @@ class Observer:
             self._note(Mistake(type(error).__name__, place, str(error)))
 
     def _end_redis_command(
-        self, _: Process, after: Callable[..., Point], command: Command, here: Point, error: str
+        self, _: Process, after: Callable[..., Point], command: SentCommand, here: Point, error: str
     ) -> Point:
         point = after(command, here, error)
         if command.mistake and not error:

@@ -66,7 +66,7 @@ class Future(_Numbered, asyncio.Future[Any]):
     """Whether it belongs to a function in an executor. Libraries abandon other futures freely."""
 
 
-class Task(_Numbered, asyncio.Task[Any]):
+class NumberedTask(_Numbered, asyncio.Task[Any]):
     """A task of a simulated loop."""
 
     origin: Origin | None = None
@@ -108,8 +108,11 @@ class Loop(asyncio.SelectorEventLoop):
         if self.get_task_factory() is not None or self.is_closed():
             task = super().create_task(coro, **options)
         else:
-            name = options.pop("name", None) or f"Task-{next(self.process.local(Task, count)) + 1}"
-            task = Task(coro, loop=self, name=name, **options)
+            name = (
+                options.pop("name", None)
+                or f"Task-{next(self.process.local(NumberedTask, count)) + 1}"
+            )
+            task = NumberedTask(coro, loop=self, name=name, **options)
         with suppress(AttributeError):  # the factory's class has slots
             task.origin = origin_here()  # type: ignore[attr-defined]
         self._unfinished[task] = self.work[task] = None

@@ -69,7 +69,7 @@ def _parse(data: bytearray, at: int) -> tuple[Any, int]:
     return items, end
 
 
-class Command:
+class SentCommand:
     """A command on its way to Redis and back.
 
     Attributes:

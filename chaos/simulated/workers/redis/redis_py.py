@@ -26,10 +26,10 @@ from chaos.simulated.workers.loop_bridge import in_trio
 from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import BEFORE_REQUEST, Point, point_here
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.redis.commands import Command, take_values
+from chaos.simulated.workers.redis.commands import SentCommand, take_values
 from chaos.simulated.workers.redis.pools import separate_pools
-from chaos.simulated.workers.redis.server import Link, RedisServer
-from chaos.simulated.workers.redis.sockets import ADDRESS, Endpoint, Socket, Transport
+from chaos.simulated.workers.redis.server import RedisServer, RelayedConnection
+from chaos.simulated.workers.redis.sockets import ADDRESS, RedisEndpoint, RedisTransport, Socket
 from chaos.simulated.workers.threads import block_on
 from cluster.core.telemetry.calls import OK, Call
 
@@ -50,22 +50,22 @@ ONLY_IN_WORKERS: Final = (
 )
 
 
-def replace_sockets(patches: Patches, open_end: Callable[[], Endpoint]) -> None:
+def replace_sockets(patches: Patches, open_end: Callable[[], RedisEndpoint]) -> None:
     """Give all new connections an endpoint instead of a socket, and hide the existing ones."""
     if tuple(redis.VERSION[:2]) < VERSION_MIN:
         raise NotPossible(f"redis=True needs redis-py 5.0 or later, not {redis.__version__}")
 
     def connect(connection: Any) -> Socket:
         __tracebackhide__ = True
-        if isinstance(end := open_end(), Link):
+        if isinstance(end := open_end(), RelayedConnection):
             block_on(end.process, partial(end.connect, connection.socket_connect_timeout))
         return Socket(end, connection.socket_timeout)
 
     async def connect_async(connection: Any) -> None:
         __tracebackhide__ = True
-        if isinstance(end := open_end(), Link):
+        if isinstance(end := open_end(), RelayedConnection):
             await in_trio(partial(end.connect, connection.socket_connect_timeout))
-        transport = Transport(end, is_immediate=not isinstance(end, Link))
+        transport = RedisTransport(end, is_immediate=not isinstance(end, RelayedConnection))
         connection._reader, connection._writer = transport.reader, transport.open_writer()  # noqa: SLF001
 
     async def find_master(*_: object) -> object:
@@ -99,12 +99,12 @@ def _is_at_end(socket: Socket) -> bool:
 def simulate_redis_py(patches: Patches, server: RedisServer) -> None:
     """Connect workers to the server, and refuse everybody else."""
 
-    def open_link() -> Link:
+    def open_link() -> RelayedConnection:
         __tracebackhide__ = True
         process = current_process()
         if process is None or process.environment is None:
             raise server.simulation.refuse(NotPossible(ONLY_IN_WORKERS))
-        return Link(server, process)
+        return RelayedConnection(server, process)
 
     def refuse(what: str, *_: object, **__: object) -> None:
         raise server.unsupported(what)
@@ -143,13 +143,13 @@ def _send(
     *args: Any,
     **kwargs: Any,
 ) -> Any:
-    """Visit the fault point before each command, and give the socket `Command` objects."""
+    """Visit the fault point before each command, and give the socket `SentCommand` objects."""
     __tracebackhide__ = True
     if (socket := _socket_of(connection)) is not None and not hasattr(socket, "end"):
         name = f"{type(connection).__module__}.{type(connection).__qualname__}"
         raise server.simulation.refuse(NotPossible(OWN_SOCKET.format(name)))
     data = bytearray(command) if isinstance(command, bytes) else bytearray().join(command)
-    commands = [Command(words) for words, _ in take_values(data)]
+    commands = [SentCommand(words) for words, _ in take_values(data)]
     if any(each.is_script or each.name == "script" for each in commands) and not find_spec("lupa"):
         raise server.simulation.refuse(NotPossible(NO_LUA))
 
@@ -206,7 +206,7 @@ def _reported(process: Process, socket: object) -> Iterator[None]:
 def _report(process: Process, socket: object, error: str) -> None:
     __tracebackhide__ = True
     link = getattr(socket, "end", None)
-    if not (isinstance(link, Link) and process.is_alive):
+    if not (isinstance(link, RelayedConnection) and process.is_alive):
         return
     ended = [(each, "") for each in link.answered]
     link.answered.clear()

@@ -24,8 +24,8 @@ from chaos.clients.redis.stream import FRAME_BYTES_MAX, RESP_PORTS, MemoryStream
 from chaos.errors import NotPossible
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.process import Process, Simulation
-from chaos.simulated.workers.redis.commands import Command, take_values
-from chaos.simulated.workers.redis.sockets import Endpoint
+from chaos.simulated.workers.redis.commands import SentCommand, take_values
+from chaos.simulated.workers.redis.sockets import RedisEndpoint
 from chaos.simulated.workers.threads import block_on, on_loop
 from cluster.config.redis_ports import PortKind
 from cluster.core.messages.operations import Effect
@@ -70,8 +70,8 @@ class RedisServer:
     def __init__(self, simulation: Simulation, patches: Patches) -> None:
         self.simulation: Final = simulation
         self._transport: Final = simulation.cluster.network.transport("redis")
-        self.links: Final = dict[str, Link]()
-        self.command: Command | None = None
+        self.links: Final = dict[str, RelayedConnection]()
+        self.command: SentCommand | None = None
         patches.redirect(RefusalLog, "note", self._note_answer)
         patches.redirect(RefusalLog, "_record", self._note_refusal)
 
@@ -133,7 +133,7 @@ class RedisServer:
             self.unsupported(f"this {name} command: {details[1]:.200}{advice}")
 
 
-class Link(Endpoint):
+class RelayedConnection(RedisEndpoint):
     """One connection. Like a kernel, its tasks continue while the worker is paused.
 
     Attributes:
@@ -143,15 +143,15 @@ class Link(Endpoint):
 
     def __init__(self, server: RedisServer, process: Process) -> None:
         super().__init__()
-        self.unanswered: Final = dict[Command, None]()
-        self.answered: Final = list[Command]()
+        self.unanswered: Final = dict[SentCommand, None]()
+        self.answered: Final = list[SentCommand]()
         self._server: Final = server
         self.process: Final = process
         self._rng: Final = random_stream(server.simulation.world.seed, f"redis/{process.name}")
         self._node: Final = server.choose_node()
-        self._outbox: Final = list[Command]()
-        self._expected: Final = deque[Command]()
-        self._queued: Final = list[Command]()
+        self._outbox: Final = list[SentCommand]()
+        self._expected: Final = deque[SentCommand]()
+        self._queued: Final = list[SentCommand]()
         """The commands of the open transaction."""
         self._is_open = self._is_subscribed = self._is_in_transaction = False
         self._changed: Final = trio.lowlevel.ParkingLot()
@@ -173,13 +173,13 @@ class Link(Endpoint):
             raise TimeoutError("timed out")
 
     def send(self, commands: Sequence[Any]) -> None:
-        """Queue `Command` objects for sending."""
+        """Queue `SentCommand` objects for sending."""
         self.unanswered.update((each, None) for each in commands if not each.is_handshake)
         self._outbox.extend(commands)
         on_loop(self._changed.unpark_all)
 
     def wait(self, timeout_s: float | None) -> None:
-        """See `Endpoint.wait`."""
+        """See `RedisEndpoint.wait`."""
 
         async def wait() -> None:
             with trio.move_on_after(math.inf if timeout_s is None else timeout_s):
@@ -188,7 +188,7 @@ class Link(Endpoint):
         block_on(self.process, wait)
 
     async def readable(self) -> None:
-        """See `Endpoint.readable`."""
+        """See `RedisEndpoint.readable`."""
         await self._until(lambda: self.is_readable)
 
     def close(self) -> None:
@@ -259,7 +259,7 @@ class Link(Endpoint):
                 data += self._prepare(command)
             await stream.send_all(bytes(data))
 
-    def _prepare(self, command: Command) -> bytes:
+    def _prepare(self, command: SentCommand) -> bytes:
         """Return what to send for a command, and expect its reply."""
         if Trait.SUBSCRIBES in command.traits:
             self._is_subscribed = True
@@ -293,7 +293,7 @@ class Link(Endpoint):
             is_event = self._is_subscribed and type(reply) is list and reply and reply[0] in _EVENTS
             if is_event or type(reply) is Push or not self._expected:
                 if reply[0] in _EVENTS[::3]:
-                    self.answered.append(message := Command([b"message", reply[-2]]))
+                    self.answered.append(message := SentCommand([b"message", reply[-2]]))
                     message.answer(reply[-1])
             else:
                 ended = self._match(command := self._expected[0], reply)
@@ -308,7 +308,7 @@ class Link(Endpoint):
             self.inbox.extend(data)
             self._changed.unpark_all()
 
-    def _match(self, command: Command, reply: Any) -> list[Command]:
+    def _match(self, command: SentCommand, reply: Any) -> list[SentCommand]:
         """Note a reply, and return the commands that it completes."""
         if command.is_queued and reply == "QUEUED":
             self._queued.append(command)
@@ -324,13 +324,13 @@ class Link(Endpoint):
                 each.result = "discarded"
         return [*queued, command]
 
-    def _finish(self, commands: list[Command]) -> None:
+    def _finish(self, commands: list[SentCommand]) -> None:
         for command in commands:
             if command in self.unanswered:
                 del self.unanswered[command]
                 self.answered.append(command)
 
 
-def _has_probe(command: Command) -> bool:
+def _has_probe(command: SentCommand) -> bool:
     """Whether a hidden PTTL follows a command. Only the server knows what a script has set."""
     return command.is_script and bool(command.keys) and not command.is_queued

@@ -13,7 +13,7 @@ ADDRESS: Final = ("127.0.0.1", 6379)
 """Only reported to redis-py, and never dialled."""
 
 
-class Endpoint(abc.ABC):
+class RedisEndpoint(abc.ABC):
     """The client's end of a connection.
 
     Attributes:
@@ -57,7 +57,7 @@ class Endpoint(abc.ABC):
 class Socket:
     """The part of `socket.socket` that redis-py uses."""
 
-    def __init__(self, end: Endpoint, timeout_s: float | None) -> None:
+    def __init__(self, end: RedisEndpoint, timeout_s: float | None) -> None:
         self.end: Final = end
         self._timeout_s = timeout_s
 
@@ -104,7 +104,7 @@ class Socket:
     getsockname, close = getpeername, shutdown
 
 
-class Transport(asyncio.Transport):
+class RedisTransport(asyncio.Transport):
     """Connects an endpoint to asyncio's streams.
 
     Args:
@@ -112,7 +112,7 @@ class Transport(asyncio.Transport):
         is_immediate: whether replies are there as soon as a command is sent, as in fixtures.
     """
 
-    def __init__(self, end: Endpoint, *, is_immediate: bool) -> None:
+    def __init__(self, end: RedisEndpoint, *, is_immediate: bool) -> None:
         super().__init__({"peername": ADDRESS, "sockname": ADDRESS})
         self.end: Final = end
         self._is_immediate: Final = is_immediate
