@@ -22,7 +22,7 @@ def test_the_examples_fail_as_shown_and_the_fix_holds(tmp_path):
         (tmp_path / name).write_text(code)
     fixed = FILES["test_coupons.py"].replace("store.get(code)", "store.delete(code)")
     (tmp_path / "test_fixed.py").write_text(fixed.replace("redis=True", "redis=True, seeds=3"))
-    out = run_pytest(tmp_path, "-W", "error")
+    out = re.sub(r"PYTHONHASHSEED=\d+ ", "", run_pytest(tmp_path, "-W", "error"))
     assert ("2 failed, 1 passed" in out, out.count("E       AssertionError: assert 2 <= 1")) == (
         True,
         2,

@@ -145,7 +145,8 @@ def test_an_owner_that_was_cut_off_meanwhile_catches_up():
     loads = (Load(number=1, options={"mix": {"set": 1}}),)
     result = judge(play_plan(attrs.evolve(QUIET_PLAN, loads=loads, steps=(cut,))))
     assert not result.failed, result.failures
-    assert result.counters["hypercache_dist_repair_keys_total"] > 0
+    ways = ("hypercache_dist_hints_replayed_total", "hypercache_dist_repair_keys_total")
+    assert sum(result.counters[way] for way in ways) > 0  # whichever comes first
 
 
 def test_a_step_with_a_mistake_ends_the_run_as_a_mistake_of_usage():
