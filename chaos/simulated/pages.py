@@ -7,6 +7,7 @@ from actors import AskError, NoSuchActor
 from chaos.simulated.cluster import ASK_TIMEOUT_S, Life
 from chaos.simulated.watch import behaviour_of
 from chaos.world.base import HeldPages
+from cluster.core.reserved_keys import DATABASES
 from cluster.core.storage import record as records
 from cluster.errors import InternalError
 from cluster.redis.core.ordered.leading.leader import _Term
@@ -78,6 +79,11 @@ async def held_pages(lives: list[Life], database: int) -> HeldPages:
     has_checkpoint_ahead = any(x.is_running or x._changed_at < inf for x in trees)  # noqa: SLF001
     upkeep_at_s = min((term._upkeep_at for term in terms), default=inf)  # noqa: SLF001
     return HeldPages(missing, unused, has_checkpoint_ahead, upkeep_at_s)
+
+
+def led_databases(lives: list[Life]) -> list[int]:
+    """Return the databases that one of these nodes leads."""
+    return [each for each in DATABASES if any(_term_of(life, each) for life in lives)]
 
 
 def _term_of(life: Life, database: int) -> _Term | None:

@@ -406,6 +406,10 @@ class SimulatedWorld(World):
         ready = [self.cluster[node] for node in self.up() if node not in recovering]
         return await pages.held_pages(ready, database)
 
+    def led_databases(self) -> list[int]:
+        """Return the ordered databases that a running node leads."""
+        return pages.led_databases(list(self.cluster.lives.values()))
+
     def hasten_sweeps(self, *, ends_waits: bool = False) -> None:
         """Let leaders of ordered databases look for unused pages now, and not in an hour."""
         for life in self.cluster.lives.values():

@@ -436,6 +436,10 @@ class WorldBase(abc.ABC):
         """Compare the last commit of an ordered database with what the ready nodes hold."""
         raise NotPossible(f"only simulated nodes show the pages of database {database}")
 
+    def led_databases(self) -> list[int]:
+        """Return the ordered databases that have a leader, as far as this world can tell."""
+        return []
+
     def hasten_sweeps(self, *, ends_waits: bool = False) -> None:
         """Make the leaders of ordered databases sweep unused pages now instead of in an hour.
 

@@ -253,7 +253,7 @@ class Transacting(Faults):
             async with self._ordered_client(used.keys) as client:
                 for node in nodes:
                     if why := await self._refusal(client, node, self.now_s() + within_s):
-                        self._report_broken(used, f"through {node}: {why}")
+                        self._report_broken(used.keys.database, f"through {node}: {why}")
                         return False
         return True
 
@@ -276,9 +276,11 @@ class Transacting(Faults):
                     if await self._watch_at(used, apart):
                         break
                 else:
-                    self._report_broken(used, f"with {', '.join(apart)} apart: watches fail")
+                    self._report_broken(
+                        used.keys.database, f"with {', '.join(apart)} apart: watches fail"
+                    )
             except ClusterError as error:
-                self._report_broken(used, f"with {', '.join(apart)} apart: {error}")
+                self._report_broken(used.keys.database, f"with {', '.join(apart)} apart: {error}")
             cut.stop()
 
     async def _watch_at(self, used: _Used, nodes: Sequence[str]) -> bool:
@@ -313,8 +315,8 @@ class Transacting(Faults):
                 return ""
             await trio.sleep(AGAIN_S)
 
-    def _report_broken(self, used: _Used, why: str) -> None:
-        text = f"database {used.keys.database} does not work {why}"
+    def _report_broken(self, database: int, why: str) -> None:
+        text = f"database {database} does not work {why}"
         self.found([Violation(LIVENESS, text, at_s=self.now_s())])
 
     async def _ordered_settle(self, timeout_s: float, idle_s: float) -> None:
@@ -333,7 +335,7 @@ class Transacting(Faults):
             try:
                 await step(used)
             except ClusterError as error:
-                self._report_broken(used, f"at rest: {error}")
+                self._report_broken(used.keys.database, f"at rest: {error}")
         self._healthy_span = began_s, self.now_s()
         known = len(self.violations)
         for _ in range(EXPIRY_WAITS):
@@ -346,12 +348,13 @@ class Transacting(Faults):
     async def _check_all_pages(self, *, until_idle: bool) -> float:
         """Check the pages of each database, and return the earliest `HeldPages.upkeep_at_s`."""
         upkeep_at_s = inf
-        for database, used in self._used.items():
+        # A database that no client uses has upkeep too, once a node has taken it over.
+        for database in dict.fromkeys((*self._used, *self.led_databases())):
             try:
                 held = await self._check_pages(database, until_idle=until_idle)
                 upkeep_at_s = min(upkeep_at_s, held.upkeep_at_s)
             except ClusterError as error:
-                self._report_broken(used, f"for a reader of its pages: {error}")
+                self._report_broken(database, f"for a reader of its pages: {error}")
         return upkeep_at_s
 
     async def _check_at_rest(self, used: _Used) -> None:
