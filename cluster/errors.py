@@ -281,7 +281,9 @@ class BatchError(ClusterError):
         self.effect = Effect.PARTIAL if results else Effect.UNKNOWN
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return type(self), (str(self), self.results, self.errors), vars(self)
+        # Earlier releases lack the subclass, and `__new__` chooses it again.
+        kind = BatchError if type(self) is _TransientBatchError else type(self)
+        return kind, (str(self), self.results, self.errors), vars(self)
 
 
 class _TransientBatchError(BatchError, TransientError):

@@ -57,6 +57,7 @@ def test_a_batch_error_is_transient_if_all_of_its_errors_are(other):
     for each in (error, BatchError("why", {}, errors=errors), pickle.loads(pickle.dumps(error))):
         assert isinstance(each, TransientError) == (other is Timeout)
         assert (isinstance(each, BatchError), type(each).__name__) == (True, "BatchError")
+    assert b"_TransientBatchError" not in pickle.dumps(error), "earlier releases must load it"
 
 
 def test_a_batch_with_results_was_done_in_part():
