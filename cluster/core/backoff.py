@@ -1,7 +1,6 @@
 """Exponential backoff: how long to wait before the next attempt.
 
-This module neither waits nor measures time. It does not decide when to give up, either: deadlines
-and retry budgets do.
+This module only computes delays. Callers use deadlines and retry budgets to decide when to give up.
 """
 
 import math
@@ -10,12 +9,12 @@ import random
 import attrs
 
 _DOUBLINGS_MAX = 64
-"""Keeps any number of failures from overflowing a float."""
+"""Caps the exponent, so that a large failure count cannot overflow a float."""
 
 
 @attrs.frozen
 class ExponentialBackoff:
-    """Pauses that double from one failure to the next, from `first_s` to `max_s` seconds."""
+    """A delay that starts at `first_s` seconds and doubles with each failure, up to `max_s`."""
 
     first_s: float
     max_s: float
@@ -25,37 +24,37 @@ class ExponentialBackoff:
             raise ValueError(f"{self}: needs 0 < first_s <= max_s < inf")
 
     def pause_s(self, failures: int) -> float:
-        """The pause after a failure, in seconds; `failures` counts the failures before it."""
+        """Return the delay in seconds after a failure. `failures` counts only earlier failures."""
         return min(math.ldexp(self.first_s, min(failures, _DOUBLINGS_MAX)), self.max_s)
 
 
 class RetryDelays:
-    """The delays after failures, with full jitter.
+    """Retry delays with exponential backoff and full jitter.
 
-    Each delay is uniform between 0 and the pause of the backoff. Clients that failed together are
-    spread out better by a draw from the whole interval than by a small jitter around its end
-    (Brooker, "Exponential Backoff And Jitter", AWS Architecture Blog, 2015).
+    Each delay is drawn uniformly between 0 and the backoff delay. This spreads out clients that
+    failed together better than a small jitter would (Brooker, "Exponential Backoff And Jitter", AWS
+    Architecture Blog, 2015).
     """
 
     def __init__(self, first_s: float, max_s: float, rng: random.Random) -> None:
-        """Start before the first failure.
+        """Set the limits.
 
         Args:
-            first_s: The longest that the first delay may be, in seconds; above 0.
-            max_s: The longest that any delay may be, in seconds; finite.
-            rng: Source of the jitter.
+            first_s: upper bound of the first delay, in seconds. Must be positive.
+            max_s: upper bound of all delays, in seconds. Must be finite.
+            rng: source of the jitter.
         """
         self._backoff = ExponentialBackoff(first_s, max_s)
         self._rng = rng
         self.failures = 0
-        """How many delays were drawn since the last success."""
+        """Number of failures since the last success."""
 
     def next_delay(self) -> float:
-        """Register a failure and draw the delay before the next attempt, in seconds."""
+        """Record a failure, and return a random delay in seconds before the next attempt."""
         delay_s = self._rng.uniform(0.0, self._backoff.pause_s(self.failures))
         self.failures += 1
         return delay_s
 
     def reset(self) -> None:
-        """Register a success: the next failure counts as the first one."""
+        """Reset the backoff after a success."""
         self.failures = 0

@@ -1,7 +1,7 @@
-"""All that the store knows of Redis: commands on one key are executed as a step of its register.
+"""The interface through which the store runs single-key Redis commands as register updates.
 
-The commands themselves are in the Redis wing, which the store never imports. The assembly of a node
-passes them in (`redis.core.register_steps`).
+The store never imports the Redis package. The implementation (`redis.core.register_steps`) is
+injected when the node is assembled.
 """
 
 from collections.abc import Callable
@@ -12,22 +12,22 @@ import attrs
 from cluster.core.values import Stamp
 
 ExecuteCalls: TypeAlias = Callable[[bytes | None, Stamp, int], tuple[bytes | None, bytes | None]]
-"""Takes the held record, the stamp for a new one and the wall clock in milliseconds.
+"""Takes the current record, the stamp for a new record and the wall clock in milliseconds.
 
-Returns the record after the calls, the same object if they write nothing. Then a record with their
-answers; None if their condition is not met.
+Returns the resulting record (the same object if the calls write nothing) and a record that contains
+the replies. The latter is None if the condition is not met.
 """
 
 
 @attrs.frozen(kw_only=True)
 class KeyCommands:
-    """Checks and executes the calls in the body of an `AtomicKind.COMMAND`.
+    """Validates and executes the calls in the body of an `AtomicKind.COMMAND`.
 
     Attributes:
-        why_invalid: takes a body; returns why it holds no valid calls, or an empty text.
-        prepare: takes a valid body, its condition, and the size of the largest value; returns the
+        why_invalid: takes a body, and returns why it is invalid, or "" if it is valid.
+        prepare: takes a valid body, its condition and the maximum value size, and returns the
             function that executes the calls.
-        overhead_bytes: by how much a body may be larger than the largest value.
+        overhead_bytes: how far a body may exceed the maximum value size.
     """
 
     why_invalid: Callable[[bytes], str]

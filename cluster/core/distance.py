@@ -1,7 +1,7 @@
-"""Estimates network distance from round trips, and picks the nearest nodes.
+"""Estimates network distance from round-trip times, and picks the nearest nodes.
 
-Queueing only ever lengthens a round trip, so the distance is the minimum of the latest samples. It
-falls with one quick sample, and rises only if all of them agree.
+Queueing only ever lengthens a round trip, so the distance is the minimum of the latest samples. One
+fast sample lowers it, but it rises only if all samples are slow.
 """
 
 from collections import deque
@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Final, Protocol, TypeVar
 
 NEAR_S: Final = 0.01
-"""Shorter round trips count as no distance, so that load spreads over the zones of one region."""
+"""Shorter round trips count as distance 0, so that load spreads across the zones of one region."""
 
 SIMILAR_RATIO: Final = 1.1
 """Nodes whose distances differ by at most this factor share the load."""
@@ -18,18 +18,18 @@ SAMPLES: Final = 3
 
 
 class RoundTrips:
-    """The latest round trips to one node."""
+    """The latest round-trip times to one node."""
 
     def __init__(self, first_s: float = 0.0) -> None:
         self._samples_s: Final = deque([first_s], maxlen=SAMPLES)
 
     @property
     def is_provisional(self) -> bool:
-        """Whether the node seems far by too few samples, as it may on a busy machine."""
+        """Whether the node looks distant, but there are too few samples to rule out a busy host."""
         return len(self._samples_s) < SAMPLES and all(self._samples_s)
 
     def observe(self, took_s: float) -> float:
-        """Add a sample; returns the distance in seconds, which is 0 for a near node."""
+        """Add a sample, and return the distance in seconds, which is 0 for a nearby node."""
         self._samples_s.append(took_s if took_s >= NEAR_S else 0.0)
         return min(self._samples_s)
 

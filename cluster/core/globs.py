@@ -12,7 +12,7 @@ def matcher(pattern: bytes) -> Callable[[bytes], bool]:
     """
     segments, at = [b""], 0
     width = 0
-    """Characters in the last segment."""
+    """Number of bytes that the last segment matches."""
     while at < len(pattern):
         char = pattern[at : at + 1]
         at += 1
@@ -32,7 +32,7 @@ def matcher(pattern: bytes) -> Callable[[bytes], bool]:
             segments[-1] += re.escape(char)
     expression, *others = segments
     if others:
-        # Each part between two stars may match at its first place, so nothing is tried twice.
+        # A segment between two stars can always take its first match, which avoids backtracking.
         *middle, last = others
         expression += b"".join(b"(?>.*?%s)" % each for each in middle if each)
         expression += b"(?>.{%d,})(?<=%s)" % (width, last) if last else b".*"
@@ -41,12 +41,12 @@ def matcher(pattern: bytes) -> Callable[[bytes], bool]:
 
 
 def fixed_prefix(pattern: bytes) -> bytes:
-    """A text with which every key that matches a pattern begins."""
+    """Return a literal prefix shared by all keys that match the pattern."""
     return re.split(rb"[*?[\\]", pattern, maxsplit=1)[0]
 
 
 def _one_of(pattern: bytes, at: int) -> tuple[bytes, int]:
-    """A glob's set in brackets as a regular expression, and the position after the set."""
+    """Translate a glob's `[...]` set to a regular expression, and return the next position too."""
     is_negated = pattern[at : at + 1] == b"^"
     if is_negated:
         at += 1

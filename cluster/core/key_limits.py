@@ -1,25 +1,25 @@
-"""How many keys travel together. The limits of senders have to fit those of the nodes."""
+"""Limits on the number of keys per message. Senders must stay within what nodes accept."""
 
 from typing import Final
 
 REQUEST_KEYS_MAX: Final = 1024
-"""A node refuses larger requests, which bounds how long it works without a pause."""
+"""Nodes refuse larger requests, which limits how long one request can block the event loop."""
 ROUND_KEYS_MAX: Final = 500
-"""A coordinator's round with this many keys takes no further request, to spare the replicas."""
+"""A coordinator stops adding requests to a round at this size, to limit the load on replicas."""
 CLIENT_REQUEST_KEYS_MAX: Final = 1000
-"""In a client's request to a coordinator; at level LINEARIZABLE, `ROUND_KEYS_MAX`."""
+"""Keys per client request to a coordinator. At LINEARIZABLE, `ROUND_KEYS_MAX` applies instead."""
 BUNDLE_KEYS_MAX: Final = 256
-"""In a client's bundle; a request with more than a quarter of this is not bundled."""
+"""Keys per client bundle. A request with more than a quarter of this is sent on its own."""
 DIRECT_BATCH_KEYS_MAX: Final = 1000
-"""Of a batch on the direct path. They cost an owner what half as many cost a coordinator."""
+"""Keys per direct-path batch. A key costs an owner about half as much as it costs a coordinator."""
 DIRECT_SHARED_KEYS_MAX: Final = 64
-"""For each node, on average, in a round of the direct path that several operations share."""
+"""Average number of keys per node in a direct-path round that combines several operations."""
 REDIS_REQUEST_KEYS_MAX: Final = 1000
-"""In a request of the Redis port to its own node, and in the commands that it executes together."""
+"""Keys per request from the Redis port to its own node, and per batch of Redis commands."""
 LISTED_KEYS_MAX: Final = 1000
-"""In one page of a node's keys. With the longest keys, a page is 1 MiB."""
+"""Keys per page of a key listing. With maximum-length keys, a page is 1 MiB."""
 LONG_PAGE_KEYS_MAX: Final = 5000
-"""The same if keys are short. Nodes of release 0.2.0 refuse it."""
+"""Keys per page if the keys are short. Nodes of release 0.2.0 refuse pages this long."""
 
 assert BUNDLE_KEYS_MAX <= ROUND_KEYS_MAX <= CLIENT_REQUEST_KEYS_MAX <= REQUEST_KEYS_MAX
 assert DIRECT_SHARED_KEYS_MAX <= DIRECT_BATCH_KEYS_MAX <= REQUEST_KEYS_MAX

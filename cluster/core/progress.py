@@ -1,8 +1,8 @@
-"""Byte progress counts as liveness: the constants that transports, nodes and clients share.
+"""Constants with which transports, nodes and clients treat byte progress as a sign of liveness.
 
 On a slow link, one large message can occupy a connection for many seconds, and all replies queue
-behind it. The receiver sees its bytes arrive, and sends *receipts* so that the sender sees that,
-too. While either end observes progress, it does not resend, suspect the other end or reconnect.
+behind it. The receiver sees the bytes arrive, and reports this to the sender in *receipts*. While
+either end observes progress, it does not resend, suspect the other end or reconnect.
 
 For example, 15 MiB take 12.6 s at 10 Mbit/s. The sender gets a receipt about every 13 ms. If the
 receipts stop for `STALL_S`, its ordinary timeouts apply again.
@@ -14,14 +14,15 @@ import attrs
 
 PROGRESS_BYTES: Final = 16 * 1024
 PROGRESS_S: Final = 0.01
-"""Minimum bytes and time between two receipts. Small messages and fast links thus cause none, and a
-mere trickle does not count as progress."""
+"""Minimum bytes and time between two receipts. Small messages and fast links therefore cause no
+receipts, and a trickle of bytes does not count as progress.
+"""
 
 STALL_S: Final = 1.0
-"""A transfer without progress for this long has stalled. TCP needs part of it to repair a loss."""
+"""A transfer without progress for this long has stalled. This leaves time for TCP to retransmit."""
 
 SLOWEST_BYTES_PER_S: Final = 500_000
-"""The slowest supported transfer: two of them share a link of 10 Mbit/s."""
+"""The slowest supported transfer rate, which lets two transfers share a 10 Mbit/s link."""
 
 
 def transfer_time_s(size_bytes: int) -> float:
@@ -34,7 +35,7 @@ def transfer_time_s(size_bytes: int) -> float:
 
 @attrs.define
 class ResendTimer:
-    """When to repeat or give up a transfer. Progress postpones that, but only for a limited time.
+    """When to resend or abandon a transfer. Progress postpones this, but only for a limited time.
 
     Progress is reported per link, so other large messages could otherwise hide a loss forever.
     """
@@ -43,11 +44,11 @@ class ResendTimer:
     _progress_until: float = attrs.field(default=0.0, init=False)
 
     def allow(self, since: float, size_bytes: int) -> None:
-        """Count progress for as long as so many bytes need on the slowest supported link."""
+        """Accept progress for as long as `size_bytes` would take on the slowest supported link."""
         self._progress_until = since + STALL_S + transfer_time_s(size_bytes)
 
     def note_progress(self, now: float, wait_s: float = STALL_S) -> bool:
-        """Postpone `due_at` until `wait_s` from now; returns False if progress no longer counts."""
+        """Postpone `due_at` to `wait_s` from now. Return False if progress no longer counts."""
         if now > self._progress_until:
             return False
         self.due_at = max(self.due_at, now + wait_s)

@@ -1,8 +1,8 @@
-"""Rare branches of the rules, counted by name.
+"""Coverage counters for the rare branches of the replication protocol.
 
-A search that never reaches a branch says nothing about it. So the rules call `reach` there, and the
-explorer and the swarm list the branches that a run has missed. The counts are those of the whole
-process, so they include clients and nodes that have ended. No decision depends on them.
+A search proves nothing about a branch that it never reaches. Rare branches therefore call `reach`,
+and the explorer and the swarm list the ones that a run missed. The counters are global to the
+process, so they include stopped clients and nodes. They never affect behaviour.
 """
 
 from collections import Counter
@@ -12,7 +12,7 @@ from typing import Final
 
 @unique
 class Rare(Enum):
-    """A rare branch; the value says what has happened there."""
+    """A rare branch. The value describes the situation in which it is taken."""
 
     ASKED_FIRST = "a write asks for the stamps of a quorum, since its owners are not healthy"
     ASKED_AFTER_REFUSAL = "a write asks first only because an owner has lately refused messages"
@@ -41,5 +41,5 @@ REACHED: Final = Counter[Rare]()
 
 
 def reach(branch: Rare) -> None:
-    """Count that a branch was reached."""
+    """Record that a branch was reached."""
     REACHED[branch] += 1

@@ -1,15 +1,16 @@
-"""The keys in which ordered databases are stored, and how the store treats them.
+"""The reserved keys that store ordered databases, and how the store treats them.
 
-* **Closed and hidden.** Only the node's own actor `ordered` reads and writes them
-  (`replicator.replication.admission`). Scans leave them out unless they ask for them
+* **Private and hidden.** Only the node's own `ordered` actor reads and writes them
+  (`replicator.replication.admission`). Scans skip them unless their prefix is requested
   (`storage.scanning`).
-* **Never evicted**, and no watermark stands for them (`storage.memory.watermarks`).
-* **Always admitted**, since a database needs new pages before it can free old ones. Its leader
-  learns by *room keys* when to stop growing. Only an undersized node refuses them
+* **Never evicted**, and not covered by watermarks (`storage.memory.watermarks`).
+* **Always admitted**, because a database needs new pages before it can free old ones. Its leader
+  writes *room keys* to learn when to stop growing. Only an undersized node refuses reserved keys
   (`storage.memory.limit`).
-* **On the disk** before a node answers about them (`services.replicator.held_replies`).
+* **Saved to disk** before a node replies about them (`services.replicator.held_replies`).
 
-They share no round with other keys, which thus neither wait for a disk nor pass a memory limit.
+They never share a round with ordinary keys, which would otherwise wait for the disk or bypass the
+memory limit.
 """
 
 import re
@@ -17,18 +18,18 @@ from collections.abc import Sequence
 from typing import Final
 
 PREFIX: Final = b"\xffordered:"
-"""Each reserved key begins with this, which no text does."""
+"""The prefix of all reserved keys. It is invalid UTF-8, so no text key can start with it."""
 
 ROOM_PREFIX: Final = PREFIX + b"room:"
-"""Writing a key that begins with this asks its owners whether they have memory left."""
+"""Writing a key with this prefix checks whether its owners have memory left."""
 
 SCRIPT_PREFIX: Final = b"redis-script:"
 INNER_PREFIXES: Final = PREFIX, SCRIPT_PREFIX
-"""Scripts are ordinary keys, but no client has named them either: lists for people omit both."""
+"""Prefixes that reports omit. Scripts are stored as ordinary keys, but no client chose those."""
 
 SCRIPT_KEY: Final = re.compile(SCRIPT_PREFIX + rb"[0-9a-f]{40}\Z")
 OTHER_DATABASE: Final = re.compile(rb"redis-db(1[0-5]|[1-9]):|" + SCRIPT_KEY.pattern)
-"""Matches the keys that database 0 of the Redis port hides: those of 1 to 15, and scripts."""
+"""Matches the keys hidden from Redis database 0: those of databases 1 to 15, and scripts."""
 _OF_REDIS: Final = b"redis-"
 
 WHY_CLOSED: Final = (
@@ -39,23 +40,23 @@ WHY_CLOSED: Final = (
 DATABASES: Final = range(16, 32)
 """The numbers of the ordered databases."""
 EVENT_LETTERS: Final = "Ag$lshzxeKEtmdn"
-"""The letters of the setting that asks for their keyspace events."""
+"""The flag letters that the keyspace notification setting accepts."""
 
 
 def any_reserved(keys: Sequence[bytes]) -> bool:
-    """Whether any of these keys is reserved; quick if none is."""
+    """Return whether any key is reserved. Optimized for the case that none is."""
     return bool(keys) and max(keys) >= PREFIX and any(key.startswith(PREFIX) for key in keys)
 
 
 def without_reserved(keys: list[bytes], prefix: bytes) -> list[bytes]:
-    """The keys that a listing of this prefix shows: reserved ones only if it asks for them."""
+    """Filter reserved keys out of a listing, unless `prefix` explicitly selects them."""
     if prefix.startswith(PREFIX) or not any_reserved(keys):
         return keys
     return [key for key in keys if not key.startswith(PREFIX)]
 
 
 def of_first_database(keys: Sequence[bytes]) -> Sequence[bytes]:
-    """Those of these keys that database 0 of the Redis port shows; quick if all are."""
+    """Return the keys that are visible in Redis database 0. Optimized for the case that all are."""
     if _OF_REDIS not in b"".join(keys):
         return keys
     is_other = OTHER_DATABASE.match
@@ -63,12 +64,12 @@ def of_first_database(keys: Sequence[bytes]) -> Sequence[bytes]:
 
 
 def reserved_prefix(key: bytes) -> bytes:
-    """`ROOM_PREFIX` or `PREFIX`; empty for an ordinary key. The keys of a round have the same."""
+    """Return `ROOM_PREFIX`, `PREFIX`, or b"" for an ordinary key. A round never mixes these."""
     if not key.startswith(PREFIX):
         return b""
     return ROOM_PREFIX if key.startswith(ROOM_PREFIX) else PREFIX
 
 
 def database_label(database: int) -> str:
-    """Name an ordered database for people: also by the number that applications select."""
+    """Return an ordered database's display name, including its number on the ordered port."""
     return f"{database} ({database - DATABASES.start} at the ordered port)"

@@ -1,4 +1,4 @@
-"""Long work in slices, so that the event loop can run in between."""
+"""Splits long-running work into slices, so that the event loop can run in between."""
 
 from collections.abc import Generator
 from typing import TypeAlias, TypeVar
@@ -6,7 +6,7 @@ from typing import TypeAlias, TypeVar
 T = TypeVar("T")
 
 Steps: TypeAlias = Generator[None, None, T]
-"""Work that pauses after every millisecond or so, and finally returns its result."""
+"""A generator that yields after about every millisecond of work, and then returns its result."""
 
 
 def run_all(steps: Steps[T]) -> T:

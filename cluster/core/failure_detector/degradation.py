@@ -16,8 +16,9 @@ DEGRADED_S: Final = 30.0
 """How long a late answer counts as evidence that this node is degraded."""
 
 OUT_OF_TOUCH_S: Final = 10.0
-"""The same for a running peer that is out of touch. Once contact resumes, this leaves time for
-enough probes to show whether the peer answers late."""
+"""How long a running peer that is out of touch counts as evidence. Once contact resumes, this
+leaves time for enough probes to show whether the peer answers late.
+"""
 
 WITNESSES_MIN: Final = 2
 """Minimum number of peers that must answer late or not at all. Trouble with a single peer does not
@@ -63,9 +64,9 @@ class Degradation:
             self._until = max(self._until, sorted(expiries)[-needed])
 
     def _evidence_until(self, node_id: NodeId, own_now: float) -> float:
-        """Return until when a peer that is in touch counts as evidence.
+        """Return the time until which a peer that is in touch counts as evidence.
 
-        A probe counts as soon as it is overdue, because an unhealthy node waits long for answers.
+        A probe counts as soon as it is overdue, because an unhealthy node has long probe timeouts.
         """
         until = self._late_at.get(node_id, -inf) + DEGRADED_S
         probe = self._probes.of(node_id)

@@ -69,7 +69,7 @@ LEAVE_TIMEOUT_S: Final = 0.5
 NEWS_MAX: Final = 64
 """Maximum number of gossip updates per message. A `StateList` may carry one update per member."""
 OTHER_PEERS_MAX: Final = 127
-"""Limit of `Ack.other_peers`, so that it takes one byte in a cluster of any size."""
+"""Cap on `Ack.other_peers`, so that the field takes one byte in a cluster of any size."""
 
 
 @attrs.frozen

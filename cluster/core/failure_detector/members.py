@@ -125,7 +125,7 @@ class KnownMember:
     state: MemberState = MemberState.ALIVE
     suspicion: Suspicion | None = None
     trusted_until: float | None = None
-    """Until when a suspect still counts as alive on this node; None once it does not."""
+    """The time until which this node still treats the suspect as alive; None if it does not."""
     linked: bool = False
     """Whether there is a connection to the member."""
     answers: bool = True
@@ -148,7 +148,7 @@ class KnownMember:
 
     @property
     def can_refute(self) -> bool:
-        """Whether it is known to run a failure detector, unlike a node with static membership."""
+        """Whether the member is known to run a failure detector instead of static membership."""
         return self.boot in {self.spoken, self.announced}
 
     @property

@@ -267,7 +267,7 @@ class Prober:
     def _note_late(self, member: KnownMember, own_now: float) -> None:
         """Record a late answer, unless an outage explains it."""
         if not member.answers or self._answered_in.get(member.node_id) != member.boot:
-            return  # The delay was caused by an outage or by connection setup.
+            return  # the delay was caused by an outage or by connection setup
         self.late.append(member.node_id)
         self.degradation.note_late(member.node_id, own_now)
 

@@ -24,8 +24,8 @@ class LocalDigests:
     """Digests of the wanted partitions. Times are seconds on the node's clock.
 
     Attributes:
-        roots: digest of each whole partition.
-        held: partitions that are mostly here already, but whose digests are not known yet.
+        roots: the root digest of each partition.
+        held: partitions whose records are mostly present locally, but whose digests are unknown.
         look_up_at: when the next lookup may start; infinite while one is in progress.
     """
 
@@ -60,7 +60,7 @@ class LocalDigests:
             self.held.discard(partition)
 
     def to_look_up(self, now: float) -> list[int]:
-        """Start a lookup and return its partitions; empty if `held` is empty or it is too early."""
+        """Start a lookup and return its partitions, or [] if `held` is empty or it is too early."""
         if not self.held or now < self.look_up_at:
             return []
         self.look_up_at = inf

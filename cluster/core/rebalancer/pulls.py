@@ -211,11 +211,11 @@ class Pulls:
             source.queue.remove(partitions)
 
     def put_off(self, partitions: Iterable[int], now: float) -> None:
-        """Schedule another report of partitions that wait for the clock, the disk or a source."""
+        """Report partitions again later, because they wait for the clock, the disk or a source."""
         self._wanted.put_off(partitions, now)
 
     def to_report_again(self, now: float) -> list[Pulled]:
-        """Return the partitions whose wait is over, and put off those that have to wait now."""
+        """Return the deferred partitions that are due, and defer any partly answered ones."""
         due = self._wanted.to_report_again(now)
         if self._has_journal and now >= self._review_at:
             self._review_at = now + REPORT_AGAIN_S
@@ -348,11 +348,11 @@ class Pulls:
         return next(self._worth_requesting(source), None) is not None
 
     def _worth_requesting(self, source: RemoteSource) -> Iterator[int]:
-        """Return a source's highest-priority partitions, except those better requested later.
+        """Return a source's highest-priority partitions, except those that should wait.
 
         If two sources reached the same partition together, they would send duplicate data from then
-        on. A partition that another source is about to send is therefore skipped for now, and
-        requested once it is here. Partitions that are waiting for a digest lookup are skipped too.
+        on. A partition that another source is about to send is therefore skipped until it has
+        arrived. Partitions that are waiting for a digest lookup are skipped too.
         """
         coming = set[int]()
         for other in self._sources.values():

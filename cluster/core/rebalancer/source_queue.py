@@ -15,7 +15,7 @@ ASK_AGAIN_S: Final = 1.0
 answer may change. By then the source may have recovered its own replica or saved a fence."""
 
 _shared_answer: Final = lru_cache(maxsize=8)(PulledFrom)
-"""A source without a disk gives the same answer for most partitions."""
+"""Cached, because a source without a disk gives the same answer for most partitions."""
 
 
 @attrs.frozen

@@ -16,7 +16,7 @@ from cluster.core.ring.ring import RingView
 from cluster.core.values import BootId, NodeId
 
 REPORT_AGAIN_S: Final = 1.0
-"""Delay before a partition that was put off is reported again."""
+"""Delay before a deferred partition is reported again."""
 
 
 @attrs.frozen
@@ -186,9 +186,9 @@ class WantedPartitions:
         self._put_off.update(partitions)
 
     def put_off_partly_answered(self, absent: AbstractSet[NodeId], now: float) -> None:
-        """Schedule a report of the urgent partitions that wait only for connected sources.
+        """Schedule a report of the urgent partitions that are waiting only for connected sources.
 
-        If these have not sent them by then, for whatever reason, the stored answers may be enough;
+        If those sources have still not answered by then, the answers received so far may be enough;
         see `core.replicator.recovery.majority`.
         """
         for partition in self.urgent:
@@ -199,11 +199,11 @@ class WantedPartitions:
 
     @property
     def report_at(self) -> float | None:
-        """When to call `to_report_again`; None if no partition is put off."""
+        """When to call `to_report_again`; None if no partition is deferred."""
         return self._put_off_until if self._put_off else None
 
     def to_report_again(self, now: float) -> list[Pulled]:
-        """Return and clear the wanted partitions that were put off, once their wait is over."""
+        """Return and clear the deferred partitions that are still wanted, once they are due."""
         if not self._put_off or now < self._put_off_until:
             return []
         partitions = sorted(self._put_off.intersection(self._heard))
@@ -212,9 +212,9 @@ class WantedPartitions:
 
 
 def _without_absences(answer: PulledFrom) -> PulledFrom:
-    """Drop the owners that a source missed, from an answer that may be judged much later.
+    """Remove the list of unreachable owners from an answer that may be evaluated much later.
 
-    The source may reach them again by then, and an outdated list could get a running owner fenced.
+    The source may have reconnected by then, and a stale list could get a running owner fenced.
     """
     if answer.disk is None or not answer.disk.absent:
         return answer
