@@ -1,4 +1,4 @@
-"""The messages that clients use too, and the details of their rows that the fields do not show."""
+"""The message family shared by clients and nodes, with its parallel lists and optional fields."""
 
 from typing import Final
 

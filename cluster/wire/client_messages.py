@@ -1,7 +1,7 @@
-"""The messages between clients and nodes, and the frame in which all messages travel.
+"""The messages between clients and nodes, and the frame that carries all messages.
 
-A client needs only these; `messages` adds those that only nodes exchange. Tags are part of the
-protocol, see there.
+A client needs only this module. `messages` adds the messages that only nodes exchange, and explains
+the compatibility rules for tags.
 """
 
 from collections.abc import Mapping
@@ -18,22 +18,23 @@ from cluster.wire.handshake import Challenge, Hello, Proof, Reject, Welcome
 BUSY: Final = 1
 DEGRADED: Final = 2
 DISTANT: Final = 4
-"""A node's *health flags*, which it tells in each frame to a client. At a busy node, clients
-wait long for their turns. A degraded node gets late or no answers from most peers, or an
-essential actor is stuck. A distant node has no majority nearby. Releases up to 0.5.0 know no flags,
-and 0.6.0 ignores `DISTANT`."""
+"""The health flags that a node sends in each frame to a client. A busy node makes clients wait a
+long time for their turns. A degraded node gets late or no answers from most peers, or has an
+essential actor that is stuck. A distant node has no majority nearby. Releases up to 0.5.0 have no
+flags, and 0.6.0 ignores `DISTANT`.
+"""
 
 
 @attrs.define
 class FrameHeader:
-    """The sender's state in every frame. Never change one; a frozen class would be much slower.
+    """The sender's state, sent in every frame. Treat it as immutable; freezing it would be slow.
 
     Attributes:
-        clock: the sender's hybrid clock (48 bit ms, 16 bit counter) when the frame was written; 0
-            if it has none. A node reads its clock for this: the reading of its last write would
-            make the frame look old. A client sends the highest clock it has seen.
-        epoch: ring epoch that the sender knows; 0 if none.
-        digest: digest of that ring; 0 if none.
+        clock: the sender's hybrid clock (48 bits of milliseconds and a 16-bit counter) when the
+            frame was written, or 0 if it has none. A node takes a fresh reading, because that of
+            its last write would make the frame look old. A client sends the highest it has seen.
+        epoch: the epoch of the sender's ring, or 0 if it has no ring.
+        digest: the digest of that ring, or 0 if it has no ring.
     """
 
     clock: int
@@ -45,8 +46,8 @@ class FrameHeader:
 class RingRequest:
     """Asks for the receiver's ring.
 
-    A client names in `unreached` the ring members that do not answer it. Releases up to 0.4.0
-    neither send nor read that.
+    In `unreached`, a client lists the ring members that do not answer it. Releases up to 0.4.0
+    ignore this field.
     """
 
     unreached: list[str] = attrs.field(factory=list)
@@ -56,10 +57,10 @@ class RingRequest:
 class RingState:
     """The sender's ring view, as `RingView.as_wire`.
 
-    Only a receiver that adopts the view checks it thoroughly. `founding` holds the boots of its
-    members at bootstrap, as far as the sender knows. `driver` is the change driver of the ring
-    change under way. `roots` are those of `Welcome`, for clients. `skipped_epoch` is the first ring
-    that the sender has skipped as a founder; 0: none.
+    The view is only fully validated when it is adopted. `founding` holds the members' known boots
+    at bootstrap. `driver` is the node driving the current ring change. `roots` holds the cluster
+    ids for clients, as in `Welcome`. `skipped_epoch` is the first epoch that the sender skipped as
+    a bootstrap node, or 0.
     """
 
     view: list[Any]
@@ -71,20 +72,19 @@ class RingState:
 
 @attrs.frozen
 class ProtocolFailure:
-    """The last message on a connection that ends because its receiver broke the protocol."""
+    """Reports that the receiver violated the protocol. The connection then closes."""
 
     reason: str
 
 
 @attrs.define
 class Frame:
-    """A decoded frame, with its messages in the order of sending."""
+    """A decoded frame, with its messages in the order they were sent."""
 
     header: FrameHeader
     messages: list[Any]
     trailer: int = 0
-    """From a client its ticket (`core.membership.tickets`), from a node its health flags; 0:
-    none."""
+    """A client's ticket (see `core.membership.tickets`), a node's health flags, or 0."""
 
 
 CLIENT_MESSAGES: Final[Mapping[int, type[Any]]] = MappingProxyType(
@@ -128,5 +128,4 @@ CLIENT_MESSAGES: Final[Mapping[int, type[Any]]] = MappingProxyType(
 """Message types by their tags on the wire."""
 
 DEADLINE_FIELD: Final = "deadline"
-"""Name of the field that is in seconds on the local clock in memory, and a remaining budget on the
-wire."""
+"""The field that holds a local clock time in seconds, but is sent as the remaining budget."""

@@ -1,19 +1,19 @@
 """Encodes messages to frames, and decodes frames.
 
-A frame is `[version, clock, epoch, digest, [message, ...]]`, a message `[tag, field, ...]`. Each
-message is encoded once, by itself, and frames are assembled from encoded messages. So sizes are
-known exactly, and messages that do not fit go into the next frame. Between clients and nodes,
-a frame may end with a trailer; see `Frame`.
+A frame is `[version, clock, epoch, digest, [message, ...]]`, and a message is `[tag, field, ...]`.
+Each message is encoded separately, and frames are assembled from the encoded messages. Sizes are
+therefore exact, and messages that do not fit go into the next frame. Between clients and nodes, a
+frame may end with a trailer; see `Frame`.
 
-**Deadlines.** Two machines do not share a clock. In memory, a deadline is in seconds on the local
-clock; on the wire, it is the remaining budget in whole milliseconds. The receiver adds its own
-clock. If it also passes its wall clock, each budget is reduced by the time that the frame was on
-its way, as far as that exceeds the possible difference of two wall clocks. So work that waited too
-long in a socket arrives expired.
+**Deadlines.** Machines do not share a clock. In memory, a deadline is a time in seconds on the
+local clock. On the wire, it is the remaining budget in whole milliseconds, which the receiver adds
+to its own clock. If the receiver also passes its wall clock, each budget is reduced by the frame's
+transit time minus the maximum clock skew. A request that waited too long in a socket therefore
+arrives expired.
 
-**Invalid input.** For any bytes, `decode` either returns a frame whose every field has exactly its
-type, or raises `ProtocolError` with a reason that names message and field. It never allocates
-memory for lengths that are only announced. It does not check whether keys, levels and times make
+**Invalid input.** For any bytes, `decode` either returns a frame in which every field has exactly
+its declared type, or raises a `ProtocolError` that names the message and field. A false length
+prefix cannot cause a large allocation. `decode` does not check whether keys, levels and times make
 sense.
 """
 
@@ -39,20 +39,22 @@ BUDGET_MS_MAX: Final = 24 * 60 * 60 * 1000
 """Longest remaining budget that is written or accepted: one day."""
 
 OFFSET_BOUND_MS_DEFAULT: Final = 500
-"""Possible difference of two wall clocks. Only a frame that seems older than this counts as old."""
+"""The maximum skew between two wall clocks, which is subtracted from a frame's apparent age."""
 
 KEEP_BYTES_MIN: Final = 4096
 SAME_MOMENT_S: Final = 0.004
-"""Large messages that go to several links within this time are encoded only once. Only their
-budgets would differ, by less than a frame may wait on a busy machine."""
+"""A large message that is sent on several links within this time is encoded only once. The copies
+would differ only in their budgets, by less than a frame may wait on a busy machine.
+"""
 KEPT_BYTES_MAX: Final = 1024 * 1024
-"""Most bytes of encoded messages that are kept for that, or one larger message. They are kept until
-the next large ones replace them."""
+"""The size limit of the cache of encoded large messages, which a single message may exceed. Entries
+stay in the cache until later large messages replace them.
+"""
 
 JSON_FIRST_BYTE: Final = b"["
 _HEADER_FIELDS: Final = ("version", "clock", "epoch", "digest")
 _FRAME_FIELDS: Final = 5
-"""These and the messages; later releases may add more."""
+"""The header fields and the message list. Later releases may add more."""
 _DEFAULT_LIMITS: Final = FrameLimits()
 
 
@@ -79,8 +81,8 @@ def codec_of(frame: bytes) -> CodecName:
 class Codec:
     """Encodes and decodes in one format, for any number of connections.
 
-    Its only state is a reused buffer, which grows to the largest message it has encoded, and the
-    large messages of the last moment.
+    Its only state is a reused buffer, which grows to the size of the largest message encoded, and a
+    cache of recently encoded large messages.
     """
 
     def __init__(
@@ -95,21 +97,21 @@ class Codec:
         self._offset_bound_ms = offset_bound_ms
         self._format = MsgpackFormat(limits) if name == "msgpack" else _json_format(limits)
         self._encoded: dict[int, tuple[Any, bytes]] = {}
-        """The large messages of the last moment with their encoding, by object id."""
+        """Maps the `id()` of each recent large message to the message and its encoding."""
         self._encoded_at = 0.0
         self._encoded_bytes = 0
         self.message_bytes_max: Final = limits.frame_bytes_max - self._format.overhead_bytes
-        """Largest encoded message that fits a frame."""
+        """The size of the largest encoded message that fits in a frame."""
 
     def encode_message(self, message: Any, now: float) -> bytes:
-        """Encodes one message.
+        """Encode one message.
 
         Args:
-            message: of a type in `MESSAGE_TYPES`.
-            now: the clock of its deadline, seconds.
+            message: an instance of a type in `MESSAGE_TYPES`.
+            now: the current time in seconds, on the same clock as the message's deadline.
 
         Raises:
-            ValueError: a value cannot be carried, or the message is larger than a frame.
+            ValueError: a value cannot be encoded, or the message is larger than a frame.
         """
         if self._encoded and now - self._encoded_at < SAME_MOMENT_S:
             encoded = self._encoded.get(id(message))
@@ -137,7 +139,7 @@ class Codec:
         return part
 
     def fitting(self, parts: Sequence[bytes], start: int = 0) -> int:
-        """Find the longest run of `parts` from `start` that fits one frame; returns its end.
+        """Return the end index of the longest run of `parts` from `start` that fits in one frame.
 
         Each part comes from `encode_message`, so at least one always fits.
         """
@@ -153,10 +155,10 @@ class Codec:
         return last
 
     def assemble(self, header: FrameHeader, parts: Sequence[bytes], trailer: int = 0) -> bytes:
-        """Puts encoded messages into one frame, with a trailer unless that is 0.
+        """Join encoded messages into one frame. A trailer of 0 is omitted.
 
         Raises:
-            ValueError: together they exceed the limits of a frame; see `fitting`.
+            ValueError: the messages exceed the frame limits; see `fitting`.
         """
         head = (PROTOCOL_VERSION, header.clock, header.epoch, header.digest)
         frame = self._format.assemble(head, parts, trailer)
@@ -165,22 +167,22 @@ class Codec:
         return frame
 
     def encode(self, header: FrameHeader, messages: Sequence[Any], now: float) -> bytes:
-        """Encodes a whole frame; for few messages, which need no splitting."""
+        """Encode messages that are known to fit in a single frame."""
         return self.assemble(header, [self.encode_message(message, now) for message in messages])
 
     def decode(
         self, frame: bytes, now: float, wall_ms: Callable[[float], int] | None = None
     ) -> Frame:
-        """Decodes a frame.
+        """Decode a frame.
 
         Args:
             frame: one received frame.
-            now: seconds on the clock for deadlines.
-            wall_ms: returns this node's wall clock at `now`, to subtract the frame's age from its
-                budgets; None for senders whose header clock is not their own reading (clients).
+            now: the current time in seconds, on the clock used for deadlines.
+            wall_ms: converts `now` to this node's wall clock, so that the frame's age can be
+                subtracted from its budgets. Pass None for clients, which only echo a clock.
 
         Raises:
-            ProtocolError: the frame breaks the protocol; the message says where.
+            ProtocolError: the frame violates the protocol; the message says where.
         """
         if len(frame) > self.limits.frame_bytes_max:
             raise ProtocolError(
@@ -217,11 +219,11 @@ class Codec:
             except ValueError as error:
                 raise ProtocolError(f"{message_type.__name__}.{error}") from None
         trailer = content[_FRAME_FIELDS] if len(content) > _FRAME_FIELDS else 0
-        is_trailer = type(trailer) is int and 0 <= trailer <= U64_MAX  # else an unknown field
+        is_trailer = type(trailer) is int and 0 <= trailer <= U64_MAX  # else ignore the field
         return Frame(header, messages, trailer if is_trailer else 0)
 
     def _bad_head(self, content: list[Any]) -> ProtocolError:
-        """Say what is wrong with the first fields of a frame."""
+        """Return an error that describes the invalid header field or message list."""
         for name, value in zip(_HEADER_FIELDS, content, strict=False):
             if type(value) is not int or not 0 <= value <= U64_MAX:
                 return ProtocolError(f"frame header {name}: expected an int of 64 bits")
@@ -233,7 +235,7 @@ class Codec:
         return ProtocolError(f"{len(rows)} messages, at most {self.limits.messages_max}")
 
     def _age_s(self, clock: int, wall_ms: int) -> float:
-        """How old a frame is at least, by its sender's hybrid `clock`; 0 if it has none."""
+        """Return a lower bound on a frame's age, or 0 if its sender has no hybrid `clock`."""
         if clock == 0:
             return 0.0
         return max(0, wall_ms - (clock >> COUNTER_BITS) - self._offset_bound_ms) / 1000
@@ -264,7 +266,7 @@ class _Writers(dict[type[Any], Writer]):
 
 
 def _node_family() -> MessageFamily:
-    """The messages that only nodes exchange; clients never load them."""
+    """Import the messages that only nodes exchange. Clients never load them."""
     from cluster.wire.node_family import NODE_FAMILY  # noqa: PLC0415 - see above
 
     return NODE_FAMILY

@@ -1,7 +1,7 @@
-"""Generates code that reads and writes messages, as attrs generates an `__init__`.
+"""Generates code that reads and writes messages, much as attrs generates an `__init__`.
 
-A `Delete` is written by the first function below, which is as fast as handwritten code, and read by
-the second:
+For example, the first function below writes a `Delete` as fast as handwritten code would, and the
+second reads one:
 
     def made(m):
         return [2, m.request_id, m.level, m.deadline, m.keys]
@@ -16,9 +16,9 @@ the second:
                 return _kind(request_id, level, deadline, keys)
         return _general(row)
 
-Rows have all fields, or lack those that are rarely used. Generated code accepts a row that is
-obviously valid. Every other row goes to the general reader, which explains the error, or accepts a
-row from another release. So rows are refused in one place only.
+A row either has all fields or omits the rarely used ones. Generated code accepts only rows that are
+obviously valid. Every other row goes to the general reader, which explains the error or accepts a
+row from another release. Rows are therefore rejected in only one place.
 """
 
 import linecache
@@ -32,9 +32,9 @@ from cluster.wire.client_messages import DEADLINE_FIELD
 from cluster.wire.formats import values
 
 _AN_ID: Final = "type({0}) is int and not {0} >> 64"
-"""Only the numbers from 0 to 2^64 - 1 have no higher bit."""
+"""Shifting right by 64 bits gives 0 only for the numbers from 0 to 2^64 - 1."""
 _ITEMS: Final = "type({{0}}) is list and (not {{0}} or len({{0}}) == 1 and {} or {}({{0}}))"
-"""Most lists have one item or none, which is checked without a call."""
+"""Most lists have at most one item, so that case is checked without calling a helper."""
 _LIST: Final = "type({{0}}) is list and (not {{0}} or {}({{0}}))"
 _IS_RIGHT: Final[dict[Any, str]] = {
     int: _AN_ID,
@@ -53,8 +53,9 @@ _IS_RIGHT: Final[dict[Any, str]] = {
     list[Any]: _LIST.format("are_free"),
     list[Any] | None: f"({{0}} is None or {_LIST.format('are_free')})",
 }
-"""Checks by field type. For other lists, generated code only accepts empty ones: messages with
-other content are too rare to matter."""
+"""The check for each field type. Lists of other types take the fast path only when they are empty,
+because they are too rarely filled to matter.
+"""
 
 
 def compile_reader(
@@ -63,13 +64,13 @@ def compile_reader(
     aligned: values.Columns | None,
     general: Callable[[list[Any]], Any],
 ) -> Callable[[list[Any]], Any]:
-    """Generate the function that reads the usual rows of a message type.
+    """Generate the function that reads the common rows of a message type.
 
     Args:
-        kind: the type.
-        rare: the first of the fields that most rows lack; None if all rows have all fields.
-        aligned: its fields that are lists of the same length; None if there are none.
-        general: reads all other rows.
+        kind: the message type.
+        rare: the first of the trailing fields that most rows omit, or None if none are omitted.
+        aligned: the list fields that must have the same length, if any.
+        general: the fallback that reads all other rows.
     """
     usual, rest = _split(kind, rare)
     lines = ["def made(row):"]
@@ -98,7 +99,7 @@ def compile_reader(
 
 
 def _taken(field: "attrs.Attribute[Any]") -> str:
-    """The expression for the value of a field: pairs in a list become tuples."""
+    """Return the expression that reads a field, converting pairs in a list to tuples."""
     (item,) = get_args(field.type) if get_origin(field.type) is list else (None,)
     return f"list(map(tuple, {field.name}))" if get_origin(item) is tuple else field.name
 
@@ -107,9 +108,9 @@ def compile_writer(kind: type[Any], tag: int, rare: str | None) -> Callable[[Any
     """Generate the function that writes a message type as a row.
 
     Args:
-        kind: the type.
-        tag: begins the row.
-        rare: the first of the fields that are omitted if all of them are empty; None omits none.
+        kind: the message type.
+        tag: the first item of the row.
+        rare: the first of the trailing fields that are omitted when all of them are empty, if any.
     """
     usual, rest = ([_written(field, "m") for field in fields] for fields in _split(kind, rare))
     row = f"[{', '.join([str(tag), *usual])}]"
@@ -119,17 +120,17 @@ def compile_writer(kind: type[Any], tag: int, rare: str | None) -> Callable[[Any
 
 
 def _split(kind: type[Any], rare: str | None) -> tuple[list[Any], list[Any]]:
-    """Split the fields of a type into those of usual rows, and those from `rare` on."""
+    """Split a type's fields into those before `rare` and the rest."""
     fields = list(attrs.fields(kind))
     at = len(fields) if rare is None else [field.name for field in fields].index(rare)
     return fields[:at], fields[at:]
 
 
 def _written(field: "attrs.Attribute[Any]", owner: str) -> str:
-    """The expression for a field in a row: objects become lists, the rest is unchanged."""
+    """Return the expression that writes a field, converting nested objects to lists."""
     value, kind = f"{owner}.{field.name}", field.type
     if kind is float and field.name != DEADLINE_FIELD:
-        return f"float({value})"  # an int would be read as an int
+        return f"float({value})"  # the reader expects a float, not an int
     if kind is not None and attrs.has(kind):
         return _written_object(kind, value)
     (item,) = get_args(kind) if get_origin(kind) is list else (None,)
@@ -139,12 +140,12 @@ def _written(field: "attrs.Attribute[Any]", owner: str) -> str:
 
 
 def _written_object(kind: type[Any], value: str) -> str:
-    """The expression for an object within a message: the list of its fields."""
+    """Return the expression that writes a nested object as a list of its fields."""
     return f"[{', '.join(_written(each, value) for each in attrs.fields(kind))}]"
 
 
 def _compile(name: str, source: str, **names: Any) -> Callable[[Any], Any]:
-    """Compile a function from source that tracebacks and profilers can show."""
+    """Compile a function, and register its source so that tracebacks and profilers can show it."""
     linecache.cache[name] = (len(source), None, source.splitlines(keepends=True), name)
     names = {**vars(values), "inf": inf, **names}
     exec(compile(source, name, "exec"), names)  # noqa: S102 - made of names of fields only

@@ -1,9 +1,9 @@
-"""The control protocol: questions and orders to one node, as messages.
+"""The messages of the control protocol, which sends queries and commands to a single node.
 
 A request names a topic (`status`, `ring`, `stats`, ...) and carries a flat mapping of arguments.
-Its reply carries a JSON-like body, the same as the HTTP API returns. The command line, the HTTP API
-and simulations all use this protocol. The gateway of the node defines the topics and their answers,
-not the wire format.
+Its reply carries the same JSON-like body that the HTTP API returns. The command line, the HTTP API
+and simulations all use this protocol. The topics and their replies are defined by the node's
+gateway, not by the wire format.
 """
 
 from typing import Any
@@ -13,13 +13,13 @@ import attrs
 
 @attrs.frozen
 class ControlRequest:
-    """A question or an order to a node.
+    """A query or command for a node.
 
     Attributes:
         request_id: chosen by the client, unique on its connection.
-        deadline: seconds on the local clock; travels as remaining budget.
+        deadline: seconds on the local clock; sent as remaining budget.
         topic: name of the control topic.
-        arguments: by name; plain scalars only.
+        arguments: named scalar values.
     """
 
     request_id: int
@@ -30,7 +30,7 @@ class ControlRequest:
 
 @attrs.frozen
 class ControlReply:
-    """The answer: None, bool, int, float, str, bytes; lists and `str`-keyed mappings of these."""
+    """The reply: None, bool, int, float, str, bytes, or lists and `str`-keyed mappings of these."""
 
     request_id: int
     body: Any

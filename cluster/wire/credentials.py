@@ -1,10 +1,10 @@
-"""Credentials of the dialling side in the handshake, and its checks of the node that answers.
+"""The dialler's credentials in the handshake, and how it verifies the node that answers.
 
-A client proves that it has its token, without sending it: any program can take the port of a node
-that is down, and ask clients for their tokens. Nodes cannot check this proof for a token of an
-identity provider, since they do not know its hash. The client sends them such a token itself: over
-TLS, or without TLS to a node on the same machine. In the second case the token must be recognisable
-as one of a provider: it is a JSON Web Token, or has the prefix `Bearer`, as in HTTP.
+A client proves that it has its token without sending it, because any program could take over the
+port of a stopped node and collect tokens. Nodes cannot check this proof for a token issued by an
+identity provider, since they do not know its hash. The client therefore sends such a token
+directly, either over TLS or to a node on the same machine. Without TLS, the token must be
+recognisable as a provider's: it must be a JSON Web Token or have the `Bearer` prefix, as in HTTP.
 """
 
 import json
@@ -31,42 +31,42 @@ NO_PROOF: Final = Proof()
 BEARER: Final = "Bearer "
 """Prefix of a token that may be sent to a node on the same machine."""
 JWT_DOTS: Final = (2, 4)
-"""Dots in a JSON Web Token: signed, or encrypted (RFC 7515 and 7516)."""
+"""The number of dots in a signed and in an encrypted JSON Web Token (RFC 7515 and 7516)."""
 
 Token: TypeAlias = str | Callable[[], str | None] | None
 ShownProof: TypeAlias = tuple[Proof, Sequence[bytes]]
-"""A proof, and the keys of which the node has to know one; if there are none, it need not."""
+"""A proof and a list of keys. Unless the list is empty, the node must prove that it knows one."""
 
 
 class Credential(Protocol):
-    """Proves the identity of a client or node that dials."""
+    """Proves the identity of the client or node that opens a connection."""
 
     def nonce(self) -> bytes:
         """Create a nonce for one connection."""
 
     def prove(self, transcript: Transcript, challenge: Challenge, remote: str) -> ShownProof:
-        """Answer the challenge of a node at the address `remote`.
+        """Answer the challenge from the node at the address `remote`.
 
         Raises:
             HandshakeRefused: there is no valid answer; the message says why.
         """
 
     def objection(self, welcome: Welcome) -> str:
-        """Why to refuse a node that has sent no challenge; empty to accept it."""
+        """Return the reason to refuse a node that sent no challenge, or "" to accept it."""
 
 
 class TokenCredential:
-    """The credential of a client: a token, or none.
+    """A client's credential, with an optional token.
 
     Args:
         new_nonce: creates unpredictable nonces.
-        token: proves the client's identity; a function is called for each connection. None stands
-            for an anonymous client.
-        is_encrypted: whether no one else can read the connections, and certificates prove who the
-            nodes are. Then the client may send any token itself to a node that needs it for its
-            token verifier.
-        is_mutual: whether nodes have to prove that they know the token, too. Any node that was sent
-            the token can do so; with TLS, its certificate proves its identity.
+        token: the token, a function that returns it for each new connection, or None for an
+            anonymous client.
+        is_encrypted: whether connections are encrypted and certificates authenticate the nodes. If
+            so, the client may send any token directly to a node that needs it for its token
+            verifier.
+        is_mutual: whether nodes must also prove that they know the token. Any node that was sent
+            the token can do so, but with TLS its certificate already proves its identity.
     """
 
     def __init__(
@@ -84,7 +84,7 @@ class TokenCredential:
         self._is_mutual = is_mutual
 
     def prove(self, transcript: Transcript, challenge: Challenge, remote: str) -> ShownProof:
-        """Answer the challenge of the node at `remote` with this client's token."""
+        """Answer the challenge from the node at `remote` with this client's token."""
         given = self._token
         if callable(given):
             try:
@@ -114,10 +114,9 @@ class TokenCredential:
         return Proof(hint_of(digest), covered(token, transcript), plain_token, session), (digest,)
 
     def objection(self, welcome: Welcome) -> str:
-        """Why to refuse a node that has sent no challenge; see `Credential`.
+        """Return the reason to refuse a node that sent no challenge, or "" to accept it.
 
-        Such a node has no identities, like every node before they are introduced. It is accepted
-        unless `is_mutual` is set.
+        Such a node has no identities configured. It is accepted unless `is_mutual` is set.
         """
         if not self._is_mutual:
             return ""
@@ -128,14 +127,13 @@ class TokenCredential:
 
 
 class NodeCredential:
-    """The credential of a node, which shares a secret with the others.
+    """A node's credential, based on the secret that all nodes of the cluster share.
 
     Args:
         new_nonce: creates unpredictable nonces.
-        keys: returns the keys made from the secrets that it accepts now; the first one is used for
-            proofs.
-        admits_old_peers: returns whether nodes without a secret are accepted, while a cluster
-            changes to identities.
+        keys: returns the keys derived from the currently accepted secrets. Proofs use the first.
+        admits_old_peers: returns whether nodes without a secret are accepted, as they are while a
+            cluster migrates to identities.
     """
 
     def __init__(
@@ -149,13 +147,13 @@ class NodeCredential:
         self._admits_old_peers = admits_old_peers
 
     def prove(self, transcript: Transcript, challenge: Challenge, remote: str) -> ShownProof:
-        """Answer the challenge of a node with a proof of the cluster secret."""
+        """Answer a node's challenge with a proof of the cluster secret."""
         del challenge, remote
         keys = self._keys()
         return Proof(answer=proof_of(keys[0], transcript)), keys
 
     def objection(self, welcome: Welcome) -> str:
-        """Why to refuse a node that has sent no challenge; empty to accept it."""
+        """Return the reason to refuse a node that sent no challenge, or "" to accept it."""
         if self._admits_old_peers():
             return ""
         return (
@@ -165,15 +163,15 @@ class NodeCredential:
 
 
 def check_given(given: Any) -> None:
-    """Refuse an invalid token of a client, which may have `Bearer` before it; see `check_token`."""
+    """Validate a client's token with `check_token`, ignoring a `Bearer` prefix."""
     check_token(given.removeprefix(BEARER) if isinstance(given, str) else given)
 
 
 def check_token(token: Any) -> None:
-    """Refuse an invalid token, without showing it.
+    """Validate a token. The error message never includes it.
 
     Raises:
-        ConfigError: it is invalid.
+        ConfigError: the token is invalid.
     """
     if type(token) is not str or not 0 < len(token) <= TOKEN_CHARS_MAX:
         raise ConfigError(f"a token must be a string of 1 to {TOKEN_CHARS_MAX} characters")
@@ -182,7 +180,7 @@ def check_token(token: Any) -> None:
 
 
 def transcript_of(hello: Hello, challenge: Challenge) -> Transcript:
-    """Return what both sides sent before a proof. The proof covers it."""
+    """Return the handshake data that a proof covers."""
     caller = (hello.cluster, hello.id, hello.address)
     return Transcript(hello.role, caller, hello.boot, (hello.nonce, challenge.nonce))
 
@@ -194,7 +192,7 @@ def is_sealed(welcome: Welcome, transcript: Transcript, keys: Sequence[bytes]) -
 
 
 def _is_of_provider(given: str) -> bool:
-    """Whether a token is of an identity provider, by its form or by the word of its owner."""
+    """Whether a token is from an identity provider: it is a JWT or has the `Bearer` prefix."""
     if given.startswith(BEARER):
         return True
     header, *rest = given.split(".")

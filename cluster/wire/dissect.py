@@ -1,9 +1,9 @@
-"""Splits a frame into its encoded messages, and assembles frames of some of them.
+"""Splits a frame into its encoded messages, and assembles new frames from subsets of them.
 
-This is for observers of frames on their way, which must not change them. Only the structure is
-decoded, so budgets, clocks and all other content stay the same byte for byte (in JSON: value for
-value). Nothing is validated; bytes that are no frame are simply not split. A compressed frame is
-decompressed first, and frames assembled from it stay uncompressed: readers accept both.
+This is for code that observes frames in transit and must not alter them. Only the structure is
+decoded, so budgets, clocks and all other content are preserved byte for byte (in JSON, value for
+value). Nothing is validated, and data that is not a frame is simply not split. A compressed frame
+is decompressed first. Frames assembled from it stay uncompressed, since readers accept both.
 """
 
 import json
@@ -28,8 +28,8 @@ class Dissection:
     """The messages of one frame.
 
     Attributes:
-        names: the type of each message; `#<tag>` for an unknown one.
-        parts: each message, as it was encoded.
+        names: the type name of each message, or `#<tag>` if the type is unknown.
+        parts: the encoded messages.
     """
 
     names: tuple[str, ...]
@@ -37,18 +37,18 @@ class Dissection:
     _assemble: Callable[[Sequence[bytes]], bytes]
 
     def frame_of(self, numbers: Sequence[int]) -> bytes:
-        """Assemble a frame with the same header and trailer, and the messages of these numbers."""
+        """Assemble a frame with the same header and trailer, and the messages at these indices."""
         return self._assemble([self.parts[number] for number in numbers])
 
 
 def message_names(frame: bytes) -> tuple[str, ...]:
-    """The types of the messages in a frame; empty if it is no frame."""
+    """Return the type names of a frame's messages, or () if the data is not a frame."""
     found = dissect(frame)
     return () if found is None else found.names
 
 
 def dissect(frame: bytes) -> Dissection | None:
-    """Split a frame into its messages; None if it is no frame."""
+    """Split a frame into its messages. Return None if the data is not a frame."""
     frame = decompressed(frame)
     if not frame:
         return None

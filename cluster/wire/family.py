@@ -1,8 +1,7 @@
 """Groups messages into families, and creates their readers and writers.
 
-A family holds the messages that are used together, so that a program loads only those that it
-needs. The reader or writer of a message type is created when the first such message arrives or
-leaves, since most programs need only a few of them.
+A family holds messages that are used together, so that a program loads only what it needs. Most
+programs use few message types, so each reader and writer is created on first use.
 """
 
 from collections.abc import Callable, Mapping
@@ -25,13 +24,13 @@ row."""
 
 
 class MessageFamily:
-    """Message types by their tags.
+    """A group of message types, indexed by tag.
 
     Args:
-        types: message types by tag.
-        columns: for some types, the fields that are lists of the same length.
-        rare: for some types, the first of the fields that are omitted on the wire if all of them
-            are empty.
+        types: maps each tag to its message type.
+        columns: maps a type to its list fields that must have the same length.
+        rare: maps a type to the first of the trailing fields that are omitted on the wire when all
+            of them are empty.
     """
 
     def __init__(
@@ -53,7 +52,7 @@ class MessageFamily:
         return kind, _deadline_at(kind), read
 
     def general_reader(self, kind: type[Any]) -> RowReader:
-        """Create the function that reads any row of a message type, and explains errors in it."""
+        """Create the slower reader that accepts any valid row and explains invalid ones."""
         columns = self.columns.get(kind)
 
         def read(row: list[Any]) -> Any:

@@ -1,16 +1,16 @@
 """The first messages of a connection, which decide whether the two sides can communicate.
 
-The side that dialled sends `Hello`. The side that accepted answers `Welcome`, or `Reject` with the
-reason. `judge` makes that decision as a pure function. Both sides then use the highest protocol
-version that both support, so neighbouring releases work together, and a cluster is upgraded node by
-node. Handshake messages themselves always travel in frames of version 1.
+The dialler sends `Hello`, and the accepting side answers with `Welcome` or with a `Reject` that
+gives the reason. The pure function `judge` makes that decision. Both sides then use the highest
+protocol version that both support, so adjacent releases interoperate and a cluster can be upgraded
+node by node. Handshake messages always use version 1 frames.
 
-A peer must agree on everything that decides where data is placed: cluster name, number of
-partitions, replication factor. A client learns these from the `Welcome`. Clusters that agree on all
-of that are told apart by their cluster ids, see `core.ring.cluster_ids`.
+Peers must agree on everything that determines data placement: the cluster name, partition count and
+replication factor. A client learns these from the `Welcome`. Clusters with identical settings are
+distinguished by their cluster ids; see `core.ring.cluster_ids`.
 
-A node that wants to authenticate the dialler sends a `Challenge` in between, and gets a `Proof`;
-see `credentials`. Only diallers that have sent a nonce know these two messages.
+To authenticate the dialler, a node first sends a `Challenge` and receives a `Proof`; see
+`credentials`. Only diallers that sent a nonce support these two messages.
 """
 
 from collections.abc import Callable, Sequence
@@ -27,13 +27,13 @@ PROTOCOL_VERSION: Final = 1
 """The newest protocol version that this release supports."""
 
 REQUEST_TAG_MAX: Final = 29
-"""The highest tag of client requests that this release knows."""
+"""The highest client request tag that this release supports."""
 POPULAR_KEYS_TAG: Final = 94
-"""The tag of a message between nodes that release 0.4.0 does not know."""
+"""The tag of `PopularKeys`, which release 0.4.0 does not support."""
 RELAYED_REPLY_TAG: Final = 96
-"""Nodes whose `Hello.tag_max` is lower take no part in pulls through a relay."""
+"""Nodes with a lower `Hello.tag_max` do not support relayed pulls."""
 PEER_TAG_MAX: Final = 96
-"""The highest tag of messages between nodes that this release knows."""
+"""The highest peer message tag that this release supports."""
 
 NONCE_BYTES: Final = 32
 
@@ -43,42 +43,42 @@ ROLE_CLIENT: Final = "client"
 
 @attrs.frozen
 class Hello:
-    """Introduces the side that dials.
+    """Introduces the dialler.
 
     Attributes:
         version_min: oldest protocol version the dialler supports.
         version_max: newest protocol version the dialler supports.
-        cluster: name of the cluster; empty for a client that accepts any.
+        cluster: the cluster name; empty if a client accepts any cluster.
         role: "peer" for a node, "client" for anything else.
         id: node id; empty for a client.
-        boot: boot id of a node; a random 64-bit session id for a client.
+        boot: a node's boot id, or a client's random 64-bit session id.
         virtual_nodes: number of partitions; 0 for a client.
-        replication_factor: replicas of a record; 0 for a client.
-        address: where a node can be dialled, `host:port`; empty for a client.
-        changes_ring: whether a node supports ring changes, and the messages that decide them. Nodes
-            that do not must not be sent such messages.
-        nonce: drawn for this connection; empty for a release that cannot prove its identity.
-        compression: format in which the dialler can compress and decompress frames; see
-            `formats.frame_compression`. Empty if there is none.
-        keeps_hints: whether a node keeps hints for coordinators that own no replica. Nodes that do
-            not must not be sent `DirectMissed`.
-        journal_boots: the boots in which a node has used the journal that it has loaded, ascending;
-            empty if it began without records. See `peer_journals`.
-        journal_end_ms: until when that journal was written, in milliseconds since the epoch.
-        has_ordered: whether a node knows ordered databases. Nodes that do not must not be sent
+        replication_factor: replicas per record; 0 for a client.
+        address: the node's advertised `host:port`; empty for a client.
+        changes_ring: whether the node supports ring changes. If not, it must not be sent ring
+            consensus messages.
+        nonce: a random value for this connection; empty if the release cannot authenticate.
+        compression: the frame compression format that the dialler supports, if any; see
+            `formats.frame_compression`.
+        keeps_hints: whether the node keeps hints for coordinators that own no replica. If not, it
+            must not be sent `DirectMissed`.
+        journal_boots: the boots in which the node used its loaded journal, in ascending order;
+            empty if it started without records. See `peer_journals`.
+        journal_end_ms: when that journal was last written, in milliseconds since the epoch.
+        has_ordered: whether the node supports ordered databases. If not, it must not be sent
             `OrderedPart`.
-        tag_max: the highest tag of messages that a node knows; 0 up to release 0.2.0.
-        roots: the cluster ids of a node, and the boot in which it knows the member that it dials;
-            empty up to release 0.3.0.
-        sought: id of that member; empty if the node knows of none at this address.
-        is_to_seed: whether a node dials one of its seeds.
-        knows_void: whether a node purges and recovers without the replicas of void members; false
+        tag_max: the highest message tag that the node supports; 0 up to release 0.2.0.
+        roots: the node's cluster ids, and the last known boot of the member being dialled; empty up
+            to release 0.3.0.
+        sought: that member's id; empty if no member is known at this address.
+        is_to_seed: whether the node is dialling one of its seeds.
+        knows_void: whether the node purges and recovers without the replicas of void members; false
             up to release 0.4.0.
-        journal_ends_ms: until when the journal was written in each of `journal_boots`; empty up to
+        journal_ends_ms: when the journal was last written in each of `journal_boots`; empty up to
             release 0.5.0.
-        journal_position: one item with the boot and flush number of that journal's position, and
-            whether the node takes it to be whole; empty without one, and up to release 0.6.0.
-        runs_detector: whether a node answers SWIM probes; false up to release 0.8.0.
+        journal_position: one tuple of the journal's boot, its flush number and whether the node
+            considers it intact; empty without a journal, and up to release 0.6.0.
+        runs_detector: whether the node answers SWIM probes; false up to release 0.8.0.
     """
 
     version_min: int
@@ -107,12 +107,12 @@ class Hello:
     runs_detector: bool = False
 
     def journal_end_by_boot(self) -> dict[int, int]:
-        """Return until when the journal was written in each of its boots, at the latest."""
+        """Map each of the journal's boots to an upper bound on the time of its last write."""
         told = dict(zip(self.journal_boots, self.journal_ends_ms, strict=False))
         return {boot: told.get(boot, self.journal_end_ms) for boot in self.journal_boots}
 
     def introduced(self, by: Introduction) -> "Hello":
-        """Return the `Hello` of a node for one address."""
+        """Return a copy with the fields that depend on the address being dialled."""
         return attrs.evolve(
             self, roots=list(by.cluster_ids), sought=by.sought, is_to_seed=by.is_to_seed
         )
@@ -123,10 +123,9 @@ class Challenge:
     """Asks the dialler to prove its identity.
 
     Attributes:
-        nonce: drawn for this connection.
-        wants_token: whether the node needs the token itself, because its token verifier checks
-            tokens that the node does not know. Clients never send it on a connection that others
-            can read.
+        nonce: a random value for this connection.
+        wants_token: whether the node needs the token itself, to pass unknown tokens to its token
+            verifier. Clients never send it on a connection that others can read.
     """
 
     nonce: bytes
@@ -135,13 +134,13 @@ class Challenge:
 
 @attrs.frozen
 class Proof:
-    """Proves the identity of the dialler; all fields are empty for an anonymous client.
+    """Proves the dialler's identity. All fields are empty for an anonymous client.
 
     Attributes:
-        hint: lets the node find the token; empty for a node.
-        answer: the encrypted token, or the proof of a node.
-        token: the token itself, if it is requested and no one else can read it.
-        session: the encrypted secret with which a client can resume its session, even with another
+        hint: lets the node look up the token; empty for a node.
+        answer: the encrypted token, or a node's proof.
+        token: the token itself, if it was requested and no one else can read it.
+        session: the encrypted secret that lets a client resume its session, even with another
             token; empty if it has none.
     """
 
@@ -152,7 +151,7 @@ class Proof:
 
 
 class Unnamed:
-    """The `Credential` of an anonymous client, which has to load no other module for it.
+    """The `Credential` of an anonymous client, defined here to avoid importing `credentials`.
 
     Args:
         new_nonce: creates unpredictable nonces.
@@ -162,11 +161,11 @@ class Unnamed:
         self.nonce: Final = new_nonce
 
     def prove(self, *_: object) -> tuple[Proof, tuple[bytes, ...]]:
-        """An empty proof."""
+        """Return an empty proof."""
         return Proof(), ()
 
     def objection(self, _: object) -> str:
-        """Empty: an anonymous client accepts any node."""
+        """Return "", because an anonymous client accepts any node."""
         return ""
 
 
@@ -176,25 +175,24 @@ class Welcome:
 
     Attributes:
         version: the protocol version that both sides will use.
-        cluster: name of the cluster.
-        node_id: the node that accepted.
+        cluster: the cluster name.
+        node_id: the accepting node's id.
         boot: its boot id.
         virtual_nodes: number of partitions in the cluster.
-        value_max: largest value it stores, bytes.
-        frame_max: largest frame it accepts, bytes.
+        value_max: largest value it stores, in bytes.
+        frame_max: largest frame it accepts, in bytes.
         ring: its ring view as `RingView.as_wire`, or None while it has none.
-        replication_factor: replicas of a record in the cluster; 0 from releases without this field.
-        wall_ms: the clock of its machine; 0 from releases without this field.
-        request_tag_max: the highest tag of client requests that it knows. A client must not send
-            higher ones: they would end the connection.
+        replication_factor: replicas per record; 0 from releases without this field.
+        wall_ms: its machine's wall clock; 0 from releases without this field.
+        request_tag_max: the highest client request tag that it supports. A higher tag would close
+            the connection.
         seal: proves that the node knows the dialler's secret; empty if it gives no proof.
-        compression: format in which both sides may compress frames from now on; empty if there is
-            none.
+        compression: the format in which both sides may now compress frames, if any.
         takes_any_keys: whether a client may send it a whole batch, whichever nodes own the keys.
-            False from releases that need a round for each set of owners, and from nodes that refuse
-            writes when they are full: only an owner can do that before anything is written.
+            False for releases that need one round per set of owners. Also false for nodes that
+            refuse writes when full, since only an owner can refuse before anything is written.
         roots: its cluster ids and its boot; empty up to release 0.3.0.
-        ticket_before: that of the last frame of a client's session; 0: none is known.
+        ticket_before: the ticket in the last frame of the client's session, or 0 if unknown.
         health_flags: as in the trailer of its frames to clients; 0 up to release 0.5.0.
         distant: members that it knows to be far from the majority; empty up to release 0.6.0.
         runs_detector: as in `Hello`.
@@ -227,13 +225,12 @@ class Reject:
 
     Attributes:
         reason: message for users.
-        myself: whether a node has dialled itself, as seed lists may cause.
-        known_boot: a later boot in which the dialling node was already connected; 0 if there is
-            none. Its own boot means that its journal is rolled back, an earlier one that it is
+        myself: whether a node dialled itself, for example through its seed list.
+        known_boot: a later boot in which the dialler was already connected, or 0. The dialler's own
+            boot means that its journal was rolled back, and an earlier boot that the journal is
             outdated.
-        namesake: address of another running node with the id of the dialling one; empty if there is
-            none.
-        taken: whether the node that answers has that id itself, and keeps it.
+        namesake: the address of another running node with the dialler's id, if any.
+        taken: whether the answering node has that id itself, and keeps it.
         is_unknown: whether the dialler was refused because it is not authenticated.
     """
 
@@ -247,11 +244,11 @@ class Reject:
 
 @attrs.frozen(kw_only=True)
 class LocalNode:
-    """The data that a node sends about itself in a handshake, as dialler or as accepting node.
+    """The data that a node sends about itself in a handshake, whether it dials or accepts.
 
-    `value_max` and `frame_max` are in bytes. `address` is where other nodes dial this one.
-    `machine_ms` reads the clock of its machine; with None, the clock is not sent. `compression` is
-    the option `--compression`. The other fields are those of `Hello` and `Welcome`.
+    `value_max` and `frame_max` are in bytes. `address` is the advertised address. `machine_ms`
+    reads the machine's wall clock; if it is None, no clock is sent. `compression` is the value of
+    `--compression`. See `Hello` and `Welcome` for the other fields.
     """
 
     cluster: str
@@ -273,7 +270,7 @@ class LocalNode:
     runs_detector: bool = False
 
     def hello(self) -> Hello:
-        """The `Hello` that this node sends when it dials another."""
+        """Return the `Hello` that this node sends when it dials another node."""
         return Hello(
             version_min=self.version_min,
             version_max=self.version_max,
@@ -299,7 +296,7 @@ class LocalNode:
 
 
 def client_hello(session_id: int, cluster: str = "", compression: str = "") -> Hello:
-    """The `Hello` of a client; `session_id` is 64 random bits, `cluster` is empty for any."""
+    """Return a client's `Hello`. `session_id` is 64 random bits; an empty `cluster` matches any."""
     return Hello(
         version_min=PROTOCOL_VERSION_MIN,
         version_max=PROTOCOL_VERSION,
@@ -331,11 +328,11 @@ def judge(
         hello: introduces the dialler.
         mine: describes this node.
         ring: the ring view for the `Welcome`, as `RingView.as_wire`.
-        known_boot: the highest boot in which the dialling node was ever connected; 0 for never.
-        without_journal: `Reject.known_boot` if the journal that it has loaded is refused, else 0.
+        known_boot: the highest boot in which the dialling node was ever connected, or 0.
+        without_journal: the `Reject.known_boot` to send if the dialler's journal is refused, or 0.
         stops: whether this node is about to stop, so that another node may take its id.
-        cluster_ids: the cluster ids of this node and its boot.
-        is_new: whether it has started empty, and shares no ring with other nodes yet.
+        cluster_ids: this node's cluster ids and its boot.
+        is_new: whether this node started empty and does not share a ring with other nodes yet.
     """
     if _is_stranger(hello, mine, cluster_ids, is_new=is_new):
         return Reject(
@@ -366,7 +363,7 @@ def judge(
 
 
 def objection(welcome: Welcome, hello: Hello) -> str | None:
-    """Why the dialler refuses a `Welcome`; None if it accepts it. Correct nodes are accepted."""
+    """Return the dialler's reason to refuse a `Welcome`, or None. A correct node always passes."""
     if not hello.version_min <= welcome.version <= hello.version_max:
         return (
             f"node {welcome.node_id} chose protocol version {welcome.version}, supported here: "
@@ -387,9 +384,9 @@ def objection(welcome: Welcome, hello: Hello) -> str | None:
 def _is_stranger(
     hello: Hello, mine: LocalNode, cluster_ids: Sequence[int], *, is_new: bool
 ) -> bool:
-    """Whether a node has come by an address that its cluster no longer has.
+    """Whether the dialler belongs to another cluster, which used to have a node at this address.
 
-    A member that has restarted empty has lost its cluster ids, so its id has to be enough.
+    A member that restarted empty has lost its cluster ids, so a matching node id is enough.
     """
     if hello.is_to_seed or (is_new and hello.sought == mine.node_id):
         return False
@@ -423,10 +420,10 @@ def _refusal(
 
 
 def _namesake_refusal(hello: Hello, mine: LocalNode, *, keeps_id: bool) -> Reject:
-    """Refuse a node with this node's id, and tell it whether it has to exit (`taken`).
+    """Refuse a node that has this node's id. `taken` says whether the dialler must exit.
 
-    Of two nodes with the same id, the one with a ring keeps it; if neither has one, the one with
-    the lower address. Each node dials the other, so that both learn the result.
+    Of two nodes with the same id, the one with a ring keeps it. If neither has a ring, the lower
+    address wins. Each node dials the other, so both learn the result.
     """
     if hello.boot == mine.boot:
         return Reject(f"that is myself: node {mine.node_id} dialled itself", myself=True)
@@ -438,7 +435,7 @@ def _namesake_refusal(hello: Hello, mine: LocalNode, *, keeps_id: bool) -> Rejec
 
 
 def _boot_refusal(hello: Hello, mine: LocalNode, known_boot: int) -> Reject | None:
-    """Refuse a boot if a later one of the same node was seen: its answers count nowhere."""
+    """Refuse a node if a later boot of it is known, since its answers would be ignored."""
     if hello.boot >= known_boot:
         return None
     return Reject(
@@ -449,7 +446,7 @@ def _boot_refusal(hello: Hello, mine: LocalNode, known_boot: int) -> Reject | No
 
 
 def _journal_refusal(hello: Hello, mine: LocalNode, without_journal: int) -> Reject | None:
-    """Refuse a node that has loaded an old journal: values could come back."""
+    """Refuse a node that loaded an outdated journal, which could resurrect old values."""
     if not without_journal:
         return None
     return Reject(

@@ -1,13 +1,13 @@
-"""Lists every message that travels between two processes, with its tag: its number on the wire.
+"""Lists every message sent between processes, with the numeric tag that identifies it on the wire.
 
-A frame is a header and a list of messages. Messages that wait for the same connection leave in one
-frame. The header has the sender's clock, and the epoch and digest of its ring. Tags are part of the
-protocol: a tag is never reused for another message, and a new field is only added at the end of its
-message, with a default. So neighbouring releases understand each other.
+A frame is a header and a list of messages. Messages queued for the same connection share a frame.
+The header holds the sender's clock and its ring's epoch and digest. To keep adjacent releases
+compatible, a tag is never reused for another message, and a new field is only added at the end of
+its message, with a default.
 
-Messages that clients use, too, are in `client_messages`, so that a client loads nothing else. Data
-messages are defined in `core.messages.operations`, those of the handshake and the control protocol
-in their own modules.
+The messages that clients also use are in `client_messages`, so that a client loads nothing else.
+Data messages are defined in `core.messages.operations`, handshake messages in `handshake`,
+and control messages in `control`.
 """
 
 from collections.abc import Mapping
@@ -37,20 +37,20 @@ from cluster.wire.client_messages import CLIENT_MESSAGES, RingRequest, RingState
 
 @attrs.frozen
 class MembersUpdate:
-    """The members that the sender knows, including itself; with a ring, perhaps only its news."""
+    """The members that the sender knows, including itself, or only changes once it has a ring."""
 
     members: list[MemberEntry]
 
 
 ToPeer: TypeAlias = (
-    # Of the replicator and the hint queue.
+    # Replication and hints.
     op.ReplicaRequest
     | op.ReplicaReply
     | register.RegisterRequest
     | register.RegisterReply
     | op.DirectMissed
     | PopularKeys
-    # About members and ring.
+    # Membership and the ring.
     | MembersUpdate
     | swim.SwimMessage
     | RingRequest
@@ -59,7 +59,7 @@ ToPeer: TypeAlias = (
     | ring.RingPromise
     | ring.RingAccept
     | ring.RingAccepted
-    # For repair and recovery.
+    # Repair and recovery.
     | digests.Question
     | digests.Answer
     | digests.Compared
@@ -69,12 +69,12 @@ ToPeer: TypeAlias = (
     | RelayedReply
     | WarmBits
     | WarmBitsHeard
-    # For clients of Redis.
+    # Redis features.
     | OrderedPart
     | Published
     | PublishedReply
 )
-"""All that a node may send by its link to a peer."""
+"""Every message that a node may send on its link to a peer."""
 
 NODE_MESSAGES: Final[Mapping[int, type[Any]]] = MappingProxyType(
     {
@@ -114,7 +114,7 @@ NODE_MESSAGES: Final[Mapping[int, type[Any]]] = MappingProxyType(
         96: RelayedReply,
     }
 )
-"""Types of the messages that only nodes exchange, by their tags on the wire."""
+"""The message types that only nodes exchange, by their tags on the wire."""
 
 MESSAGE_TYPES: Final[Mapping[int, type[Any]]] = MappingProxyType(
     {**CLIENT_MESSAGES, **NODE_MESSAGES}

@@ -1,4 +1,4 @@
-"""The messages between nodes only, and the details of their rows that the fields do not show."""
+"""The message family that only nodes use, with its parallel lists and optional fields."""
 
 from typing import Final
 

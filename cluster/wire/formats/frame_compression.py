@@ -1,11 +1,11 @@
 """Compresses frames with zstandard, if both sides have announced that they support it.
 
-A compressed frame is one zstandard frame that contains its original size. Its first bytes differ
-from those of all other frames, so it is always recognised. A frame stays uncompressed if
-compression would not make it smaller, or if it is too small to be worth the time.
+A compressed frame is a single zstandard frame that records its original size. Its magic number
+distinguishes it from all other frames. A frame stays uncompressed if compression saves too little,
+or if it is too small to be worth the time.
 
-The library is included in Python from 3.14 on; before that, it is the package `zstandard` (extra
-`zstd`).
+Python 3.14 and later include the library. Older versions need the `zstandard` package, which the
+`zstd` extra installs.
 """
 
 import importlib
@@ -24,10 +24,10 @@ COMPRESS_BYTES_MIN: Final = 1024
 
 LEVEL: Final = 1
 COMPRESSED_SHARE_MAX: Final = 0.9
-"""A frame is sent compressed if that makes it smaller than this share of its size."""
+"""A frame is sent compressed only if it shrinks below this fraction of its original size."""
 
 OBSERVED_BYTES_MAX: Final = 256 * 1024 * 1024
-"""Largest frame that is decompressed for observers; no `--frame-max` is larger."""
+"""The largest frame that is decompressed for observers. `--frame-max` cannot exceed it."""
 
 _MAGIC: Final = b"\x28\xb5\x2f\xfd"
 
@@ -51,10 +51,10 @@ class FrameCompressor:
         return packed if len(packed) < len(frame) * COMPRESSED_SHARE_MAX else frame
 
     def decompress(self, data: bytes) -> bytes:
-        """Decompress a frame; an uncompressed one is returned unchanged.
+        """Decompress a frame. An uncompressed frame is returned unchanged.
 
         Raises:
-            ProtocolError: it is damaged or too large; in that case nothing was allocated.
+            ProtocolError: the frame is damaged or too large. The size is checked before allocating.
         """
         if not data.startswith(_MAGIC):
             return data
@@ -89,10 +89,10 @@ class _Library:
     """The functions of a zstandard library.
 
     Attributes:
-        compress: makes one zstandard frame that contains the original size.
+        compress: creates one zstandard frame that records the original size.
         decompress: restores the data of one whole frame, given its original size.
-        size_of: returns the original size that a frame contains; 0 or less if there is none.
-        error: raised by these functions, besides `ValueError`.
+        size_of: returns the original size recorded in a frame, or at most 0 if there is none.
+        error: the exception that these functions raise, in addition to `ValueError`.
     """
 
     compress: Callable[[bytes], bytes]

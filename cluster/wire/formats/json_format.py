@@ -1,7 +1,7 @@
-"""Encodes plain values as JSON: for reading the wire with ordinary tools, not for speed.
+"""Encodes plain values as JSON, which is slow but lets ordinary tools read the traffic.
 
-JSON has neither bytes nor exact integers above 2^53. They travel as `{"$b64": "..."}` and `{"$int":
-"..."}`. If a key of a mapping begins with `$`, it gets another `$` in front.
+JSON has neither bytes nor exact integers above 2^53, so they are sent as `{"$b64": "..."}` and
+`{"$int": "..."}`. A mapping key that starts with `$` is escaped with another `$`.
 """
 
 import base64
@@ -21,7 +21,7 @@ _BYTES_KEY: Final = "$b64"
 _INT_KEY: Final = "$int"
 _MARK: Final = "$"
 _ITEM_BYTES: Final = (b",", b"[", b"{")
-"""Every item follows one of these bytes. They are rare in texts: their count bounds the items."""
+"""Counting these bytes bounds the item count: one precedes each item, and few occur in strings."""
 
 
 class JsonFormat:
@@ -30,14 +30,14 @@ class JsonFormat:
     name: Final = "json"
     separator_bytes: Final = 1
     overhead_bytes: Final = 128
-    """Most bytes of a frame besides its messages and the commas between them."""
+    """The maximum size of a frame, excluding its messages and the commas between them."""
 
     def __init__(self, limits: FrameLimits) -> None:
         self._list_max = max(limits.keys_max, limits.messages_max)
         self._items_max = limits.items_max
 
     def dumps(self, row: list[Any]) -> bytes:
-        """Writes one row.
+        """Encode one row.
 
         Raises:
             TypeError, ValueError: JSON cannot represent a value in the row.
@@ -46,17 +46,17 @@ class JsonFormat:
         return text.encode()
 
     def assemble(self, head: tuple[int, ...], rows: Sequence[bytes], trailer: int = 0) -> bytes:
-        """Joins written rows into a frame."""
+        """Join encoded rows into a frame."""
         fields = self.dumps(list(head))[:-1]
         end = b"]," + self.dumps([trailer])[1:] if trailer else b"]]"
         return fields + b",[" + b",".join(rows) + end
 
     def loads(self, frame: bytes) -> Any:
-        """Reads a frame.
+        """Decode a frame.
 
         Raises:
-            ProtocolError: it is not JSON, is nested too deep, or has a list over the limit or too
-                many items.
+            ProtocolError: the frame is not JSON, is nested too deeply, or exceeds the limit on
+                list length or total items.
         """
         if sum(map(frame.count, _ITEM_BYTES)) > self._items_max:
             raise ProtocolError(f"the frame has more than {self._items_max} items")

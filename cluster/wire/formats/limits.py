@@ -1,4 +1,4 @@
-"""The limits of a frame, and the available compression; see `frame_compression`."""
+"""Frame limits, and detection of compression support; see `frame_compression`."""
 
 import sys
 from functools import cache
@@ -13,20 +13,20 @@ HAS_ZSTD: Final = sys.version_info >= (3, 14)
 
 @cache
 def offered() -> str:
-    """The compression that this process supports: `zstd`, or empty if there is none."""
+    """Return the compression format that this process supports: "zstd", or "" for none."""
     return "zstd" if HAS_ZSTD or find_spec("zstandard") is not None else ""
 
 
 @attrs.frozen(kw_only=True)
 class FrameLimits:
-    """Limits of one frame.
+    """The limits of one frame.
 
     Attributes:
-        frame_bytes_max: most bytes of the encoded frame.
-        messages_max: most messages in a frame.
-        keys_max: most items of any list inside a message.
-        items_max: most lists and maps in a frame together with their items. Each may take a byte of
-            the frame, and 60 bytes of memory.
+        frame_bytes_max: the maximum size of the encoded frame.
+        messages_max: the maximum number of messages in a frame.
+        keys_max: the maximum length of any list inside a message.
+        items_max: the maximum total number of lists, maps and their items in a frame. Each can take
+            just one byte on the wire, but 60 bytes in memory.
     """
 
     frame_bytes_max: int = 4 * 1024 * 1024

@@ -1,13 +1,13 @@
 """Encodes plain values as msgpack, the default format.
 
-msgpack allocates a list of the announced length before it has read the items, and a thousand lists
-may be announced inside each other. So a frame of a few KB could request GBs. Therefore a frame is
-first scanned without allocating anything, which proves that every announced item is there; then it
-is decoded. Small frames, which are the majority, need no scan: no list in them may be longer than
-the frame has bytes, so all lists together take a few MB at most.
+msgpack allocates a list at its declared length before reading the items, and lists can be nested a
+thousand deep, so a frame of a few KB could allocate gigabytes. A frame is therefore first scanned
+without allocating, to verify that every declared item is present. Most frames are small and skip
+the scan: no list may be longer than the frame's size in bytes, so their lists take a few MB at
+most.
 
-A node does nothing else while it decodes a frame. So the items of a large frame are counted on the
-way, and no garbage is collected meanwhile: each collection would visit all items so far.
+Decoding blocks the node, so the items of a large frame are counted against a limit as they are
+decoded. Garbage collection is disabled meanwhile, since each run would visit all items so far.
 """
 
 import gc
@@ -27,7 +27,7 @@ _ARRAY16: Final = 0xDC
 SKIMMED_BYTES_MIN: Final = 1024
 """Smaller frames are not scanned first: that would take as long as decoding them."""
 COUNTED_BYTES_MIN: Final = 16 * 1024
-"""The items of smaller frames are not counted: there cannot be many."""
+"""Smaller frames cannot hold many items, so their items are not counted."""
 FIRST_BYTES: Final = bytes(range(_FIXARRAY, _FIXARRAY + 16)) + bytes((_ARRAY16, _ARRAY16 + 1))
 """A frame is an array, so it begins with one of these bytes."""
 
@@ -37,39 +37,39 @@ _FRAME_HEAD_WITH_TRAILER: Final = bytes((_FIXARRAY + _FIELDS + 1,))
 
 
 class MsgpackFormat:
-    """Encodes rows and frames with one reused packer: creating one costs more than most rows."""
+    """Encodes rows and frames. It reuses one packer, since a new one costs more than most rows."""
 
     name: Final = "msgpack"
     separator_bytes: Final = 0
     overhead_bytes: Final = 1 + (1 + 3 * 9) + 5 + 9
-    """Most bytes of a frame besides its messages: array head, header, head of the list, trailer."""
+    """The maximum total size of the array header, header fields, list header and trailer."""
 
     def __init__(self, limits: FrameLimits) -> None:
         self._list_max = max(limits.keys_max, limits.messages_max)
         self._items_max = limits.items_max
         self._packer = msgpack.Packer()
         self.dumps: Final[Callable[[list[Any]], bytes]] = self._packer.pack
-        """Encodes one row.
+        """Encode one row.
 
         Raises:
             TypeError, ValueError, OverflowError: msgpack cannot represent a value in the row.
         """
 
     def assemble(self, head: tuple[int, ...], rows: Sequence[bytes], trailer: int = 0) -> bytes:
-        """Joins encoded rows into a frame."""
+        """Join encoded rows into a frame."""
         packer = self._packer
-        fields = packer.pack(head)[1:]  # without the head of the tuple
+        fields = packer.pack(head)[1:]  # strip the array header
         count = packer.pack_array_header(len(rows))
         if trailer:
             return b"".join((_FRAME_HEAD_WITH_TRAILER, fields, count, *rows, packer.pack(trailer)))
         return b"".join((_FRAME_HEAD, fields, count, *rows))
 
     def loads(self, frame: bytes) -> Any:
-        """Decodes a frame.
+        """Decode a frame.
 
         Raises:
-            ProtocolError: it is not msgpack, is incomplete or too deep, or has a list over the
-                limit.
+            ProtocolError: the frame is not msgpack, is truncated or nested too deeply, or exceeds
+                the limit on list length or total items.
         """
         size = len(frame)
         longest = self._list_max
@@ -78,7 +78,7 @@ class MsgpackFormat:
         try:
             if size >= COUNTED_BYTES_MIN:
                 return _counted(frame, longest, self._items_max)
-            if size <= longest:  # by default, no list may be longer than the frame has bytes
+            if size <= longest:  # msgpack's default length limit is the frame size
                 return msgpack.unpackb(frame)
             return msgpack.unpackb(
                 frame, strict_map_key=True, max_array_len=longest, max_map_len=longest
@@ -89,7 +89,7 @@ class MsgpackFormat:
 
 
 def _counted(frame: bytes, longest: int, items_max: int) -> Any:
-    """Decode a frame that may have many items. Raises `ProtocolError` if it has too many."""
+    """Decode a large frame, raising `ProtocolError` if it has more than `items_max` items."""
     left = items_max
 
     def count(found: T) -> T:
@@ -117,17 +117,17 @@ def _counted(frame: bytes, longest: int, items_max: int) -> Any:
 
 
 def _no_extension(code: int, _: bytes) -> NoReturn:
-    """Refuse a value that no message has: creating one takes longer than creating a list."""
+    """Reject extension types. No message uses them, and they are slower to create than lists."""
     raise ProtocolError(f"the frame has a value of the extension type {code}")
 
 
 def flaw_of(data: bytes, *, strict: bool, what: str = "the frame") -> str:
-    """What is wrong with the structure of msgpack data; empty if it is valid.
+    """Return what is wrong with the structure of msgpack data, or "" if it is valid.
 
     Args:
-        data: the whole data.
-        strict: whether all keys of maps have to be texts or bytes.
-        what: name of the data for the message.
+        data: the complete data.
+        strict: whether all map keys must be strings or bytes.
+        what: how the error message refers to the data.
     """
     skimmer = msgpack.Unpacker(max_buffer_size=len(data), strict_map_key=strict)
     try:

@@ -1,7 +1,7 @@
-"""Checks plain values from the wire, whole lists at a time.
+"""Validates plain values from the wire, a whole list at a time.
 
-`compiled` runs these fast checks on every message. As long as all values are valid, a client needs
-nothing else. `rows` explains errors.
+`compiled` runs these fast checks on every message. The slower `rows` module, which explains errors,
+is only loaded when a row does not pass them.
 """
 
 from collections.abc import Collection
@@ -15,7 +15,7 @@ import attrs
 U64_MAX: Final = (1 << 64) - 1
 
 JSON_DEPTH_MAX: Final = 16
-"""Deepest nesting inside free-form fields (ring views, bodies of control replies)."""
+"""The maximum nesting depth of free-form fields, such as ring views and control reply bodies."""
 
 _BYTES: Final = frozenset({bytes})
 _BYTES_OR_NONE: Final = frozenset({bytes, NoneType})
@@ -28,18 +28,18 @@ _STR: Final = frozenset({str})
 
 @attrs.frozen
 class Columns:
-    """Fields of a message that are lists of the same length.
+    """The list fields of a message that must have the same length.
 
     Attributes:
-        names: of the fields.
-        may_lack: whether all lists but the first may be empty instead.
+        names: the field names.
+        may_lack: whether any list except the first may be empty instead.
     """
 
     names: tuple[str, ...]
     may_lack: bool = False
 
     def flaw(self, message: Any) -> str:
-        """Name the field whose length differs; empty if none does."""
+        """Describe the first field whose length differs, or return "" if there is none."""
         first, *others = self.names
         wanted = len(getattr(message, first))
         for other in others:
@@ -50,31 +50,31 @@ class Columns:
 
     @property
     def condition(self) -> str:
-        """The same check as source code, for variables that are named like the fields."""
+        """The check in `flaw` as source code, with a variable named after each field."""
         first, *others = self.names
         lacks = "not {0} or " if self.may_lack else ""
         return " and ".join(f"({lacks}len({{0}}) == len({first}))".format(each) for each in others)
 
 
 def are_ids(items: Collection[Any]) -> bool:
-    """Whether all are unsigned integers of 64 bits. Takes a tenth of the time of single checks."""
+    """Whether all items are unsigned 64-bit integers. Ten times faster than a check per item."""
     return not items or (
         set(map(type, items)) == _INT and min(items) >= 0 and max(items) <= U64_MAX
     )
 
 
 def are_bytes(items: Collection[Any]) -> bool:
-    """Whether all are bytes."""
+    """Whether all items are bytes."""
     return set(map(type, items)) <= _BYTES
 
 
 def are_bytes_or_none(items: Collection[Any]) -> bool:
-    """Whether all are bytes or None."""
+    """Whether all items are bytes or None."""
     return set(map(type, items)) <= _BYTES_OR_NONE
 
 
 def are_numbered(items: Collection[Any]) -> bool:
-    """Whether all are pairs of an id and bytes, as in answers that name keys."""
+    """Whether all items are pairs of an unsigned 64-bit integer and bytes."""
     if not _are_pairs(items):
         return not items
     numbers, values = zip(*items, strict=True)
@@ -82,7 +82,7 @@ def are_numbered(items: Collection[Any]) -> bool:
 
 
 def are_named(items: Collection[Any]) -> bool:
-    """Whether all are pairs of a text and an id, like node ids with their boots."""
+    """Whether all items are pairs of a string and an unsigned 64-bit integer, such as a boot id."""
     if not _are_pairs(items):
         return not items
     names, values = zip(*items, strict=True)
@@ -94,7 +94,7 @@ def _are_pairs(items: Collection[Any]) -> bool:
 
 
 def flaw_of(value: Any, depth: int = 0) -> str:
-    """Why a free-form value is invalid; empty if it is valid. It may only nest plain values."""
+    """Return why a free-form value is invalid, or "" if it contains only plain values."""
     if depth > JSON_DEPTH_MAX:
         return f"nested deeper than {JSON_DEPTH_MAX}"
     if type(value) is dict:
@@ -123,5 +123,5 @@ def _flaw_of_items(items: list[Any], depth: int) -> str:
 
 
 def are_free(items: Collection[Any]) -> bool:
-    """Whether all are valid free-form values."""
+    """Whether all items are valid free-form values."""
     return not any(map(flaw_of, items))
