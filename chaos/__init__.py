@@ -4,7 +4,7 @@
 * `clients` record their operations in a `history`, which the `checkers` verify.
 * `runner` runs one scenario from a seed, and `report` renders the run as HTML.
 * `search` runs a user's scenario with many seeds, and shrinks a failure.
-* `swarm` runs random fault plans, `table` runs the failure matrix, and `explore` looks for races.
+* `_selftest` has the swarm, the failure matrix and the explorer, which test only HyperCache.
 
 See `docs/chaos/scenarios.md` for how to write a scenario, and `python -m chaos` for the commands.
 Only the names below, `chaos.world` and the names of the scenarios are public.

@@ -12,6 +12,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Sequence
+from importlib import import_module
 from typing import Final, NoReturn
 
 from cluster.errors import ConfigError
@@ -24,6 +25,9 @@ EXIT_INTERRUPTED: Final = 130
 
 EXIT_PIPE: Final = 141
 """The exit code that shells give for SIGPIPE."""
+
+SELFTEST_COMMANDS: Final = ("failure_matrix", "swarm", "explore")
+"""The packages with the other commands, which `list` and `run` do not load."""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -56,12 +60,9 @@ def _run_command(arguments: Sequence[str] | None) -> int:
     # These imports take half a second. Doing them here lets `main` handle Ctrl-C during that time.
     from loguru import logger  # noqa: PLC0415 - see above
 
-    from chaos.explore.command import add_explore_parser  # noqa: PLC0415 - see above
     from chaos.runner.catalogue import add_list_parser  # noqa: PLC0415 - see above
     from chaos.runner.program import program  # noqa: PLC0415 - see above
     from chaos.search.command import add_run_parser  # noqa: PLC0415 - see above
-    from chaos.swarm.command import add_parser  # noqa: PLC0415 - see above
-    from chaos.table.command import add_table_parser  # noqa: PLC0415 - see above
 
     parser = argparse.ArgumentParser(
         prog=program(), description="Inject faults into a cluster and check its guarantees."
@@ -69,9 +70,10 @@ def _run_command(arguments: Sequence[str] | None) -> int:
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
     add_list_parser(commands)
     add_run_parser(commands)
-    add_table_parser(commands)
-    add_parser(commands)
-    add_explore_parser(commands)
+    words = sys.argv[1:] if arguments is None else arguments
+    if not words or words[0] not in commands.choices:
+        for name in SELFTEST_COMMANDS:
+            import_module(f"chaos._selftest.{name}.command").add_parser(commands)
     options = parser.parse_args(arguments)
     logger.remove()  # node logs go to the run's files, not to the terminal
     code: int = options.act(options)

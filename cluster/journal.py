@@ -14,7 +14,7 @@ from cluster.core.journal.replay import InvalidEntryError, Moment
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import expiry_of, is_tombstone, value_of
 from cluster.core.storage.unsaved import Portion
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 from cluster.management.exports import export_file as exports
 from cluster.management.exports.unpacking import unpacked
 from cluster.parsing.values import with_home

@@ -22,7 +22,7 @@ from chaos.clients.recorder import ATOMIC, LEVELS
 from chaos.clients.redis.client import RedisClient
 from chaos.clients.shared_host import SharedHost
 from chaos.errors import ScenarioError
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.environment import random_stream
 from cluster.errors import ClusterError
 

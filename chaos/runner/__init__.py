@@ -1,1 +1,1 @@
-"""Runs one scenario, in the simulation or on real processes, and writes its output files."""
+"""Runs scenarios, simulated or on real processes, and has the parts that all searches share."""

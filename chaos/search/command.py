@@ -31,11 +31,11 @@ from chaos.runner.command import (
     rejected_if_untested,
     show,
 )
+from chaos.runner.pool import Lost, Pool
 from chaos.runner.scenario import Scenario, load
 from chaos.search.findings import SearchFinding, is_repeatable, shrink
 from chaos.search.tally import Tally
 from chaos.search.trials import SeedTrial, TrialResult, format_faults, parse_faults, play_trial
-from chaos.swarm.pool import Lost, Pool
 from cluster.cli.terminal.quoting import harmless
 from cluster.unix import IS_UNIX
 

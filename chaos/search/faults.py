@@ -22,6 +22,7 @@ import attrs
 import trio
 
 from chaos.errors import NotPossible, ScenarioError
+from chaos.runner.drawn_faults import DRAWS, Scene
 from chaos.search.ttls import Ttls
 from chaos.simulated.fast_forward import fast_forward
 from chaos.simulated.workers.descriptions import key_text
@@ -36,7 +37,6 @@ from chaos.simulated.workers.points import (
 from chaos.simulated.workers.redis.commands import REDIS_REPLY
 from chaos.simulated.workers.redis.server import RETRANSMIT_S
 from chaos.simulated.world import SimulatedWorld
-from chaos.swarm import kinds as swarm
 from chaos.world.base import UP
 from cluster.environment import random_stream
 
@@ -54,7 +54,7 @@ THEMES: Final[tuple[tuple[str, tuple[str, ...]], ...]] = (
 FACTORS: Final = {BEFORE_QUERY: 0.2, IN_SLEEP: 0.3, AFTER_REQUEST: 0.3, BEFORE_REQUEST: 0.1}
 """How likely other points are to be hit than writes."""
 THEME_SHARE: Final = 0.9
-SWARM_KINDS: Final = {
+CLUSTER_KINDS: Final = {
     "network": ("drop", "delay", "cut", "clog", "blackhole", "partition"),
     "nodes": ("pause", "lag", "isolate", "crash"),
 }
@@ -256,7 +256,7 @@ class RandomFaults:
         return random_stream(self._world.seed, f"start/{worker}").uniform(0, LATE_S_MAX) * is_late
 
     def _is_possible(self, kind: str, client: str, point: Point) -> bool:
-        if kind in SWARM_KINDS:
+        if kind in CLUSTER_KINDS:
             return len(self._world.nodes) > 1
         if kind == "lose_replies":
             return point.moment == BEFORE_REQUEST and bool(point.replies)
@@ -264,7 +264,7 @@ class RandomFaults:
 
     def _inject(self, kind: str, client: str, point: Point, rng: random.Random) -> str:
         """Start a fault, schedule its end, and describe it."""
-        world, scene = self._world, swarm.Scene(rng=rng, names=self._world.nodes)
+        world, scene = self._world, Scene(rng=rng, names=self._world.nodes)
         seconds = round(rng.uniform(0.05, 5.0), 2)
         if kind == "crash":
             world.supervisor.workers[client].will_restart = True
@@ -278,7 +278,7 @@ class RandomFaults:
             world.event("fault", text, client)
             return text
         self._has_hit_clients = True
-        if kind in SWARM_KINDS:
+        if kind in CLUSTER_KINDS:
             self._has_hit_nodes = True
             return f"{self._inject_in_cluster(kind, scene)} when {client} was"
         if kind == "lose_replies":
@@ -319,9 +319,9 @@ class RandomFaults:
                 nursery.cancel_scope.cancel()
         stop()
 
-    def _inject_in_cluster(self, kind: str, scene: swarm.Scene) -> str:
+    def _inject_in_cluster(self, kind: str, scene: Scene) -> str:
         world = self._world
-        [step] = swarm.KINDS[scene.rng.choice(SWARM_KINDS[kind])](scene)
+        step = DRAWS[scene.rng.choice(CLUSTER_KINDS[kind])](scene)
         seconds = step.for_s or scene.span()
         if step.method != "crash":
             handle = getattr(world, step.method)(*step.subjects, **step.options)

@@ -9,9 +9,9 @@ import attrs
 
 from chaos.checkers.phrases import counted
 from chaos.history.result import Verdict
+from chaos.runner.minimize import RUNS_MAX, minimize
 from chaos.search.timeline import conflicts
 from chaos.search.trials import SeedTrial, TrialResult
-from chaos.swarm.shrink import RUNS_MAX, minimize
 
 SHRINKING_S_MAX: Final = 3600.0
 """In virtual seconds that were not skipped, so that the result does not depend on the machine."""

@@ -26,7 +26,7 @@ from cluster.client.methods.calls import single
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage import record
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.values import Level
+from cluster.core.types import Level
 
 STAMP: Final = (1).to_bytes(STAMP_BYTES, "big")
 WRITE_S: Final = 30.0

@@ -18,7 +18,7 @@ from chaos.simulated.workers.redis.commands import SentCommand, take_values
 from chaos.simulated.workers.redis.redis_py import replace_sockets
 from chaos.simulated.workers.redis.sockets import RedisEndpoint
 from chaos.simulated.world import SimulatedWorld
-from cluster.core.values import MS_PER_S
+from cluster.core.types import MS_PER_S
 from cluster.redis.core.commands.answers import OK, RESP3, Answer, encoded
 from cluster.redis.core.commands.calls import execute
 from cluster.redis.core.commands.cell import KeyCell

@@ -34,7 +34,7 @@ from cluster.core.messages.swim import SwimMessage
 from cluster.core.telemetry.calls import Call
 from cluster.core.telemetry.metrics import Histogram
 from cluster.core.telemetry.spans import EndedSpan
-from cluster.core.values import BootId
+from cluster.core.types import BootId
 from cluster.environment import (
     BuggifySites,
     SimulatedEnvironment,

@@ -17,7 +17,7 @@ import trio
 from actors import AskError, NoSuchActor, introspection
 from actors.testing import describe_tasks
 from chaos.checkers.nodes.bounds import GaugeSample
-from chaos.checkers.usefulness.memory_samples import MemorySample
+from chaos.history.memory_samples import MemorySample
 from chaos.simulated.cluster import Life, SimulatedCluster
 from chaos.world.base import DifferingLeaf
 from chaos.world.gauges import gauges_of

@@ -40,6 +40,7 @@ from chaos.simulated.workers.patches import current_process
 from chaos.simulated.workers.process import Simulation
 from chaos.simulated.workers.supervisor import WorkerSupervisor
 from chaos.world import Worker, World
+from chaos.world.allowed_loss import Forgetting
 from chaos.world.base import (
     CRASHED,
     STOPPED,
@@ -51,7 +52,6 @@ from chaos.world.base import (
     Stop,
 )
 from chaos.world.faults import MS, FaultHandle, NetworkFault
-from chaos.world.forgetting import Forgetting
 from chaos.world.gauges import FRAMES, work_of
 from chaos.world.names import EVERYONE, Selection
 from cluster.client import Cache
@@ -61,7 +61,8 @@ from cluster.config.redis_ports import PortKind
 from cluster.core.anti_entropy.differences import EARLY_REPAIR_MS
 from cluster.core.storage import record as records
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.values import Level, quorum
+from cluster.core.types import Level
+from cluster.core.values import quorum
 from cluster.environment import SimulatedEnvironment, random_stream
 from cluster.errors import ClusterError, InternalError, NodeFailed
 from cluster.net.simulation.fault_rules import FaultRule, Host

@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 import trio
 
 from chaos.checkers import channels
+from chaos.checkers.guarantees import check_history
 from chaos.checkers.key_history import CLOCK_ERROR_S
 from chaos.checkers.nodes import bounds, shares, undisturbed
-from chaos.checkers.promises import check_history
 from chaos.clients.hypercache import Client
 from chaos.clients.open_load import OpenLoad, Period
 from chaos.clients.redis.client import RedisClient

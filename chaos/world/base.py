@@ -16,13 +16,13 @@ import trio
 from chaos.checkers.nodes.bounds import GaugeSample
 from chaos.checkers.nodes.shares import AtRest, Planned
 from chaos.checkers.power_cuts import Doubt
-from chaos.checkers.usefulness.memory_samples import MemorySample
 from chaos.clients.hypercache import Client
 from chaos.clients.recorder import Recorder
 from chaos.clients.redis.link import RedisLink
 from chaos.clients.shared_host import SharedHost
 from chaos.errors import NotPossible, ScenarioError, UnknownName
 from chaos.history.evictions import Evictions
+from chaos.history.memory_samples import MemorySample
 from chaos.history.operations import History
 from chaos.history.result import RunEvent
 from chaos.history.violation import NO_CRASH, Violation

@@ -14,7 +14,7 @@ from actors.tracing import Kind, TraceLog
 from chaos.history.operations import Action, History, OperationOutcome
 from chaos.history.result import FailedCall, OwnCall, RunEvent
 from cluster.core.telemetry.calls import OK, Call
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.management.fault_marks import mark
 from cluster.net.simulation.fault_rules import FaultTally, FrameHit
 from cluster.services.call_records import trace_of_calls

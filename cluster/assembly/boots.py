@@ -19,16 +19,16 @@ from cluster.assembly.node import Node
 from cluster.assembly.wiring import NodePlugins, plugins_of
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
-from cluster.core.journal.found import FoundJournal
+from cluster.core.journal.startup_state import FoundJournal
 from cluster.core.storage.memory.sizing import MIB, OWN_BYTES, MachineMemory, planned_bytes
 from cluster.core.telemetry.metrics import Counter
 from cluster.core.telemetry.spans import EndedSpan
-from cluster.core.values import COUNTER_BITS, WALL_MS_MAX, BootId
+from cluster.core.types import COUNTER_BITS, WALL_MS_MAX, BootId
 from cluster.environment import RealEnvironment
 from cluster.errors import ConfigError, NodeFailed
-from cluster.gateway.access.arrivals import Arrivals
 from cluster.gateway.access.exposed_files import exposure
 from cluster.gateway.access.identity_file import IdentityFile, identities_of
+from cluster.gateway.scheduling.arrivals import Arrivals
 from cluster.management.control.fault_topic import NodeFaults
 from cluster.management.http.actor import open_http
 from cluster.net.forking import notify_after_fork

@@ -12,7 +12,7 @@ from cluster.core.storage.memory.sizing import (
     planned_bytes,
     spared_for_clients,
 )
-from cluster.gateway.access.buffer_limit import BUDGET_BYTES_MAX
+from cluster.gateway.scheduling.buffer_limit import BUDGET_BYTES_MAX
 
 MEASURE_INTERVAL_S: Final = 0.1
 """Minimum interval between measurements of free memory."""

@@ -15,9 +15,9 @@ from cluster.client.drivers.limits import SESSION_ID_BITS
 from cluster.config.redis_ports import PortKind
 from cluster.core.membership.tickets import LastTickets
 from cluster.core.owners.known_boots import KnownBoots
+from cluster.core.ring_automation.absence import AbsenceWatch
 from cluster.core.ring_keeper.founding import FIRST_STARTUP_WAIT_S
-from cluster.core.ring_tenders.absence import AbsenceWatch
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.environment import Environment
 from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.own_client import HttpDataClient, OwnDriver
@@ -51,8 +51,8 @@ from cluster.redis.port.transactions.execution import Transactions
 from cluster.services.asking import ask
 from cluster.services.messages.peers import GetMembers, Members
 from cluster.services.replicator.replica_reader import ReplicaReader
-from cluster.services.ring_tenders.absence_tender import ABSENCE_TENDER, AbsenceTender
-from cluster.services.ring_tenders.automation import RING_TENDER, RingAutomation
+from cluster.services.ring_automation.absence_tender import ABSENCE_TENDER, AbsenceTender
+from cluster.services.ring_automation.automation import RING_TENDER, RingAutomation
 
 CONTROL_MAILBOX: Final = MailboxSpec(capacity=16_384)
 REQUEST_VALUES: Final = 256

@@ -8,14 +8,14 @@ from actors import ChildSpec, MailboxSpec, Overflow, SupervisorSpec
 from cluster.assembly.wiring import Wiring, advertised
 from cluster.config import Config
 from cluster.core.failure_detector.members import SwimSettings
-from cluster.core.journal.found import FoundJournal
+from cluster.core.journal.startup_state import FoundJournal
 from cluster.core.membership.peer_directory import MemberEntry
 from cluster.core.ring.cluster_ids import ClusterIds, NodePlace
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS, RingMember
 from cluster.core.ring_keeper.founding import StartPlan, plan_start
 from cluster.core.ring_keeper.ring_consensus import RingConsensus
 from cluster.core.ring_keeper.ring_machine import RingMachine
-from cluster.core.values import BootId
+from cluster.core.types import BootId
 from cluster.net.tcp.dns import is_name
 from cluster.parsing.values import is_local
 from cluster.plugins import SeedSource

@@ -41,11 +41,11 @@ from cluster.client.drivers.limits import FRAME_BYTES_MAX
 from cluster.client.drivers.trio_block import real_environment
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
-from cluster.core.journal.found import FoundJournal
 from cluster.core.journal.ledger import FlushAnswers, JournalLedger
+from cluster.core.journal.startup_state import FoundJournal
 from cluster.core.storage.memory.sizing import MachineMemory
 from cluster.core.telemetry.spans import EndedSpan
-from cluster.core.values import BootId, fence_above, is_fence, new_boot_id
+from cluster.core.types import BootId, fence_above, is_fence, new_boot_id
 from cluster.environment import Environment, RealEnvironment, SimulatedEnvironment
 from cluster.errors import NodeFailed
 from cluster.gateway.access.identity_file import Identities, identities_of

@@ -7,8 +7,8 @@ from actors import ChildSpec, MailboxSpec, Overflow, SupervisorSpec
 from cluster.assembly.wiring import Wiring
 from cluster.config import Config
 from cluster.config.requests import USUAL_FRAME_BYTES
-from cluster.core.journal.found import FoundJournal
 from cluster.core.journal.ledger import FlushAnswers, JournalLedger
+from cluster.core.journal.startup_state import FoundJournal
 from cluster.core.owners.peer_journals import NO_POSITION
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.storage.clock import HybridClock

@@ -11,7 +11,7 @@ from actors import Ref, TraceLog
 from cluster.assembly.client_budget import ClientBudget
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
-from cluster.core.journal.found import FoundJournal
+from cluster.core.journal.startup_state import FoundJournal
 from cluster.core.storage.memory.sizing import MachineMemory
 from cluster.core.storage.table import RecordTable
 from cluster.core.telemetry.events import EventLog
@@ -19,12 +19,12 @@ from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.core.telemetry.metrics import Registry
 from cluster.core.telemetry.plugin_failures import PluginFailures
 from cluster.core.telemetry.spans import EndedSpan
-from cluster.core.values import BootId
+from cluster.core.types import BootId
 from cluster.environment import Environment
 from cluster.gateway.access.access_control import AccessControl
-from cluster.gateway.access.buffer_limit import KeptBytes
 from cluster.gateway.access.identity_file import Identities
 from cluster.gateway.request_gate import RequestGate
+from cluster.gateway.scheduling.buffer_limit import KeptBytes
 from cluster.net.addresses import format_address, parse_address
 from cluster.parsing.plugin_classes import plugin_of
 from cluster.parsing.values import host_of, is_wildcard

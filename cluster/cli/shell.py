@@ -11,7 +11,7 @@ from typing import Any, BinaryIO, Final, Protocol
 import attrs
 
 from cluster.cli.terminal.output import Printer
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import ConfigError
 from cluster.parsing.option_table import option, resolve, switch
 from cluster.parsing.plugin_classes import class_with_options

@@ -13,7 +13,8 @@ from typing import Any, Final, Self
 import attrs
 
 from cluster.core.storage.clock import STAMP_BYTES, boot_of, hlc_of, wall_ms_of
-from cluster.core.values import COUNTER_BITS, Consistency
+from cluster.core.types import COUNTER_BITS
+from cluster.core.values import Consistency
 from cluster.errors import InvalidValue
 
 __all__ = ["Consistency", "Entry", "Stamp"]

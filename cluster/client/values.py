@@ -27,7 +27,8 @@ import msgpack
 from cluster.core.messages.operations import STAMP_FOLLOWS
 from cluster.core.storage import record
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.values import KEY_BYTES_MAX, MS_PER_S, Consistency
+from cluster.core.types import KEY_BYTES_MAX, MS_PER_S
+from cluster.core.values import Consistency
 from cluster.errors import InvalidKey, InvalidValue, ProtocolError
 from cluster.plugins import Serializer
 

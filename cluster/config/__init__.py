@@ -31,7 +31,7 @@ from cluster.config.repair import RepairOptions
 from cluster.config.requests import FRAME_VALUES_MIN, RequestOptions
 from cluster.config.watching import WatchingOptions
 from cluster.core.storage.memory.sizing import MIB, left_for_hints, memory_max_within
-from cluster.core.values import NODE_ID_CHARS_MAX
+from cluster.core.types import NODE_ID_CHARS_MAX
 from cluster.errors import ConfigError
 from cluster.parsing.option_table import (
     ENVIRONMENT_PREFIX,

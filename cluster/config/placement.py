@@ -5,7 +5,7 @@ from typing import ClassVar, Final
 import attrs
 
 from cluster.core.ring.placement.limits import WEIGHT_MAX, WEIGHT_MIN
-from cluster.core.values import VIRTUAL_NODES_DEFAULT, VIRTUAL_NODES_MAX, VIRTUAL_NODES_MIN
+from cluster.core.types import VIRTUAL_NODES_DEFAULT, VIRTUAL_NODES_MAX, VIRTUAL_NODES_MIN
 from cluster.parsing.option_table import count, option
 from cluster.parsing.values import between, either, name, number, power_of_two
 

@@ -4,7 +4,7 @@ from typing import ClassVar, Final
 
 import attrs
 
-from cluster.core.values import VALUE_BYTES_MAX, Level
+from cluster.core.types import VALUE_BYTES_MAX, Level
 from cluster.parsing.option_table import count, milliseconds, option, seconds, size, switch
 from cluster.parsing.values import choice, one_of
 

@@ -9,7 +9,7 @@ from typing import TypeAlias
 
 import attrs
 
-from cluster.core.values import Stamp
+from cluster.core.types import Stamp
 
 ExecuteCalls: TypeAlias = Callable[[bytes | None, Stamp, int], tuple[bytes | None, bytes | None]]
 """Takes the current record, the stamp for a new record and the wall clock in milliseconds.

@@ -13,7 +13,7 @@ import attrs
 from actors.tracing import ids_of
 from cluster.core.identity.identity import UNRESTRICTED, ForbiddenError, Identity, Scope
 from cluster.core.messages.operations import FailureDetail
-from cluster.core.values import CoreError, check_key
+from cluster.core.types import CoreError, check_key
 from cluster.errors import Forbidden, InvalidKey, InvalidValue
 from cluster.parsing.converter import FieldError, exact, strict_converter, structure
 

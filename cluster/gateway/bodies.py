@@ -17,7 +17,7 @@ from cluster.core.storage import record as records
 from cluster.core.telemetry.events import Event
 from cluster.core.telemetry.hot_keys import EVERY
 from cluster.core.telemetry.metrics import SECONDS_BOUNDS, Histogram, Registry
-from cluster.core.values import Stamp
+from cluster.core.types import Stamp
 from cluster.errors import ClusterError
 from cluster.services.messages.peers import Members, UnreachableAddress
 from cluster.services.messages.replicator import (

@@ -11,7 +11,7 @@ reachable peers lets the requests wait instead.
 from collections.abc import Callable
 from typing import Final
 
-from cluster.gateway.access.turns import ClientTurns
+from cluster.gateway.scheduling.turns import ClientTurns
 from cluster.services.messages.replicator import ClientBatch
 from cluster.services.node_context import NodeContext
 

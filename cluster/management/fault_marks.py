@@ -7,7 +7,7 @@ from cluster.core.messages.operations import chain_of
 from cluster.core.messages.ordered import OrderedPart
 from cluster.errors import ProtocolError
 from cluster.net.simulation.fault_rules import FrameHit
-from cluster.redis.core.ordered.parts import batch_of
+from cluster.redis.core.ordered.chunking import batch_of
 from cluster.wire.codec import Codec, codec_of
 from cluster.wire.formats.frame_compression import decompressed
 from cluster.wire.formats.limits import FrameLimits

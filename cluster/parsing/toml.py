@@ -5,7 +5,7 @@ import tomllib
 import unicodedata
 from typing import Any, Final
 
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 
 _PLACE: Final = re.compile(r" \(at (?:line (?P<line>[0-9]+), column [0-9]+|end of document)\)$")
 _DIGITS: Final = re.compile(r"[0-9_]{4000}")

@@ -30,8 +30,8 @@ import trio
 
 from cluster.core.messages.channels import Published, PublishedReply
 from cluster.errors import InvalidValue
-from cluster.gateway.access.buffer_limit import REMEDY, Held, KeptBytes, SharedBytes
 from cluster.gateway.arguments import Arguments
+from cluster.gateway.scheduling.buffer_limit import REMEDY, Held, KeptBytes, SharedBytes
 from cluster.redis.core.channel_names import client_name, is_shard
 from cluster.redis.core.commands.answers import Push, encoded
 from cluster.redis.core.commands.cell import CommandError

@@ -3,7 +3,7 @@
 from typing import Final, TypeVar
 
 from actors import Askable, AskError, AskFailed, AskRefused, AskTimeout, Ref
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 from cluster.errors import ClusterError, InternalError, InvalidValue, Overloaded, Timeout
 
 M = TypeVar("M")

@@ -7,7 +7,7 @@ from actors.calls import REASON
 from actors.tracing import TraceLog
 from cluster.core.telemetry.calls import OK, SLOW_S, Call
 from cluster.core.telemetry.slow_requests import SlowRequest
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.services.node_context import NodeContext
 
 KEY_BYTES_MAX: Final = 100

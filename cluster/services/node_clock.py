@@ -10,7 +10,7 @@ from typing import Final
 
 from cluster.core.membership.agreed_time import AgreedTime
 from cluster.core.telemetry.metrics import Registry
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 from cluster.environment import Environment
 
 WRONG_SHARE: Final = 0.5

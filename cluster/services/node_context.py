@@ -9,7 +9,7 @@ from actors import Context, Ref
 from actors.tracing import TraceLog
 from cluster.core.telemetry.metrics import Registry
 from cluster.core.telemetry.plugin_failures import PluginFailures
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 from cluster.services.decisions import Decision, record_decision
 from cluster.services.inboxes import NodeRefs
 from cluster.services.node_clock import NodeClock

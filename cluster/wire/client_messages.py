@@ -11,7 +11,7 @@ from typing import Any, Final
 import attrs
 
 from cluster.core.messages import operations as op
-from cluster.core.messages.following import Changed, Follow
+from cluster.core.messages.invalidations import Changed, Follow
 from cluster.wire.control import ControlReply, ControlRequest
 from cluster.wire.handshake import Challenge, Hello, Proof, Reject, Welcome
 

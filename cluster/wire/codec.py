@@ -20,7 +20,7 @@ sense.
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from cluster.errors import ProtocolError
 from cluster.wire.client_family import CLIENT_FAMILY
 from cluster.wire.client_messages import DEADLINE_FIELD, Frame, FrameHeader

@@ -20,7 +20,7 @@ import attrs
 
 from cluster.core.ring.cluster_ids import Introduction, are_strangers
 from cluster.core.ring.ring_spec import check_address
-from cluster.core.values import CoreError, check_node_id
+from cluster.core.types import CoreError, check_node_id
 
 PROTOCOL_VERSION_MIN: Final = 1
 PROTOCOL_VERSION: Final = 1

@@ -17,9 +17,9 @@ import attrs
 import trio
 import trustme
 
+from chaos._selftest.failure_matrix.failures import ILLNESSES
+from chaos._selftest.failure_matrix.second_events import SECOND_EVENTS
 from chaos.runner.catalogue import built_in
-from chaos.table.illnesses import ILLNESSES
-from chaos.table.second_events import SECOND_EVENTS
 from cluster.cli.main import MODULES, declared_commands
 from cluster.cli.shell import ClientOptions
 from cluster.client import connect

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.bench.nodes import brake
+from cluster.bench.nodes import throttled_node
 
 
 class Clocks:
@@ -25,8 +25,8 @@ class Clocks:
 @pytest.mark.parametrize("slowdown", [1, 10, 40])
 def test_steps_take_a_multiple_of_their_cpu_time_even_after_a_long_rest(monkeypatch, slowdown):
     clocks = Clocks()
-    monkeypatch.setattr(brake, "time", clocks)
-    instrument = brake.Brake(lambda: slowdown)
+    monkeypatch.setattr(throttled_node, "time", clocks)
+    instrument = throttled_node.Brake(lambda: slowdown)
     clocks.sleep(900)
     began_s = clocks.now_s
     for _ in range(1_000):  # one second of CPU time in all

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
+from chaos._selftest.swarm.kinds import KINDS, OFF
 from chaos.history import violation
 from chaos.history.result import Verdict
 from chaos.runner.catalogue import built_in
 from chaos.runner.scenario import Scenario, load, run_simulated
-from chaos.swarm.kinds import KINDS, OFF
 
 pytestmark = pytest.mark.swarm
 

@@ -37,7 +37,7 @@ from cluster.client.values import (
 )
 from cluster.core.storage import record as rec
 from cluster.core.storage.record import has_value
-from cluster.core.values import KEY_BYTES_MAX
+from cluster.core.types import KEY_BYTES_MAX
 from cluster.errors import InvalidKey, InvalidValue, ProtocolError
 from tests.client.kit.fakes import stamp_at
 from tests.kit.transports import Unprintable

@@ -6,7 +6,7 @@ from loguru import logger
 from actors.testing import virtual
 from cluster.client.machine.in_flight.explain import may_be_done
 from cluster.client.machine.operation import WriteOperation
-from cluster.core.values import Level
+from cluster.core.types import Level
 from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
 
 

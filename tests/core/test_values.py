@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.core.values import (
+from cluster.core.types import (
     KEY_BYTES_MAX,
     NODE_ID_CHARS_MAX,
     VIRTUAL_NODES_MAX,
@@ -19,8 +19,8 @@ from cluster.core.values import (
     new_boot_id,
     partition_of,
     partition_shift,
-    quorum,
 )
+from cluster.core.values import quorum
 
 
 @pytest.mark.parametrize("key", [b"k", bytes(KEY_BYTES_MAX), b"\xff\x00"])

@@ -25,7 +25,7 @@ from cluster.cli.main import parse_line
 from cluster.config import load, refuse_unknown_variables
 from cluster.core.storage.memory.limit import HARD_PERMILLE
 from cluster.core.storage.memory.sizing import OWN_BYTES, left_for_clients, planned_bytes
-from cluster.core.values import PERMILLE
+from cluster.core.types import PERMILLE
 from cluster.management.http.actor import HEALTH_CHECKS
 from cluster.parsing.values import duration_s, host_of, port_of
 from cluster.redis.core.ordered.budget import COPIES, transaction_bytes_max

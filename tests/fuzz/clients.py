@@ -16,10 +16,10 @@ from cluster.client.machine.operation import (
 )
 from cluster.client.values import ValueCodec, amount_of, expires_at
 from cluster.core.messages import operations as op
-from cluster.core.messages.following import Changed
+from cluster.core.messages.invalidations import Changed
 from cluster.core.storage import record as records
 from cluster.core.storage.record import has_value
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import InvalidValue, ProtocolError
 from cluster.net.websocket.frames import BINARY, frame_of
 from cluster.wire.client_messages import ProtocolFailure, RingState

@@ -8,7 +8,7 @@ import attrs
 import msgpack
 
 from cluster.core.identity.proofs import key_of
-from cluster.core.messages.following import Follow
+from cluster.core.messages.invalidations import Follow
 from cluster.core.messages.operations import (
     CallReport,
     ClientRequest,
@@ -19,7 +19,7 @@ from cluster.core.messages.operations import (
     Settled,
 )
 from cluster.core.ring.ring_spec import RingSpec
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 from cluster.errors import HandshakeRefused, ProtocolError
 from cluster.net.dialler_handshake import DiallerHandshake
 from cluster.net.websocket.accepted_opening import objection

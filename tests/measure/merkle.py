@@ -21,7 +21,7 @@ from cluster.core.ring.ring_spec import RingMember
 from cluster.core.storage.clock import stamp
 from cluster.core.storage.record import BYTES, make
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import hash_of
+from cluster.core.types import hash_of
 from tests.core.anti_entropy.digests import ask, fold
 
 BATCH = 500

@@ -33,7 +33,7 @@ from cluster.core.ring.ring_spec import RingMember
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import stamp
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import partition_shift
+from cluster.core.types import partition_shift
 from tests.core.anti_entropy.digests import ask, fold
 from tests.core.failure_detector.world import World
 

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.gateway.access.buffer_limit import KeptBytes
+from cluster.gateway.scheduling.buffer_limit import KeptBytes
 from cluster.redis import channels
 from cluster.redis.port import publisher
 from cluster.wire.handshake import LocalNode

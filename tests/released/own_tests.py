@@ -3,7 +3,8 @@
     python -m tests.released.own_tests [--release COMMIT] [--code COMMIT]
 
 A change that breaks a program usually edits the test that would have noticed. So the tests, their
-kits and the manual come from the release's commit, and only the product is replaced.
+kits and the manual come from the release's commit, and only the product is replaced. Imports
+of private modules that have moved are updated.
 """
 
 # ruff: noqa: T201 - a command that prints its result
@@ -21,6 +22,7 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from tests.process.cluster.test_rolling_upgrade import LAST_RELEASE, ROOT
+from tests.released.moved_modules import with_new_imports
 
 PRODUCT = ("actors", "chaos", "cluster")
 SUITES = (
@@ -112,6 +114,9 @@ def combine(release, code, folder):
             unpack(code, folder, package)
         else:
             shutil.copytree(ROOT / package, folder / package)
+    if not code:
+        for file in (folder / "tests").rglob("*.py"):
+            file.write_text(with_new_imports(file.read_text(), release))
 
 
 def run_suites(folder, suites, *arguments):

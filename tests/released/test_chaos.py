@@ -5,12 +5,12 @@ import json
 import pytest
 
 from chaos.__main__ import main
+from chaos._selftest.swarm.batch import Batch
+from chaos._selftest.swarm.judge import RunResult
+from chaos._selftest.swarm.plan import PlanSelection
+from chaos._selftest.swarm.work import Shrunk
 from chaos.history.result import Verdict
 from chaos.history.violation import Violation
-from chaos.swarm.batch import Batch
-from chaos.swarm.judge import RunResult
-from chaos.swarm.plan import PlanSelection
-from chaos.swarm.work import Shrunk
 from tests.released.stored_output import check_fields
 
 FORGETFUL = """

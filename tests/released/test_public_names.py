@@ -3,10 +3,12 @@
 `tests/test_public_api.py` compares that list with the code, so it misses a name that left both.
 """
 
+import pickle
 import re
 
 import pytest
 
+from cluster.client import Consistency
 from tests.docs.test_released_links import git, skip_without
 from tests.process.cluster.test_rolling_upgrade import LAST_RELEASE, ROOT
 
@@ -28,3 +30,9 @@ def test_no_public_name_is_gone():
     released = names_in(git("show", f"{LAST_RELEASE}:{PAGE}"))
     assert {("cluster.client", "Stamp"), ("chaos.world.World", "crash")} <= released
     assert released - names_in((ROOT / PAGE).read_text()) == set()
+
+
+def test_a_consistency_level_has_the_pickle_of_earlier_releases():
+    stored = b"\x80\x02ccluster.core.values\nConsistency\nq\x00K\x03\x85q\x01Rq\x02."
+    assert pickle.loads(stored) is Consistency.ALL
+    assert pickle.dumps(Consistency.ALL, 2) == stored

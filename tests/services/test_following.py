@@ -5,8 +5,8 @@ from unittest.mock import Mock, call
 import pytest
 
 from actors import TraceLog
-from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
+from cluster.services.subscriptions import FollowedPeers, FollowedRing
 from cluster.wire.client_messages import FrameHeader
 from tests.client.kit.fakes import ring_of
 

@@ -32,7 +32,7 @@ RULES = {
         r"link\.hand_over\(|\.hand_over\(\s*Outgoing",
         "up.link.hand_over(outgoing)",
         {
-            "services/following.py",
+            "services/subscriptions.py",
             # These two make `PeerUp`, so they send before there is one.
             "services/peers/peers.py",
             "services/failure_detector/failure_detector.py",
@@ -49,7 +49,7 @@ RULES = {
     "ask for the ring by FollowedRing": (
         r"ring_keeper\.tell\w*\(\s*Republish",
         "refs.ring_keeper.tell_control(Republish(ctx.ref))",
-        {"services/following.py"},
+        {"services/subscriptions.py"},
     ),
 }
 

@@ -17,7 +17,7 @@ import trio
 from cluster.config.redis_ports import PortKind
 from cluster.core.telemetry.metrics import Counter
 from cluster.errors import ConnectionLost
-from cluster.gateway.access.arrivals import Arrivals
+from cluster.gateway.scheduling.arrivals import Arrivals
 from cluster.net.close_codes import CLOSE_NORMAL
 from cluster.net.interface import Connection, Transport
 from cluster.net.simulation.connection import MemoryConnection

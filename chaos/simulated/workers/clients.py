@@ -58,7 +58,7 @@ from cluster.client.near.shared_table import PlainMemory
 from cluster.core.storage.record import FIXED_EXPIRY
 from cluster.core.telemetry.calls import Call
 from cluster.core.telemetry.log_throttle import LogThrottle
-from cluster.core.values import MS_PER_S
+from cluster.core.types import MS_PER_S
 from cluster.environment import SimulatedEnvironment
 from cluster.errors import WrongContext
 

@@ -21,7 +21,7 @@ from django.db import OperationalError
 from chaos.errors import NotPossible
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.threads import back_off, unsimulated, wait_at
-from cluster.core.values import MS_PER_S
+from cluster.core.types import MS_PER_S
 
 LOCK_TIMEOUT: Final = "55P03"
 DEADLOCK: Final = "40P01"

@@ -27,7 +27,7 @@ import trio
 
 from cluster.bench.load.process import lines_of_stdin, say
 from cluster.core.messages.operations import Read
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.environment import RealEnvironment
 from cluster.errors import ClusterError
 from cluster.net.addresses import parse_address

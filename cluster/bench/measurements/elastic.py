@@ -23,7 +23,7 @@ from cluster.bench.accounting import cpu_seconds, machine
 from cluster.bench.findings import CALM_FACTOR_MAX, MS_PER_S, Begin, Figure, Findings
 from cluster.bench.load.generator import LoadError
 from cluster.bench.load.steady import failures, p95_ms
-from cluster.bench.nodes.noticed import check_calm, factor, longest_step, stale
+from cluster.bench.nodes.client_impact import check_calm, factor, longest_step, stale
 from cluster.bench.nodes.stage import VALUE_BYTES, Stage, open_stage
 from cluster.bench.nodes.statistics import total_of
 from cluster.client import Cache

@@ -15,7 +15,7 @@ from cluster.bench.findings import DETECTION_S, Begin, Figure, Findings, failed_
 from cluster.bench.measurements.elastic import begin_change, farthest_share, until_stable
 from cluster.bench.measurements.kpi_latency import measure_latencies, rounds_for
 from cluster.bench.measurements.resilience import DEAD, DETECTOR, NO_HINTS
-from cluster.bench.nodes.noticed import check_calm, failure_rate
+from cluster.bench.nodes.client_impact import check_calm, failure_rate
 from cluster.bench.nodes.stage import BATCH_TIMEOUT_S, NODES, VALUE_BYTES, Stage, open_stage
 from cluster.client import connect
 

@@ -35,8 +35,8 @@ from cluster.bench.findings import (
 )
 from cluster.bench.load.steady import Done, p95_ms
 from cluster.bench.measurements.memory import cpu_share
+from cluster.bench.nodes.client_impact import check_calm, factor, failure_rate, longest_step, stale
 from cluster.bench.nodes.crowd import NEIGHBOURS, crowded
-from cluster.bench.nodes.noticed import check_calm, factor, failure_rate, longest_step, stale
 from cluster.bench.nodes.stage import NODES, Stage, open_stage, wait_ready
 from cluster.bench.nodes.statistics import repair_counters, transitions
 

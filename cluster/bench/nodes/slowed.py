@@ -85,7 +85,13 @@ async def launch_slowed(
     with tempfile.TemporaryDirectory(prefix="hypercache-") as directory:
         for number in range(1, count + 1):
             await trio.Path(directory, f"n{number}").write_bytes(bytes([FULL_SPEED]))
-        command = (sys.executable, "-P", "-m", "cluster.bench.nodes.brake", f"{directory}/{{node}}")
+        command = (
+            sys.executable,
+            "-P",
+            "-m",
+            "cluster.bench.nodes.throttled_node",
+            f"{directory}/{{node}}",
+        )
         async with launch_cluster(
             count, options=options, command=command, log_dir=log_dir
         ) as cluster:

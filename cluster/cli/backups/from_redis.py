@@ -17,7 +17,7 @@ from cluster.cli.terminal.quoting import quoted_key
 from cluster.config.redis_ports import PortKind
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.reserved_keys import DATABASES as ORDERED
-from cluster.core.values import KEY_BYTES_MAX, WALL_MS_MAX
+from cluster.core.types import KEY_BYTES_MAX, WALL_MS_MAX
 from cluster.errors import ConfigError, Forbidden, Unauthorized, Unavailable
 from cluster.management.exports.export_file import PART_BYTES, ExportPart
 from cluster.redis.core.commands.cell import MEMBERS_MAX

@@ -32,7 +32,7 @@ from cluster.core.messages.operations import NO_LOCK, AtomicKind
 from cluster.core.replicator.replication.admission import TTL_MS_MAX
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, is_ballot
-from cluster.core.values import VALUE_BYTES_MAX, Level
+from cluster.core.types import VALUE_BYTES_MAX, Level
 from cluster.errors import (
     ClusterError,
     InvalidKey,

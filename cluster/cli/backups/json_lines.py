@@ -28,7 +28,7 @@ from cluster.core.journal.frames import Stored
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.storage import record as rec
-from cluster.core.values import VALUE_BYTES_MAX, WALL_MS_MAX, CoreError, check_key
+from cluster.core.types import VALUE_BYTES_MAX, WALL_MS_MAX, CoreError, check_key
 from cluster.errors import InvalidValue
 from cluster.management.exports.export_file import PART_BYTES, ExportPart
 from cluster.redis.core.commands.packed import (

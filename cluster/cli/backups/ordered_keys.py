@@ -9,7 +9,7 @@ from cluster.cli.asking import bytes_argument
 from cluster.cli.backups.retrying import Retry
 from cluster.client.control.key_listing import Control
 from cluster.core.messages.operations import FailureDetail
-from cluster.core.values import KEY_BYTES_MAX
+from cluster.core.types import KEY_BYTES_MAX
 from cluster.errors import InternalError, InvalidValue, Unavailable
 from cluster.management.diagnosis.answers import ALIVE
 from cluster.management.exports.export_file import ExportPart

@@ -9,7 +9,7 @@ from typing import Final
 
 from cluster.cli.backups.json_lines import count_keys, is_json_lines
 from cluster.core.journal.frames import Damage, Stored
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 from cluster.management.exports.export_file import check_start, is_export, parts_of
 from cluster.management.exports.unpacking import START_BYTES, unpacked
 from cluster.services.journal.paged_file import PagedFile

@@ -19,7 +19,7 @@ from cluster.core.ring.cluster_ids import are_strangers
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.record import is_client_lease, is_tombstone, is_visible, value_of
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 from cluster.errors import ConfigError
 from cluster.management.diagnosis.answers import time_text
 from cluster.management.exports.export_file import PART_BYTES, ExportPart

@@ -45,7 +45,7 @@ from cluster.cli.terminal.quoting import unquoted
 from cluster.config.redis_ports import PortKind
 from cluster.core.journal.frames import Stored
 from cluster.core.reserved_keys import DATABASES
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 from cluster.errors import ClusterError, ConfigError, Unavailable
 from cluster.gateway.own_client import ClientStore
 from cluster.management.exports.export_file import (

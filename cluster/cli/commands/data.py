@@ -23,7 +23,7 @@ from cluster.client.values import Packed, PassOn
 from cluster.core.reserved_keys import DATABASES, OTHER_DATABASE, PREFIX
 from cluster.core.storage.integers import count_of_body
 from cluster.core.storage.record import BYTES
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import BatchError, ClusterError, ConfigError, Forbidden, WrongValue
 
 ONE_ORDER: Final = "it always has level LINEARIZABLE"

@@ -20,7 +20,8 @@ from cluster.cli.terminal.quoting import quoted_key
 from cluster.client.control.answers import bytes_of, replicas_per_key
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.reserved_keys import without_reserved
-from cluster.core.values import Level, quorum
+from cluster.core.types import Level
+from cluster.core.values import quorum
 from cluster.errors import ClusterError, Forbidden, Unauthorized
 
 READ_AT_ONCE: Final = 64

@@ -30,7 +30,7 @@ from cluster.client.methods.loading.misses import Miss, begin_miss
 from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.values import Duration, seconds_of
 from cluster.core.storage.record import FIXED_LEASE_PREFIX, has_value
-from cluster.core.values import MS_PER_S
+from cluster.core.types import MS_PER_S
 from cluster.errors import BatchError, ClusterError, ConfigError, Effect, InvalidValue, NodeFailed
 
 OLD_VALUES_MAX: Final = 10_000

@@ -27,7 +27,7 @@ from cluster.client.methods.retry_pauses import PASSING, AttemptDelays
 from cluster.client.values import amount_of, body_of_amount, has_stamp
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.record import body_of, expiry_of, make, stamp_of
-from cluster.core.values import COUNTER_BITS, MS_PER_S
+from cluster.core.types import COUNTER_BITS, MS_PER_S
 from cluster.errors import ClusterError, Overloaded, StoreFull, Unavailable
 
 COUNTERS_MAX: Final = 10_000

@@ -28,7 +28,8 @@ from cluster.client.control.answers import bytes_of, partitions_of, replicas_per
 from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.reserved_keys import without_reserved
-from cluster.core.values import has_bit, partition_of, partition_shift, quorum
+from cluster.core.types import has_bit, partition_of, partition_shift
+from cluster.core.values import quorum
 from cluster.errors import (
     ClusterError,
     Forbidden,

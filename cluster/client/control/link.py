@@ -16,7 +16,7 @@ from cluster.client.drivers.access import ClientAccess
 from cluster.core.messages.operations import Refused
 from cluster.core.ring.cluster_ids import are_strangers
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS
-from cluster.core.values import MS_PER_S
+from cluster.core.types import MS_PER_S
 from cluster.environment import Environment, RealEnvironment
 from cluster.errors import (
     ClusterError,

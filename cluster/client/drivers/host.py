@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from cluster.core.values import BITS_PER_BYTE, bytes_for_bits
+from cluster.core.types import BITS_PER_BYTE, bytes_for_bits
 
 _SEED_BYTES: Final = 16
 _FLOAT_BITS: Final = 53

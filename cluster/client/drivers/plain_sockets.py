@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from cluster.client.drivers import host
 from cluster.client.drivers.limits import ATTEMPT_S
 from cluster.client.machine.output import AT_ONCE
-from cluster.core.values import MS_PER_S
+from cluster.core.types import MS_PER_S
 from cluster.net.addresses import parse_address
 from cluster.net.tcp.dns_threads import LookupResult, SocketAddress, find
 from cluster.net.tcp.error_texts import text_of

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.client.machine.node_time import ASK_EVERY_S
 from cluster.client.machine.operation import ControlOperation
-from cluster.core.values import MS_PER_S, Level, NodeId
+from cluster.core.types import MS_PER_S, Level, NodeId
 
 if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from cluster.client.machine.links import ClientLink, Links, LinkState
 from cluster.client.machine.output import Actions
 from cluster.core.ring.ring_spec import RingSpec
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 from cluster.wire.client_messages import RingState
 from cluster.wire.handshake import Welcome
 

@@ -33,7 +33,7 @@ from typing import Final
 from cluster.client.machine.health import Rank
 from cluster.client.machine.links import ClientLink
 from cluster.core.distance import nearest
-from cluster.core.values import SUCCESSOR_MAX_MS, hash_of
+from cluster.core.types import SUCCESSOR_MAX_MS, hash_of
 from cluster.wire.client_messages import DISTANT
 
 TELLS_FROM_TAG: Final = 7

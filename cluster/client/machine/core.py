@@ -29,15 +29,15 @@ from cluster.client.machine.links import ClientLink, Links, LinkState, NotAccept
 from cluster.client.machine.node_time import NodeTime
 from cluster.client.machine.operation import POLL_TAG, BatchOperation, PollOperation
 from cluster.client.machine.output import AT_ONCE, Actions, Flush
+from cluster.client.machine.probing import SilenceJudge
 from cluster.client.machine.routing import Router
 from cluster.client.machine.seen_stamps import SeenStamps
-from cluster.client.machine.silence import SilenceJudge
 from cluster.client.machine.statistics import Statistics, of_link
 from cluster.core.membership.home import Home
-from cluster.core.messages.following import Changed
+from cluster.core.messages.invalidations import Changed
 from cluster.core.messages.operations import InquiryReply, Refused, Settled
 from cluster.core.ring.ring_spec import RingSpec
-from cluster.core.values import HASH_BITS, MS_PER_S
+from cluster.core.types import HASH_BITS, MS_PER_S
 from cluster.errors import InvalidValue
 from cluster.wire.client_messages import FrameHeader, ProtocolFailure, RingRequest, RingState
 from cluster.wire.handshake import Welcome

@@ -28,7 +28,7 @@ from cluster.core.backoff import RetryDelays
 from cluster.core.membership.home import Home
 from cluster.core.messages.operations import Poll
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS, RingMember, RingSpec
-from cluster.core.values import COUNTER_BITS, MS_PER_S, Level
+from cluster.core.types import COUNTER_BITS, MS_PER_S, Level
 from cluster.wire.client_messages import BUSY
 from cluster.wire.handshake import Welcome
 

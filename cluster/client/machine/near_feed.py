@@ -19,9 +19,9 @@ from weakref import WeakKeyDictionary, WeakValueDictionary
 import attrs
 
 from cluster.client.machine.links import ClientLink
-from cluster.core.messages.following import CHANGE_BYTES, HASH_BYTES, Changed, Follow
+from cluster.core.messages.invalidations import CHANGE_BYTES, HASH_BYTES, Changed, Follow
 from cluster.core.ring.ring_spec import RingSpec
-from cluster.core.values import BITS_PER_BYTE, bytes_for_bits, hash_of, partition_shift
+from cluster.core.types import BITS_PER_BYTE, bytes_for_bits, hash_of, partition_shift
 
 if TYPE_CHECKING:  # short programs never compute the owners
     from cluster.core.ring.ring import RingView

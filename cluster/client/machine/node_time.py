@@ -17,7 +17,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.core.storage.clock import OFFSET_MAX_MS_DEFAULT
-from cluster.core.values import COUNTER_BITS, MS_PER_S, NodeId
+from cluster.core.types import COUNTER_BITS, MS_PER_S, NodeId
 
 if TYPE_CHECKING:  # links are loaded only when a client connects
     from cluster.client.machine.links import ClientLink, Links

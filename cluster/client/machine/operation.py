@@ -29,7 +29,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.telemetry.calls import Step
-from cluster.core.values import NO_STAMP, Level, Stamp
+from cluster.core.types import NO_STAMP, Level, Stamp
 from cluster.errors import ClusterError, Unavailable
 from cluster.wire.control import ControlRequest
 

@@ -35,7 +35,7 @@ from cluster.client.machine.operation import AtomicOperation, BatchOperation, Wr
 from cluster.core.distance import nearest
 from cluster.core.key_limits import CLIENT_REQUEST_KEYS_MAX, ROUND_KEYS_MAX
 from cluster.core.ring.ring_spec import RingSpec
-from cluster.core.values import HASH_BITS, Level, hash_of, partition_shift
+from cluster.core.types import HASH_BITS, Level, hash_of, partition_shift
 
 if TYPE_CHECKING:
     from cluster.core.ring.placement.assign import Table

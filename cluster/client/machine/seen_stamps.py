@@ -29,7 +29,7 @@ from typing import Final
 
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot, wall_ms_of
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 
 KEYS_REMEMBERED: Final = 10_000
 """Keys whose newest stamp a session remembers at least; there are never more than twice as many."""

@@ -33,7 +33,7 @@ from cluster.client.values import (
     seconds_of,
 )
 from cluster.core.storage.record import LOCK_SUFFIX
-from cluster.core.values import KEY_BYTES_MAX
+from cluster.core.types import KEY_BYTES_MAX
 from cluster.errors import ClusterError
 
 if TYPE_CHECKING:

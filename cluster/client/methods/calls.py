@@ -32,7 +32,7 @@ from cluster.client.values import (
 from cluster.core.messages.operations import NO_TTL, AtomicKind
 from cluster.core.storage.record import ENCODING_BYTES, has_value
 from cluster.core.telemetry.calls import Call
-from cluster.core.values import MS_PER_S
+from cluster.core.types import MS_PER_S
 from cluster.errors import BatchError, ClusterError, ValueTooLarge
 
 if TYPE_CHECKING:

@@ -24,7 +24,7 @@ from cluster.client.methods.error_log import warn
 from cluster.client.methods.lease import Lease
 from cluster.client.methods.retry_pauses import PASSING, PAUSE_MAX_S, Waiting
 from cluster.core.storage import record as rec
-from cluster.core.values import MS_PER_S
+from cluster.core.types import MS_PER_S
 from cluster.errors import Unavailable
 
 # ruff: noqa: SLF001 - the internals of `Calls` belong to this package

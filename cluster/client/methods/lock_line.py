@@ -36,7 +36,7 @@ from cluster.client.methods.retry_pauses import PASSING, PAUSE_MAX_S, Waiting
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.record import LEASE_OWNER_BITS, body_of, is_lease, lease_body
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from cluster.errors import ClusterError, Overloaded
 
 if TYPE_CHECKING:

@@ -46,7 +46,7 @@ from cluster.client.near.store import NOTHING, Asked, Ended, NearEntry, NearStor
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.clock import STAMP_BYTES, wall_ms_of
 from cluster.core.storage.record import expiry_of, has_value, make, tombstone
-from cluster.core.values import MS_PER_S, Level
+from cluster.core.types import MS_PER_S, Level
 from cluster.errors import ClusterError, Effect, InvalidValue
 
 if TYPE_CHECKING:

@@ -30,7 +30,7 @@ from cluster.client.near.shared_table import SharedTable, Ticket
 from cluster.client.near.store import Asked
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, has_value, is_lease
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import InvalidValue, Unavailable, WrongContext
 
 if TYPE_CHECKING:

@@ -29,7 +29,8 @@ from cluster.core.ring.ring import RingView
 from cluster.core.storage.change_log import NO_LOG, REPORT, fingerprint
 from cluster.core.storage.clock import STAMP_BYTES, is_ballot
 from cluster.core.storage.record import has_value, head_of
-from cluster.core.values import NodeId, hash_of, quorum
+from cluster.core.types import NodeId, hash_of
+from cluster.core.values import quorum
 
 FORMAT: Final = 2
 """Part of the file's identity. Increase it when the layouts or rules in this module change."""

@@ -27,10 +27,10 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.core.messages.following import CHANGE_BYTES, HASH_BYTES
+from cluster.core.messages.invalidations import CHANGE_BYTES, HASH_BYTES
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, has_value, is_lease
-from cluster.core.values import NO_STAMP, hash_of, partition_shift
+from cluster.core.types import NO_STAMP, hash_of, partition_shift
 
 ENTRY_BYTES: Final = 580
 """Approximate bytes that an entry takes in addition to its key and record."""

@@ -60,7 +60,7 @@ from cluster.core.messages.digests import (
 from cluster.core.owners.voting_replicas import bits_of
 from cluster.core.progress import transfer_time_s
 from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, LEAVES, root_sum, unpacked
-from cluster.core.values import hash_of
+from cluster.core.types import hash_of
 
 SECOND_PASS_S: Final = 1.0
 """Pause between the two passes. It is longer than a write takes, including one resend."""

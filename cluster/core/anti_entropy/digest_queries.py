@@ -27,7 +27,7 @@ from cluster.core.messages.digests import (
     RecordsRequest,
 )
 from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, LEAF_BITS, LEAVES
-from cluster.core.values import CoreError, bytes_for_bits, hash_of
+from cluster.core.types import CoreError, bytes_for_bits, hash_of
 
 LEAF_PARTITIONS_MAX: Final = 8
 """Maximum partitions per request for pairs or records. The responder scans each one in full."""

@@ -33,7 +33,7 @@ from cluster.core.messages.digests import (
 )
 from cluster.core.messages.operations import FailureCode
 from cluster.core.progress import ResendTimer
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 RESEND_S: Final = 1.0
 """Time after which an unanswered request is resent."""

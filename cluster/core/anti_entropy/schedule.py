@@ -40,7 +40,7 @@ import attrs
 from cluster.core.anti_entropy.comparison import COMPARED
 from cluster.core.backoff import ExponentialBackoff
 from cluster.core.progress import STALL_S
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 SESSIONS_MAX: Final = 2
 """Maximum number of concurrent sessions that this node starts."""

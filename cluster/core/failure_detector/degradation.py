@@ -10,7 +10,7 @@ from typing import Final
 
 from cluster.core.failure_detector.members import Members, ObservedState
 from cluster.core.failure_detector.probes import Probes
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 DEGRADED_S: Final = 30.0
 """How long a late answer counts as evidence that this node is degraded."""

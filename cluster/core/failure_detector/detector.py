@@ -55,7 +55,7 @@ from cluster.core.messages.swim import (
     SwimMessage,
     precedence,
 )
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 SYNC_INTERVAL_S: Final = 30.0
 GOSSIP_INTERVAL_S: Final = 0.2

@@ -15,7 +15,7 @@ from typing import Final
 import attrs
 
 from cluster.core.messages.swim import SwimUpdate, update_bytes
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 RETRANSMIT_FACTOR: Final = 4
 NEWS_PER_MESSAGE: Final = 8

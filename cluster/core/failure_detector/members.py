@@ -36,7 +36,7 @@ from cluster.core.failure_detector.lifeguard import LocalHealth, Suspicion, shor
 from cluster.core.membership.peer_directory import BOOT_SLACK_MS
 from cluster.core.messages.swim import COUNTER_MAX, MemberState, SwimUpdate, precedence
 from cluster.core.ring.ring_spec import MEMBERS_MAX
-from cluster.core.values import COUNTER_BITS, NO_BOOT, BootId, NodeId
+from cluster.core.types import COUNTER_BITS, NO_BOOT, BootId, NodeId
 
 COUNTER_LEAP_MAX: Final = 1_000
 """How far a refutation count reported by a third party may exceed the known count."""

@@ -14,7 +14,7 @@ from cluster.core.failure_detector.members import KnownMember, Members, SwimSett
 from cluster.core.failure_detector.probes import MemberProbe, Probes
 from cluster.core.failure_detector.sending import Sender
 from cluster.core.messages.swim import Ack, IndirectAck, MemberState, PingRequest, SwimUpdate
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 HELPERS: Final = 3
 

@@ -16,7 +16,7 @@ from typing import Final
 
 import attrs
 
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 PINGS_PER_TIMEOUT: Final = 3
 INDIRECT_PROBES_MAX: Final = 64

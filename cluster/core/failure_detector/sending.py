@@ -13,7 +13,7 @@ from cluster.core.messages.swim import (
     SwimUpdate,
     size_of,
 )
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 GOSSIP_FANOUT: Final = 3
 

@@ -25,7 +25,7 @@ from cluster.core.hint_queue.store import HintBatch, HintLedger, HintLimits, Hin
 from cluster.core.messages.operations import FailureCode
 from cluster.core.progress import ResendTimer
 from cluster.core.ring.ring import RingView
-from cluster.core.values import VALUE_BYTES_MAX, NodeId, partition_of, partition_shift
+from cluster.core.types import VALUE_BYTES_MAX, NodeId, partition_of, partition_shift
 
 DELIVERY_S: Final = 2.0
 """How long the replicator keeps resending a batch."""

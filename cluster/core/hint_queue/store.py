@@ -16,7 +16,7 @@ from typing import Final
 import attrs
 
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.values import ITEM_BYTES, NodeId
+from cluster.core.types import ITEM_BYTES, NodeId
 
 HINT_BYTES: Final = 160
 """Memory overhead per hint, excluding its key and stamp: two objects and a dict entry."""

@@ -1,1 +1,1 @@
-"""Access control logic: identities, credentials, permissions, limits and fair scheduling."""
+"""Access control logic: identities, credentials and permissions."""

@@ -11,8 +11,8 @@ from typing import Final
 
 import attrs
 
-from cluster.core.identity.usage import ALL_PLACES, DEFAULT_QUOTA, Quota
-from cluster.core.values import CoreError
+from cluster.core.scheduling.usage import ALL_PLACES, DEFAULT_QUOTA, Quota
+from cluster.core.types import CoreError
 
 
 class Scope(enum.Enum):

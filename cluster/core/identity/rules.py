@@ -7,7 +7,7 @@ import attrs
 
 from cluster.core.identity.identity import Identity
 from cluster.core.identity.proofs import digest_of, hint_of, node_token
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 
 FILE_BYTES_MAX: Final = 8 * 1024 * 1024
 SECRETS_MAX: Final = 8

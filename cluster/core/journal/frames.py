@@ -24,7 +24,7 @@ from typing import Final, Protocol
 import attrs
 import xxhash
 
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 
 PREFIX: Final = b"hypercache "
 VERSION: Final = 1

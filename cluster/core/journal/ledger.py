@@ -17,8 +17,8 @@ from cluster.core.journal.flushes import (
     JournalQuestion,
     VoidJournal,
 )
-from cluster.core.journal.found import FoundJournal
 from cluster.core.journal.saved_state import SavedReplicas, SavedState
+from cluster.core.journal.startup_state import FoundJournal
 from cluster.core.journal.upkeep import is_due, next_partitions, saved_at_once
 from cluster.core.ring.cluster_ids import ClusterIds, SavedClusterIds, merged
 from cluster.core.ring.ring_spec import RingSpec
@@ -26,7 +26,7 @@ from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Portion, Unsaved, next_portions
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 BEHIND_S: Final = 30.0
 """A journal that is further behind than this keeps owners from purging.

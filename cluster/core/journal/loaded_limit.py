@@ -22,7 +22,7 @@ from cluster.core.storage.memory.limit import HARD_PERMILLE, slots_for
 from cluster.core.storage.memory.watermarks import RECENT_MAX
 from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
-from cluster.core.values import PERMILLE, hash_of, partition_shift
+from cluster.core.types import PERMILLE, hash_of, partition_shift
 
 KEPT_PERMILLE: Final = 900
 """Eviction leaves this part of the limit. It begins above `HARD_PERMILLE`, which a node with

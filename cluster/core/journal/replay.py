@@ -19,7 +19,7 @@ from cluster.core.owners.peer_journals import NO_POSITION, JournalPosition
 from cluster.core.reserved_keys import any_reserved
 from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Portion
-from cluster.core.values import (
+from cluster.core.types import (
     COUNTER_BITS,
     JOURNAL_BOOTS_MAX,
     BootId,

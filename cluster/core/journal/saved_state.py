@@ -12,7 +12,7 @@ import attrs
 
 from cluster.core.messages.replicas import ReplicaState
 from cluster.core.ring.cluster_ids import SavedClusterIds
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 NOT_SAVED: Final = -1
 """`SavedState.boots` before the first flush of a boot."""

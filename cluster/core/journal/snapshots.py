@@ -16,15 +16,15 @@ from functools import reduce
 from operator import or_
 from typing import Final
 
-from cluster.core.journal.found import FoundJournal
 from cluster.core.journal.replay import Replay
 from cluster.core.journal.saved_state import SavedReplicas
+from cluster.core.journal.startup_state import FoundJournal
 from cluster.core.owners.local_replicas import begin, carry_over
 from cluster.core.owners.peer_journals import JournalClaim, JournalVerdict
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.memory.watermarks import Watermarks
-from cluster.core.values import NodeId, has_bit
+from cluster.core.types import NodeId, has_bit
 
 _NEXT_BOOT: Final = 1 << 64
 """Above all recorded boots, as if the node started now."""

@@ -29,7 +29,7 @@ from typing import Final
 
 import attrs
 
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 MEMORY_S: Final = 600.0
 """How long a member's clock, or an agreement, stays valid without being renewed."""

@@ -6,7 +6,7 @@ import attrs
 
 from cluster.core.ring.cluster_ids import ClusterIds, are_strangers
 from cluster.core.ring.ring_spec import RingSpec
-from cluster.core.values import BootId
+from cluster.core.types import BootId
 
 
 @attrs.frozen

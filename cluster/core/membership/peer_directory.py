@@ -28,7 +28,7 @@ import attrs
 from cluster.core.ring.cluster_ids import ClusterIds, Introduction
 from cluster.core.ring.ring_spec import MEMBERS_MAX, UNKNOWN_ADDRESS, RingMember
 from cluster.core.storage.clock import OFFSET_MAX_MS_DEFAULT
-from cluster.core.values import COUNTER_BITS, BootId, CoreError, NodeId
+from cluster.core.types import COUNTER_BITS, BootId, CoreError, NodeId
 
 ALIVE: Final = "alive"
 UNREACHABLE: Final = "unreachable"

@@ -19,7 +19,7 @@ from typing import Final
 from cluster.core.ring.plan import change_text
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.waiting import return_text
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 ONLY_REPLICA: Final = "it holds the only copy of keys, which would be lost"
 SAVED_REPLICA: Final = "it holds the only copy of keys, which are unavailable until it is back"

@@ -15,7 +15,7 @@ from collections import OrderedDict
 from typing import Final
 
 from cluster.core.ring.ring_spec import MEMBERS_MAX
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 NO_TICKET: Final = 0
 TICKET_BYTES: Final = 8

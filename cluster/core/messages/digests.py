@@ -16,7 +16,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 ROOT_LEVEL: Final = 0
 INNER_LEVEL: Final = 1

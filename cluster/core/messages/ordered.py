@@ -5,7 +5,7 @@ import attrs
 
 @attrs.define
 class OrderedPart:
-    """A message about a transaction, or a part of a large one; see `redis.core.ordered.parts`.
+    """A message about a transaction, or a part of a large one; see `redis.core.ordered.chunking`.
 
     Attributes:
         database: its number.

@@ -5,7 +5,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 ReplicaRow: TypeAlias = tuple[int, bool, list[tuple[str, int]]]
 """A `ReplicaState` in a message or a journal."""

@@ -14,7 +14,7 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 COUNTER_MAX: Final = (1 << 32) - 1
 """Most refutations in one boot: one a second for 136 years."""

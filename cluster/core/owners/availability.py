@@ -5,7 +5,7 @@ from collections.abc import Collection
 
 from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.ring.ring import RingView
-from cluster.core.values import Level, NodeId
+from cluster.core.types import Level, NodeId
 
 
 def partitions_without_quorum(

@@ -27,7 +27,8 @@ from collections.abc import Collection, Sequence
 
 import attrs
 
-from cluster.core.values import Level, NodeId, quorum
+from cluster.core.types import Level, NodeId
+from cluster.core.values import quorum
 
 
 @attrs.frozen(eq=False)

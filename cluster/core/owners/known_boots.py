@@ -5,7 +5,7 @@ from typing import Any, Final, TypeAlias
 
 from cluster.core.owners.peer_journals import TABLES, JournalPosition, JournalRows, PeerJournals
 from cluster.core.ring.ring_spec import MEMBERS_MAX
-from cluster.core.values import NO_BOOT, BootId, NodeId, is_fence
+from cluster.core.types import NO_BOOT, BootId, NodeId, is_fence
 
 BootRows: TypeAlias = tuple[tuple[Any, ...], ...]
 
@@ -35,7 +35,7 @@ class KnownBoots:
 
     Attributes:
         changes: how often anything was learned of boots.
-        fences: the highest fence of each node that has one; see `core.values.fence_above`.
+        fences: the highest fence of each node that has one; see `core.types.fence_above`.
         journals: the positions of their journals.
     """
 

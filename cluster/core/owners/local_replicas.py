@@ -21,7 +21,7 @@ from collections.abc import Iterable
 import attrs
 
 from cluster.core.ring.ring import RingView
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 
 @attrs.frozen

@@ -23,7 +23,8 @@ from math import inf
 from typing import Final
 
 from cluster.core.ring.ring import RingView
-from cluster.core.values import NodeId, quorum
+from cluster.core.types import NodeId
+from cluster.core.values import quorum
 
 LARGER_FACTOR: Final = 2
 """A far larger node has more than this many times the size. So limits can be halved or doubled node

@@ -32,7 +32,7 @@ from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 import attrs
 
 from cluster.core.ring.ring_spec import MEMBERS_MAX
-from cluster.core.values import JOURNAL_BOOTS_MAX, NO_BOOT, BootId, NodeId
+from cluster.core.types import JOURNAL_BOOTS_MAX, NO_BOOT, BootId, NodeId
 
 _Position = TypeVar("_Position", bound=tuple[int, int])
 

@@ -23,7 +23,7 @@ from typing import Final
 
 import attrs
 
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 SHARE: Final = 1 / 8
 """Weight of a new round trip in the smoothed one."""

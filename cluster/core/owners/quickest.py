@@ -11,7 +11,7 @@ from typing import Final
 
 import attrs
 
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 RACE_S: Final = 0.1
 """How long the result of a race is used."""

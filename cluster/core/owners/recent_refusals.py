@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from math import inf
 from typing import Final
 
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 HEALTHY_AFTER_S: Final = 1.0
 """How long after its last refusal an owner is expected to take writes again."""

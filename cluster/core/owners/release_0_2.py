@@ -18,7 +18,7 @@ from typing import Final
 from cluster.core.messages.operations import NonVoting, Origin, ReplicaWrite, ReplicaWriteReply
 from cluster.core.storage.clock import hlc_of, is_ballot, is_final, stamp
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import COUNTER_BITS, BootId, NodeId, Stamp, partition_of, partition_shift
+from cluster.core.types import COUNTER_BITS, BootId, NodeId, Stamp, partition_of, partition_shift
 
 LEFT_OUT_MS: Final = 400
 """How long a left-out owner is reported: the restamped record has usually arrived by then."""

@@ -28,7 +28,8 @@ from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.owners.voting_replicas import bits_of
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import VOID_PREFIX
-from cluster.core.values import BootId, Level, NodeId, hash_of, is_fence, quorum
+from cluster.core.types import BootId, Level, NodeId, hash_of, is_fence
+from cluster.core.values import quorum
 
 _ONLY_GROUP_ONE_KEY: Final[Mapping[int, Sequence[int]]] = {0: (0,)}
 

@@ -9,7 +9,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 from cluster.core.messages.operations import NonVoting
 from cluster.core.owners.joint_quorum import JointQuorum
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 T = TypeVar("T")
 

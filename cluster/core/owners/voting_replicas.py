@@ -78,7 +78,8 @@ from cluster.core.messages.replicas import DiskReport, ReplicaState
 from cluster.core.owners.local_replicas import Replicas, begin, bitmap, carry_over
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import FIRST_EPOCH
-from cluster.core.values import BootId, NodeId, hash_of, partition_shift, quorum
+from cluster.core.types import BootId, NodeId, hash_of, partition_shift
+from cluster.core.values import quorum
 
 _BITS_OF_BYTE: Final = [tuple(bit for bit in range(8) if byte >> bit & 1) for byte in range(256)]
 

@@ -52,7 +52,7 @@ from cluster.core.rebalancer.remote_source import (
 )
 from cluster.core.rebalancer.wanted import REPORT_AGAIN_S, Pulled, WantedPartitions
 from cluster.core.ring.ring import RingView
-from cluster.core.values import VALUE_BYTES_MAX, BootId, NodeId, is_fence
+from cluster.core.types import VALUE_BYTES_MAX, BootId, NodeId, is_fence
 
 SOURCES_MAX: Final = 4
 """Maximum number of sources to ask concurrently. Together with the page size, this limits the data

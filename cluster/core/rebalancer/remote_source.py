@@ -17,7 +17,7 @@ from cluster.core.backoff import ExponentialBackoff
 from cluster.core.messages.transfer import TransferRead, TransferReply
 from cluster.core.progress import ResendTimer
 from cluster.core.rebalancer.source_queue import SourceQueue
-from cluster.core.values import VALUE_BYTES_MAX, BootId, NodeId
+from cluster.core.types import VALUE_BYTES_MAX, BootId, NodeId
 
 ASKED_MAX: Final = 256
 """Maximum number of partitions per request. One page can complete them all if the digests match."""

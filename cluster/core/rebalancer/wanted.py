@@ -13,7 +13,7 @@ import attrs
 
 from cluster.core.owners.voting_replicas import PulledFrom, is_enough
 from cluster.core.ring.ring import RingView
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 REPORT_AGAIN_S: Final = 1.0
 """Delay before a deferred partition is reported again."""

@@ -36,7 +36,7 @@ from cluster.core.ring.ring import RingView
 from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, LEAVES, Held, packed, root_sum
 from cluster.core.storage.record import version
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import ITEM_BYTES, BootId, NodeId, bytes_for_bits, has_bit
+from cluster.core.types import ITEM_BYTES, BootId, NodeId, bytes_for_bits, has_bit
 
 REPLY_BYTES_MAX_DEFAULT: Final = 2 << 20
 

@@ -1,6 +1,6 @@
 """The dispatcher: joins the cores of one node, and passes each frame of a peer to them.
 
-The replicator and the explorer (`chaos.explore`) both use it, so that the explorer searches the
+The replicator and the explorer both use it, so that the explorer searches the
 checks that a real node makes, in their order. The caller passes the header of a frame to `hear`,
 and then each message to `serve`, `serve_recovery` or `Coordinator.on_reply`.
 """
@@ -25,7 +25,7 @@ from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.replicator.requests.direct import DirectOwner
 from cluster.core.replicator.requests.paxos_replica import PaxosReplica
 from cluster.core.replicator.requests.replica import TOMBSTONE_TTL_MS_DEFAULT, Replica
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 OTHER_RING_AGAIN_S: Final = 0.1
 """Seconds between two reports that a peer uses the same other ring."""

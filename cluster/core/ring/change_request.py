@@ -11,7 +11,7 @@ from typing import TypeAlias
 import attrs
 
 from cluster.core.ring.ring_spec import RingMember, RingSpec
-from cluster.core.values import NODE_ID_CHARS_MAX, CoreError, NodeId
+from cluster.core.types import NODE_ID_CHARS_MAX, CoreError, NodeId
 
 
 class ChangeRefusedError(CoreError):

@@ -16,7 +16,7 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
-from cluster.core.values import BootId
+from cluster.core.types import BootId
 
 CLUSTER_IDS_MAX: Final = 8
 """Cluster ids that a node keeps. With several, a cluster is still recognised after a node with an

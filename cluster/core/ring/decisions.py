@@ -13,7 +13,7 @@ from collections.abc import Iterable
 import attrs
 
 from cluster.core.ring.ring_spec import InvalidRingError, RingMember, RingSpec
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 
 def begin(

@@ -9,7 +9,7 @@ from typing import Any
 
 import attrs
 
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 
 @attrs.frozen

@@ -30,7 +30,8 @@ from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import InvalidRingError, RingMember, RingSpec
 from cluster.core.ring.waiting import too_small_text, waiting_advice, waiting_text
 from cluster.core.slices import Steps
-from cluster.core.values import NodeId, quorum
+from cluster.core.types import NodeId
+from cluster.core.values import quorum
 
 
 @attrs.frozen(kw_only=True)

@@ -21,7 +21,8 @@ import attrs
 from cluster.core.ring.placement.assign import Member, Table, place, placing
 from cluster.core.ring.ring_spec import RingMember, RingSpec
 from cluster.core.slices import Steps, run_all
-from cluster.core.values import NodeId, hash_of, partition_of, partition_shift, quorum
+from cluster.core.types import NodeId, hash_of, partition_of, partition_shift
+from cluster.core.values import quorum
 
 OwnerSets: TypeAlias = tuple[tuple[NodeId, ...], tuple[NodeId, ...]]
 """Current and target owners, each sorted by id; the same ones twice if they do not change."""

@@ -24,7 +24,7 @@ from cluster.core.ring.placement.limits import (
     WEIGHT_MIN,
     check_place,
 )
-from cluster.core.values import NODE_ID_CHARS_MAX, CoreError, NodeId, check_node_id
+from cluster.core.types import NODE_ID_CHARS_MAX, CoreError, NodeId, check_node_id
 
 FIRST_EPOCH: Final = 1
 EPOCH_MAX: Final = (1 << 63) - 1

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from cluster.core.ring.ring_spec import RingMember
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 RETURN_PAUSE_S: Final = 600.0
 """A member that becomes void again within this time of its return stays void for as long. Each ring

@@ -21,7 +21,7 @@ import attrs
 
 from cluster.core.ring.decisions import cancel, finish
 from cluster.core.ring.ring_spec import RingSpec
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 AWAY_S: Final = 10.0
 """How long a node may be unreachable before it is replaced as the driver, or causes a change to be

@@ -24,7 +24,8 @@ from collections.abc import Mapping
 from typing import Final
 
 from cluster.core.ring.ring import RingView
-from cluster.core.values import BootId, NodeId, quorum
+from cluster.core.types import BootId, NodeId
+from cluster.core.values import quorum
 
 
 class EarlierClusterProof:

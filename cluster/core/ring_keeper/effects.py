@@ -9,7 +9,7 @@ from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.ring_keeper.ring_consensus import Answer, Question
 from cluster.core.ring_keeper.ring_tracker import NO_EPOCH
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 
 @attrs.frozen

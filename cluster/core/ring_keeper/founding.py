@@ -11,7 +11,7 @@ from typing import Final
 import attrs
 
 from cluster.core.ring.ring_spec import RingSpec
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 NO_FOUNDERS: Final = 0
 """The founder count of a node that does not wait for other founders before it uses a ring."""

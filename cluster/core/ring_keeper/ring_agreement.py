@@ -40,7 +40,7 @@ from cluster.core.ring_keeper.ring_consensus import (
 )
 from cluster.core.ring_keeper.ring_propagation import RingPropagation
 from cluster.core.ring_keeper.ring_tracker import NO_EPOCH
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 DECIDE_S: Final = 10.0
 """Timeout for deciding a requested change."""

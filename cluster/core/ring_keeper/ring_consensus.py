@@ -36,7 +36,8 @@ import attrs
 
 from cluster.core.ring.messages import RingAccept, RingAccepted, RingPrepare, RingPromise
 from cluster.core.ring.ring_spec import InvalidRingError, RingSpec
-from cluster.core.values import BootId, NodeId, quorum
+from cluster.core.types import BootId, NodeId
+from cluster.core.values import quorum
 
 Ballot: TypeAlias = bytes
 """A counter followed by the proposer's boot id, each 8 bytes big-endian. Compared as bytes."""

@@ -1,7 +1,7 @@
 """The ring keeper's state machine: determines which ring a node uses, from startup onwards.
 
 It combines `founding`, `ring_tracker` and `ring_agreement`. The ring keeper and the explorer
-(`chaos.explore`) both drive it by passing in an event and then performing the effects that
+both drive it by passing in an event and then performing the effects that
 `take_effects` returns.
 
 A cluster's first ring is *bootstrapped* by its *founders*; all later rings are decided by
@@ -33,7 +33,7 @@ from cluster.core.ring_keeper.founding import FIRST_STARTUP_WAIT_S, StartPlan
 from cluster.core.ring_keeper.ring_agreement import PeerVote, RingAgreement, RingPeer
 from cluster.core.ring_keeper.ring_consensus import RingConsensus
 from cluster.core.ring_keeper.ring_tracker import RingOutput, RingTracker
-from cluster.core.values import BootId, CoreError, NodeId
+from cluster.core.types import BootId, CoreError, NodeId
 
 AT_ONCE_MAX: Final = 2_000
 """Size of the largest ring, in members times partitions, whose owners are computed in one step.

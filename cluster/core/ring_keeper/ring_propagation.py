@@ -12,7 +12,7 @@ from typing import Final
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.ring_keeper.ring_consensus import is_majority
 from cluster.core.ring_keeper.ring_tracker import NO_EPOCH
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 
 class RingPropagation:

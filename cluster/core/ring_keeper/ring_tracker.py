@@ -31,7 +31,7 @@ from cluster.core.ring.ring_spec import (
     RingSpec,
 )
 from cluster.core.ring_keeper.earlier_cluster import EarlierClusterProof
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 NO_EPOCH = 0
 """The epoch of a node that has no ring."""

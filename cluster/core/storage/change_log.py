@@ -8,7 +8,7 @@ import struct
 from collections.abc import Sequence
 from typing import Final
 
-from cluster.core.values import hash_of
+from cluster.core.types import hash_of
 
 KEYS_MAX: Final = 32_768
 BYTES_MAX: Final = 2 * 1024 * 1024

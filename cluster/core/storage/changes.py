@@ -17,11 +17,11 @@ from typing import Final, Generic, TypeVar
 
 import attrs
 
-from cluster.core.messages.following import HASH_BYTES
+from cluster.core.messages.invalidations import HASH_BYTES
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import FLAGS_AT, KEPT, value_stamp_of
-from cluster.core.values import BITS_PER_BYTE, bytes_for_bits, hash_of, partition_shift
+from cluster.core.types import BITS_PER_BYTE, bytes_for_bits, hash_of, partition_shift
 
 WAITING_MAX: Final = 2000
 """Most changes that wait to be sent. Beyond that, clients are told that they have missed some."""

@@ -22,7 +22,7 @@ from typing import Final, TypeGuard
 
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, is_ballot, wall_ms_of
-from cluster.core.values import COUNTER_BITS, Stamp
+from cluster.core.types import COUNTER_BITS, Stamp
 
 CLAIM_MS: Final = 3_600_000
 """Milliseconds until a claim expires. The result of a longer load is not stored."""

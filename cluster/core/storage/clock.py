@@ -26,7 +26,7 @@ from typing import Final
 
 import attrs
 
-from cluster.core.values import BITS_PER_BYTE, COUNTER_BITS, NO_BOOT, BootId, NodeId, Stamp
+from cluster.core.types import BITS_PER_BYTE, COUNTER_BITS, NO_BOOT, BootId, NodeId, Stamp
 
 OFFSET_MAX_MS_DEFAULT: Final = 500
 """How far, in milliseconds, a remote clock may be ahead of this node's wall clock."""

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from cluster.core.reserved_keys import of_first_database, without_reserved
 from cluster.core.storage.scanning import visible_keys
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import hash_of
+from cluster.core.types import hash_of
 
 COUNT_LOOKED_MAX: Final = 5_000
 """Records looked at after which a count ends with their partition: some ms of work."""

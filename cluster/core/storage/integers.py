@@ -12,7 +12,7 @@ import re
 from typing import Final
 
 from cluster.core.storage.record import BYTES, ENCODING_BYTES, MSGPACK, STR
-from cluster.core.values import BITS_PER_BYTE
+from cluster.core.types import BITS_PER_BYTE
 
 INTEGER_MIN: Final = -(1 << 63)
 INTEGER_MAX: Final = (1 << 63) - 1

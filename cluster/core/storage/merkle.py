@@ -40,7 +40,7 @@ from cluster.core.storage.record import (
     version,
 )
 from cluster.core.storage.sealing import aging_from_ms
-from cluster.core.values import hash_of
+from cluster.core.types import hash_of
 
 FAN_OUT: Final = 16
 """Inner nodes of a partition, and leaves of each of them."""

@@ -32,7 +32,7 @@ from cluster.core.storage.clock import (
     is_final,
     stamp,
 )
-from cluster.core.values import NO_BOOT, NO_STAMP, Stamp, has_bit, hash_of
+from cluster.core.types import NO_BOOT, NO_STAMP, Stamp, has_bit, hash_of
 
 KEPT_S: Final = 5.0
 """How long an overwritten record is remembered at least, unless there are too many."""

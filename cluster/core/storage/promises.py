@@ -22,7 +22,7 @@ from typing import Final
 from cluster.core.messages.operations import Origin
 from cluster.core.storage.clock import is_ballot, ordinary_above
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import Stamp, hash_of, partition_shift
+from cluster.core.types import Stamp, hash_of, partition_shift
 
 OPEN_MAX: Final = 32_768
 """Most open promises of one owner: about 200 bytes each, and the key."""

@@ -42,7 +42,7 @@ from cluster.core.storage.clock import (
     is_no_lock_stamp,
     wall_ms_of,
 )
-from cluster.core.values import (
+from cluster.core.types import (
     COUNTER_BITS,
     NO_STAMP,
     VALUE_BYTES_MAX,

@@ -12,7 +12,7 @@ from collections.abc import Collection
 from typing import Final
 
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.values import Stamp, hash_of
+from cluster.core.types import Stamp, hash_of
 
 ENTRY_BYTES: Final = 128 + STAMP_BYTES
 """Memory that a ballot takes beside the bytes of its key, as a record of the table does."""

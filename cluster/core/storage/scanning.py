@@ -16,7 +16,7 @@ from cluster.core.storage.record import (
     is_visible,
 )
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 
 SCAN_LIMIT_DEFAULT: Final = 1000
 SCAN_LIMIT_MAX: Final = 10_000

@@ -17,7 +17,7 @@ from typing import TypeGuard
 from cluster.core.storage import record as rec
 from cluster.core.storage.claims import is_open
 from cluster.core.storage.clock import is_ballot, wall_ms_of
-from cluster.core.values import SUCCESSOR_MAX_MS, Stamp
+from cluster.core.types import SUCCESSOR_MAX_MS, Stamp
 
 
 def seal(ballot: Stamp, expiry_ms: int) -> bytes:

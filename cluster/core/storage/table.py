@@ -23,7 +23,7 @@ depends on the rate of deletes, not on the size of a cache. Up to `uncounted_byt
 count as held.
 
 The table reads no clock and checks no record: records from outside were checked before
-(`values.check_key`, `record.check`). It does not know owners and quorums. It reports its changes to
+(`types.check_key`, `record.check`). It does not know owners and quorums. It reports its changes to
 its digests (`merkle`).
 """
 
@@ -60,7 +60,7 @@ from cluster.core.storage.record import (
 )
 from cluster.core.storage.retired_registers import RetiredRegisters
 from cluster.core.storage.unsaved import Unsaved
-from cluster.core.values import (
+from cluster.core.types import (
     BITS_PER_BYTE,
     VIRTUAL_NODES_DEFAULT,
     Stamp,

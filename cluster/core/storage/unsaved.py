@@ -18,7 +18,7 @@ from typing import Final, Protocol
 
 import attrs
 
-from cluster.core.values import Stamp, partition_of, partition_shift
+from cluster.core.types import Stamp, partition_of, partition_shift
 
 NOTED_KEYS_MAX: Final = 1 << 17
 """Most keys that are noted one by one; growing a larger dict would hold up the event loop."""

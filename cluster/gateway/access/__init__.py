@@ -1,1 +1,1 @@
-"""Access control for all ports of a node: authentication, permissions and resource limits."""
+"""Access control for all ports of a node: authentication, permissions and client limits."""

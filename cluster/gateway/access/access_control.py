@@ -30,14 +30,13 @@ from cluster.core.identity.identity_resolver import (
     Shown,
 )
 from cluster.core.identity.proofs import SESSION_SECRET_BYTES, Transcript, seal_of, session_covered
-from cluster.core.identity.usage import Usages
+from cluster.core.scheduling.usage import Usages
 from cluster.core.telemetry.busiest_clients import BusiestClients
 from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.core.telemetry.metrics import Registry
 from cluster.core.telemetry.plugin_failures import PluginFailures, PluginKind
 from cluster.core.telemetry.spans import TRACE_ID_BYTES
 from cluster.errors import ConfigError, Forbidden, Overloaded, Unauthorized, Unavailable
-from cluster.gateway.access.buffer_limit import KeptBytes
 from cluster.gateway.access.identity_file import Identities
 from cluster.gateway.access.permissions import TOPICS, Keys, Permission
 from cluster.gateway.access.token_verifier import (
@@ -47,8 +46,9 @@ from cluster.gateway.access.token_verifier import (
     VerifierFailed,
     whose_token,
 )
-from cluster.gateway.access.turns import ClientTurns
 from cluster.gateway.arguments import Arguments
+from cluster.gateway.scheduling.buffer_limit import KeptBytes
+from cluster.gateway.scheduling.turns import ClientTurns
 from cluster.net.handshake import Ask, Seal
 from cluster.services.node_clock import NodeClock
 from cluster.wire.credentials import NodeCredential, check_token, transcript_of

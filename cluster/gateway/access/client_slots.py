@@ -1,12 +1,12 @@
 """Limits the connected clients of a node, and tracks their requests in flight.
 
-See `core.identity.usage`.
+See `core.scheduling.usage`.
 """
 
 from typing import Final
 
-from cluster.core.identity.fair_line import FairAccount
-from cluster.core.identity.usage import InFlight, Usages
+from cluster.core.scheduling.fair_queue import FairAccount
+from cluster.core.scheduling.usage import InFlight, Usages
 from cluster.gateway.access.access_control import Principal
 
 

@@ -7,9 +7,9 @@ from typing import Final
 from loguru import logger
 
 from cluster.config import Config
-from cluster.core.identity.common_words import is_common
 from cluster.core.identity.identity_resolver import IdentityResolver
 from cluster.core.identity.rules import FILE_BYTES_MAX, Rules, RulesError
+from cluster.core.identity.weak_tokens import is_common
 from cluster.errors import ConfigError
 from cluster.gateway.access.exposed_files import exposure
 from cluster.gateway.access.identity_rules import parse_rules

@@ -17,8 +17,8 @@ from attrs.validators import and_, ge, max_len, min_len, optional
 from cluster.core.identity.identity import Identity, Scope
 from cluster.core.identity.proofs import hint_of, key_of
 from cluster.core.identity.rules import Rules, RulesError, TokenRule, VerifierRule, parse_secrets
-from cluster.core.identity.usage import Quota
-from cluster.core.values import KEY_BYTES_MAX
+from cluster.core.scheduling.usage import Quota
+from cluster.core.types import KEY_BYTES_MAX
 from cluster.parsing.converter import FieldError, exact, strict_converter, structure
 from cluster.parsing.plugin_classes import CLASS_NAME
 from cluster.parsing.toml import TomlError, parse_toml

@@ -12,7 +12,7 @@ import attrs
 
 from cluster.core.identity.identity import ALL_SCOPES, Scope
 from cluster.core.messages import operations as op
-from cluster.core.messages.following import Follow
+from cluster.core.messages.invalidations import Follow
 
 READ, WRITE, ADMIN = Scope.READ, Scope.WRITE, Scope.ADMIN
 

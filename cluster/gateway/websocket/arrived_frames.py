@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from cluster.gateway.access.buffer_limit import Held, KeptBytes
+from cluster.gateway.scheduling.buffer_limit import Held, KeptBytes
 from cluster.net.interface import Connection
 
 USUAL_BYTES: Final = 64 * 1024

@@ -16,7 +16,6 @@ import attrs
 import trio
 
 from actors import Behaviour, Context, Request
-from cluster.core.identity.usage import InFlight
 from cluster.core.messages.operations import (
     AtomicReply,
     ClientReply,
@@ -32,6 +31,7 @@ from cluster.core.messages.operations import (
     WriteReply,
 )
 from cluster.core.replicator.requests.reply_cache import without_values
+from cluster.core.scheduling.usage import InFlight
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.environment import Environment
 from cluster.errors import (
@@ -47,7 +47,7 @@ from cluster.errors import (
     Unauthorized,
     Unavailable,
 )
-from cluster.gateway.access.buffer_limit import Held, KeptBytes
+from cluster.gateway.scheduling.buffer_limit import Held, KeptBytes
 from cluster.net.close_codes import CLOSE_REFUSED
 from cluster.net.interface import Connection, Keep
 from cluster.services.messages.front_door import (

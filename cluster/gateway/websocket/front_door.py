@@ -32,19 +32,19 @@ from actors import (
     Restart,
 )
 from cluster.client.drivers.access import ClientAccess
-from cluster.core.identity.usage import InFlight
 from cluster.core.membership.tickets import LastTickets
 from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.owners.peer_journals import JournalClaim, JournalVerdict
 from cluster.core.ring.cluster_ids import merged
 from cluster.core.ring.ring_spec import MEMBERS_MAX
+from cluster.core.scheduling.usage import InFlight
 from cluster.core.telemetry.metrics import Counter
 from cluster.environment import Environment
 from cluster.errors import ClusterError, ConnectionLost
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.client_slots import ClientSlots
-from cluster.gateway.access.turns import CLIENTS_FULL
 from cluster.gateway.request_gate import RequestGate
+from cluster.gateway.scheduling.turns import CLIENTS_FULL
 from cluster.gateway.websocket.call_reports import CallReports, ClientAddresses
 from cluster.gateway.websocket.client_writer import (
     REPLIES_BYTES,
@@ -65,7 +65,6 @@ from cluster.net.handshake import HANDSHAKE_TIMEOUT_S, Ask, Seal, accept_handsha
 from cluster.net.interface import AcceptedConnection, Connection, Keep
 from cluster.net.websocket.pending_handshakes import PendingHandshakes
 from cluster.services.decisions import DecisionSums, SumsDue
-from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.inboxes import ToFrontDoor
 from cluster.services.messages.front_door import (
     BootProven,
@@ -87,6 +86,7 @@ from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
 from cluster.services.peers.liveness import ProgressReporter
+from cluster.services.subscriptions import FollowedPeers, FollowedRing
 from cluster.wire.codec import Codec
 from cluster.wire.formats.limits import FrameLimits
 from cluster.wire.handshake import (

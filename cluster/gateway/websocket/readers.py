@@ -15,17 +15,7 @@ import attrs
 import trio
 
 from actors import Context, Ref
-from cluster.core.identity.fair_line import (
-    BYTES_PER_WORK,
-    DECODING_WORK,
-    READ_WORK,
-    REFUSAL_WORK,
-    REQUEST_WORK,
-    TURN_WORK,
-    LinePlace,
-)
 from cluster.core.identity.identity import ALL_SCOPES
-from cluster.core.identity.usage import InFlight
 from cluster.core.membership.tickets import NO_TICKET, LastTickets
 from cluster.core.messages.channels import Published, PublishedReply
 from cluster.core.messages.digests import (
@@ -33,7 +23,7 @@ from cluster.core.messages.digests import (
     DigestReply,
     RecordsReply,
 )
-from cluster.core.messages.following import Follow
+from cluster.core.messages.invalidations import Follow
 from cluster.core.messages.operations import (
     UNANSWERED,
     AboutRequests,
@@ -64,6 +54,16 @@ from cluster.core.messages.transfer import TransferReply
 from cluster.core.replicator.replication.admission import RETRY_AFTER_MS
 from cluster.core.ring.cluster_ids import ClusterIds
 from cluster.core.ring.messages import RingAccept, RingAccepted, RingPrepare, RingPromise
+from cluster.core.scheduling.fair_queue import (
+    BYTES_PER_WORK,
+    DECODING_WORK,
+    READ_WORK,
+    REFUSAL_WORK,
+    REQUEST_WORK,
+    TURN_WORK,
+    LinePlace,
+)
+from cluster.core.scheduling.usage import InFlight
 from cluster.core.telemetry.metrics import Counter
 from cluster.errors import ConnectionLost, Forbidden, ProtocolError, Unauthorized
 from cluster.gateway.access.access_control import AccessControl, Principal
@@ -77,7 +77,6 @@ from cluster.gateway.websocket.cut_off_clients import CutOffClients
 from cluster.gateway.websocket.request_samples import RequestSamples
 from cluster.net.interface import Connection
 from cluster.services.decisions import SumsDue
-from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.hops import carry_to_client, read_from_client, read_from_peer
 from cluster.services.inboxes import ToReplicator
 from cluster.services.key_events import trace_arrival
@@ -91,6 +90,7 @@ from cluster.services.messages.replicator import ClientBatch, Followed, PeerBatc
 from cluster.services.messages.ring_keeper import RingAsked, RingHeard, VoteHeard
 from cluster.services.node_context import NodeContext
 from cluster.services.peers.traffic import Traffic
+from cluster.services.subscriptions import FollowedPeers, FollowedRing
 from cluster.wire.client_messages import Frame, FrameHeader, RingRequest, RingState
 from cluster.wire.codec import Codec
 from cluster.wire.control import ControlRequest
@@ -205,7 +205,7 @@ class _Turn:
 
 
 class ClientReader:
-    """Reads the connection of one client, and begins its requests in turns (`access.turns`)."""
+    """Reads the connection of one client, and begins its requests in turns (`scheduling.turns`)."""
 
     def __init__(
         self,

@@ -13,7 +13,7 @@ import trio
 from cluster.core.ring.change_request import NodeReport
 from cluster.core.ring.placement.limits import PLACEMENT_VERSION
 from cluster.core.ring.ring_spec import RingMember
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 from cluster.errors import ClusterError, Timeout
 from cluster.management.control.forwarding import ask_member
 from cluster.management.diagnosis.answers import memory_of

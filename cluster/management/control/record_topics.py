@@ -14,7 +14,7 @@ from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
 from cluster.core.storage import record as records
 from cluster.core.storage.counting import KeySelection
 from cluster.core.storage.memory.watermarks import is_watermark
-from cluster.core.values import Stamp, partition_of, partition_shift
+from cluster.core.types import Stamp, partition_of, partition_shift
 from cluster.errors import InvalidValue
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import (

@@ -51,12 +51,12 @@ from cluster.errors import (
     WrongValue,
 )
 from cluster.gateway.access.access_control import Principal
-from cluster.gateway.access.buffer_limit import KeptBytes
 from cluster.gateway.access.host_check import is_embedded, is_opened
 from cluster.gateway.access.permissions import permission_of_page
-from cluster.gateway.access.turns import ClientTurns
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import EVENT_NUMBER_MAX, error_body, stamp_text
+from cluster.gateway.scheduling.buffer_limit import KeptBytes
+from cluster.gateway.scheduling.turns import ClientTurns
 from cluster.management.control.api import DELAYED_SHARE, ControlAccess
 from cluster.management.diagnosis.answers import has_partial_answer
 from cluster.management.http.batch_endpoints import (

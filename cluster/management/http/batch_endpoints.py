@@ -23,7 +23,7 @@ from cluster.client.control.owner_poll import OwnerPoll
 from cluster.client.values import Packed
 from cluster.core.identity.identity import Scope
 from cluster.core.key_limits import LISTED_KEYS_MAX
-from cluster.core.values import CoreError, check_key
+from cluster.core.types import CoreError, check_key
 from cluster.errors import (
     BatchError,
     ClusterError,

@@ -15,7 +15,7 @@ import trio
 from starlette.responses import Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from cluster.core.identity.shared_capacity import SharedCapacity
+from cluster.core.scheduling.shared_capacity import SharedCapacity
 from cluster.core.telemetry.events import Event, EventLog
 from cluster.gateway.bodies import event_body
 
@@ -44,7 +44,7 @@ class EventStreams:
 
         Args:
             after: the number.
-            tenant: whose stream it is; see `core.identity.shared_capacity`.
+            tenant: whose stream it is; see `core.scheduling.shared_capacity`.
             full: the response if there is no room for one more stream.
             may_go_on: returns False once the client has lost its permission, which ends the stream.
         """

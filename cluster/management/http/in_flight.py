@@ -2,7 +2,7 @@
 
 If an identity has as many requests in flight as it may, further ones wait here, before they take
 one of the places that all identities share. Then each request takes a turn
-(`gateway.access.turns`).
+(`gateway.scheduling.turns`).
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -13,18 +13,18 @@ import trio
 from starlette.requests import Request
 from starlette.types import ASGIApp
 
-from cluster.core.identity.fair_line import BYTES_PER_WORK, TURN_WORK, LinePlace
-from cluster.core.identity.usage import InFlight, Usage, Usages
+from cluster.core.scheduling.fair_queue import BYTES_PER_WORK, TURN_WORK, LinePlace
+from cluster.core.scheduling.usage import InFlight, Usage, Usages
 from cluster.core.telemetry.metrics import Registry
 from cluster.errors import Overloaded
 from cluster.gateway.access.access_control import Principal
-from cluster.gateway.access.turns import CLIENTS_FULL, ClientTurns
+from cluster.gateway.scheduling.turns import CLIENTS_FULL, ClientTurns
 from cluster.management.http.request import size_of, standing_clock
 
 PORT: Final = "http"
 """The name of this port in metrics of turns."""
 HTTP_WORK: Final = 200
-"""The work of one request, without that of its bytes; see `core.identity.fair_line`."""
+"""The work of one request, without that of its bytes; see `core.scheduling.fair_queue`."""
 
 Page: TypeAlias = Callable[[Request], Awaitable[ASGIApp]]
 

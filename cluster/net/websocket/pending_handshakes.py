@@ -1,7 +1,7 @@
 """The accepted connections that are still opening: addresses share the places for them.
 
 Otherwise, clients that connect and never finish a request could occupy all places until they time
-out, and all other clients would be kept out. See `core.identity.shared_capacity`.
+out, and all other clients would be kept out. See `core.scheduling.shared_capacity`.
 """
 
 import math
@@ -11,7 +11,7 @@ import attrs
 import trio
 
 from cluster.core.identity.attempts import place_of
-from cluster.core.identity.shared_capacity import SharedCapacity
+from cluster.core.scheduling.shared_capacity import SharedCapacity
 
 SLOW_S: Final = 0.5
 """A connection that has been opening for this long is closed if any other one needs its place."""

@@ -8,7 +8,7 @@ from cluster.core.commands import ExecuteCalls, KeyCommands
 from cluster.core.replicator.paxos import locks
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.values import Stamp
+from cluster.core.types import Stamp
 from cluster.redis.core.commands.calls import (
     OVERHEAD_BYTES_MAX,
     Call,

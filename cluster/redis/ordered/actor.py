@@ -22,11 +22,11 @@ from cluster.core.telemetry.spans import TRACE_ID_BYTES, EndedSpan
 from cluster.errors import ClusterError, Draining, InvalidValue, Overloaded, Timeout, Unavailable
 from cluster.redis.core.event_setting import OFF, EventSetting
 from cluster.redis.core.ordered.budget import BudgetAccess, LeaderBacklog
+from cluster.redis.core.ordered.chunking import batch_of
 from cluster.redis.core.ordered.confirmations import WARY_S, PopConfirmations
 from cluster.redis.core.ordered.databases import OrderedDatabases
 from cluster.redis.core.ordered.head import VALUE_BYTES_MIN, head_of
 from cluster.redis.core.ordered.packing import UnpackError
-from cluster.redis.core.ordered.parts import batch_of
 from cluster.redis.core.ordered.pieces import name_of
 from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 from cluster.redis.core.ordered.runtime.flows import (
@@ -76,7 +76,6 @@ from cluster.redis.ordered import metrics
 from cluster.redis.ordered.coroutine import as_coroutine
 from cluster.redis.ordered.waiting_events import WaitingEvents
 from cluster.services.asking import ask
-from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.key_events import CHANGE, EXECUTED, trace_changes
 from cluster.services.messages.failure_detector import DegradedAlone
 from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
@@ -89,6 +88,7 @@ from cluster.services.messages.replicator import (
 )
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
+from cluster.services.subscriptions import FollowedPeers, FollowedRing
 from cluster.services.timer import Timer
 from cluster.wire.client_messages import FrameHeader
 

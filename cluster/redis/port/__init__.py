@@ -3,6 +3,6 @@
 `actor` listens, and `parsing` splits the input into commands. `batches` executes commands that name
 their keys, and `keyspace` executes commands on all keys. `ordered` handles ordered databases,
 `transactions` handles MULTI and EXEC, and `connection` runs a client's commands in order.
-`lone_commands` is the fast path for plain commands that are not pipelined. The commands themselves
+`fast_path` serves plain commands that are not pipelined. The commands themselves
 are in `redis.core.commands`, and reach the cluster through `records`.
 """

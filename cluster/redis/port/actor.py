@@ -4,7 +4,7 @@ As for HTTP, the code that builds the node opens the listening sockets once, and
 actor. Each connection has a task that reads what has arrived, executes it and writes the answers.
 It executes further commands only once the answers are sent, so a client that does not read its
 answers delays only itself. The rest of a long pipeline is received meanwhile (`pipelines`).
-While it has nothing to do, it leaves the connection to the one task of `lone_commands`.
+While it has nothing to do, it leaves the connection to the one task of `fast_path`.
 
 At a stop, the port accepts and reads nothing more. Each connection executes and answers what was
 read, and is closed. So its client may send all unanswered commands again, at another node.
@@ -21,12 +21,12 @@ import trio
 from actors import Behaviour, Context, Reply
 from cluster.config.redis_ports import PortKind
 from cluster.core.identity.attempts import place_of
-from cluster.core.identity.shared_capacity import SharedCapacity
+from cluster.core.scheduling.shared_capacity import SharedCapacity
 from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.access.access_control import Principal
-from cluster.gateway.access.arrivals import Arrivals, FirstBytes
 from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.own_client import OwnDriver
+from cluster.gateway.scheduling.arrivals import Arrivals, FirstBytes
 from cluster.gateway.topics import AnswerTopic
 from cluster.net.tcp.stream import TcpStream
 from cluster.net.throttled_log import ThrottledLog
@@ -41,8 +41,8 @@ from cluster.redis.port.client import RespClient
 from cluster.redis.port.command_log import RUNNING
 from cluster.redis.port.connection.executor import RespConnection
 from cluster.redis.port.connection.subscriptions import LEFT
+from cluster.redis.port.fast_path import LONG_COMMANDS, LoneCommands
 from cluster.redis.port.handlers import Services
-from cluster.redis.port.lone_commands import LONG_COMMANDS, LoneCommands
 from cluster.redis.port.parsing import Parsed, RequestParser
 from cluster.redis.port.pipelines import (
     PORT,
@@ -533,7 +533,7 @@ class RedisActor(Behaviour[ToRedisPort]):
                 if left is None and not pipeline.held_bytes:
                     break
                 data = b""
-                # The connection was idle, so `lone_commands` has served it, and left these.
+                # The connection was idle, so `fast_path` has served it, and left these.
                 parsed = left or Parsed([])
             is_late = self._lone.has_stalled(self._services.reports.log.now())
             if is_late and parsed.commands and not pipeline.is_open():
@@ -560,7 +560,7 @@ class RedisActor(Behaviour[ToRedisPort]):
     async def _leave_to_lone(
         self, connection: RespConnection, pipeline: PipelineStream
     ) -> Parsed | None:
-        """Wait until `lone_commands` gives the connection back, and finish what it has begun.
+        """Wait until `fast_path` gives the connection back, and finish what it has begun.
 
         Returns the commands that are left; None if the client has closed, or the port stops.
         """

@@ -31,7 +31,7 @@ from cluster.core.telemetry.calls import (
 from cluster.core.telemetry.hot_keys import HotKeys
 from cluster.core.telemetry.slow_requests import KEPT_KEYS_MAX, SlowRequest, SlowRequests
 from cluster.core.telemetry.spans import EndedSpan, SpanKind
-from cluster.core.values import KEY_BYTES_MAX
+from cluster.core.types import KEY_BYTES_MAX
 from cluster.redis.core.commands.answers import OK as DONE
 from cluster.redis.core.commands.answers import Answer
 from cluster.redis.core.commands.cell import CommandError, integer

@@ -17,7 +17,7 @@ task. `_outcome_of` reports this, so that the pop is undone.
 
 Commands are validated here and executed by the leader (`redis.core.ordered`), which also encodes
 their answers. Messages are published here, after the commit. Each transaction is an `OrderedCall`.
-`lone_commands` starts and answers the common ones, and leaves unusual outcomes to the connection's
+`fast_path` starts and answers the common ones, and leaves unusual outcomes to the connection's
 task (`answer_executed`).
 """
 

@@ -14,7 +14,7 @@ from typing import Final
 import attrs
 
 from cluster.errors import ConfigError
-from cluster.gateway.access.buffer_limit import (
+from cluster.gateway.scheduling.buffer_limit import (
     BUDGET_BYTES_MAX,
     KEPT_BYTES_MAX,
     KEPT_VALUES_MAX,

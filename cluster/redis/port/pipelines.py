@@ -1,6 +1,6 @@
 """Long pipelines: they are executed in turns, and their rest is received meanwhile.
 
-`PipelineTurns` follows the rule of all ports, see `gateway.access.turns`.
+`PipelineTurns` follows the rule of all ports, see `gateway.scheduling.turns`.
 
 Many clients send a whole pipeline before they read any answer. If the node stopped to receive while
 it waits to send, both sides would wait for ever. So it keeps the commands that it cannot execute
@@ -18,15 +18,15 @@ from typing import Final
 
 import trio
 
-from cluster.core.identity.fair_line import (
+from cluster.core.scheduling.fair_queue import (
     BYTES_PER_WORK,
     READ_WORK,
     TURN_WORK,
     FairAccount,
     LinePlace,
 )
-from cluster.gateway.access.buffer_limit import Held, KeptBytes, Reservation
-from cluster.gateway.access.turns import ClientTurns
+from cluster.gateway.scheduling.buffer_limit import Held, KeptBytes, Reservation
+from cluster.gateway.scheduling.turns import ClientTurns
 from cluster.redis.core.ordered.transactions import Words
 from cluster.redis.port.parsing import Parsed
 from cluster.redis.port.port import RespStream

@@ -11,8 +11,8 @@ import trio
 
 from cluster.config.redis_ports import PortKind
 from cluster.core.telemetry.metrics import Counter
-from cluster.core.values import hash_of
-from cluster.gateway.access.arrivals import Arrivals
+from cluster.core.types import hash_of
+from cluster.gateway.scheduling.arrivals import Arrivals
 from cluster.net.tcp.accept_loop import Listeners
 from cluster.net.tcp.bind import bound_address, open_port
 from cluster.net.tcp.stream import TcpStream

@@ -29,12 +29,11 @@ from cluster.core.messages.digests import Compared, Question, shared_with_all
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.merkle import root_sum
 from cluster.core.telemetry.spans import Attribute
-from cluster.core.values import COUNTER_BITS, MS_PER_S
+from cluster.core.types import COUNTER_BITS, MS_PER_S
 from cluster.services.anti_entropy.forced_syncs import UNREACHABLE, ForcedSync, ForcedSyncs
 from cluster.services.anti_entropy.metrics import AntiEntropyMetrics
 from cluster.services.anti_entropy.repair_actions import RepairActions
 from cluster.services.decisions import DecisionSums, SumsDue
-from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.hops import NO_SUBJECT, REPAIR
 from cluster.services.inboxes import ToAntiEntropy
 from cluster.services.messages.anti_entropy import (
@@ -57,6 +56,7 @@ from cluster.services.messages.replicator import (
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
+from cluster.services.subscriptions import FollowedPeers, FollowedRing
 from cluster.services.timer import Timer
 
 CHECK_TIMEOUT_S: Final = 1.0

@@ -20,7 +20,7 @@ from cluster.core.anti_entropy.repair_session import RepairSession
 from cluster.core.messages.digests import Question
 from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.storage.memory.limit import NoRoomError
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 from cluster.services.hops import REPAIR, write_ids
 from cluster.services.key_events import trace_records
 from cluster.services.messages.replicator import (

@@ -15,10 +15,9 @@ from actors import Behaviour, Context, Ref, Reply
 from cluster.core.failure_detector.detector import Swim, SwimOutput
 from cluster.core.failure_detector.members import MemberChange, ObservedState, SwimSettings
 from cluster.core.messages.swim import Ack, Ping, SwimMessage
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 from cluster.services.decisions import Decision
 from cluster.services.failure_detector.metrics import DetectorMetrics
-from cluster.services.following import FollowedRing
 from cluster.services.inboxes import ToFailureDetector
 from cluster.services.messages.failure_detector import (
     DegradedAlone,
@@ -36,6 +35,7 @@ from cluster.services.messages.peers import PeerProgress, PeersReset, ReplyOverd
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
+from cluster.services.subscriptions import FollowedRing
 from cluster.services.timer import Timer
 
 BUGGIFIED_LOSS_RATE: Final = 0.1

@@ -18,7 +18,6 @@ from cluster.core.hint_queue.store import HintLedger, HintLimits
 from cluster.core.messages.operations import NOT_REFUSED, DirectMissed, FailureCode, Origin
 from cluster.core.telemetry.spans import Attribute
 from cluster.services.decisions import DecisionSums, SumsDue
-from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.hint_queue.metrics import HintMetrics
 from cluster.services.hops import write_ids
 from cluster.services.inboxes import ToHintQueue
@@ -30,6 +29,7 @@ from cluster.services.messages.replicator import Deliver, Delivered, Missed
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
+from cluster.services.subscriptions import FollowedPeers, FollowedRing
 from cluster.services.timer import Timer
 
 SLICE_KEYS: Final = 250

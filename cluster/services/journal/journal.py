@@ -43,7 +43,7 @@ from cluster.core.owners.peer_journals import JournalPosition
 from cluster.core.reserved_keys import any_reserved
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.unsaved import Portion
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from cluster.services.decisions import Decision, record_decision
 from cluster.services.inboxes import ToJournal
 from cluster.services.journal.contents import packed, packed_head

@@ -9,7 +9,6 @@ import attrs
 import trio
 
 from cluster.core.journal.flushes import ChangesSaved
-from cluster.core.journal.found import FoundJournal
 from cluster.core.journal.frames import (
     JournalFrame,
     NewerFormatError,
@@ -20,6 +19,7 @@ from cluster.core.journal.frames import (
 )
 from cluster.core.journal.loaded_limit import LoadedLimit
 from cluster.core.journal.replay import InvalidEntryError, Replay, SegmentHead
+from cluster.core.journal.startup_state import FoundJournal
 from cluster.core.journal.upkeep import Upkeep
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.table import RecordTable

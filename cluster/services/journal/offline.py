@@ -18,7 +18,7 @@ from cluster.core.ring.cluster_ids import ClusterIds, SavedClusterIds
 from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.record import ENCODING_MASK, flags_of
 from cluster.core.storage.unsaved import Portion
-from cluster.core.values import COUNTER_BITS, has_bit
+from cluster.core.types import COUNTER_BITS, has_bit
 from cluster.services.journal.contents import states_of
 from cluster.services.journal.files import OLD
 from cluster.services.journal.loading import replay_segment, segment_of

@@ -5,7 +5,7 @@ from typing import Final, TypeAlias
 import attrs
 
 from actors import Request
-from cluster.core.messages.following import Changed
+from cluster.core.messages.invalidations import Changed
 from cluster.core.messages.operations import ClientReply, ReplicaReply
 from cluster.core.ring.cluster_ids import ClusterIds
 from cluster.core.telemetry.hot_keys import HotKey

@@ -15,9 +15,8 @@ from cluster.core.backoff import ExponentialBackoff
 from cluster.core.membership.peer_directory import MemberEntry, MembershipOutput, PeerDirectory
 from cluster.core.ring.cluster_ids import ClusterIds, Introduction, merged
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS
-from cluster.core.values import NO_BOOT
+from cluster.core.types import NO_BOOT
 from cluster.services.decisions import record_decision
-from cluster.services.following import FollowedRing
 from cluster.services.inboxes import ToFailureDetector, ToPeers
 from cluster.services.messages.failure_detector import ForgetMember, LinkTo, MemberVerdict
 from cluster.services.messages.front_door import Bound, PeerConnection, RootsChanged
@@ -53,6 +52,7 @@ from cluster.services.messages.ring_keeper import MemberMet, RingChanged
 from cluster.services.node_context import NodeContext
 from cluster.services.peers.dial_failures import DialFailures
 from cluster.services.peers.link import Link, LinkOptions, weigh
+from cluster.services.subscriptions import FollowedRing
 from cluster.services.timer import Timer
 from cluster.wire.messages import MembersUpdate
 

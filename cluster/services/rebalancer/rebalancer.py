@@ -23,7 +23,6 @@ from cluster.core.rebalancer.pulls import SOURCES_MAX, Pulls
 from cluster.core.rebalancer.wanted import Pulled
 from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.services.decisions import Decision, DecisionSums, SumsDue, record_decision
-from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.inboxes import ToRebalancer
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import PeerDown, PeerProgress, PeersReset, PeerUp
@@ -40,6 +39,7 @@ from cluster.services.messages.rebalancer import (
 )
 from cluster.services.node_context import NodeContext
 from cluster.services.rebalancer.metrics import RebalancerMetrics
+from cluster.services.subscriptions import FollowedPeers, FollowedRing
 from cluster.services.timer import Timer
 
 BUGGIFIED_PAGE_BYTES: Final = 64

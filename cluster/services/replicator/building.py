@@ -4,8 +4,8 @@ import attrs
 
 from cluster.core.journal.ledger import FlushAnswers, JournalLedger
 from cluster.core.replicator.common.batch_time import BatchTime
-from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.dispatch import Dispatcher
+from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage.memory.limit import make_memory_limit
 from cluster.core.telemetry.metrics import Counter

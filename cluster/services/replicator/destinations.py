@@ -5,8 +5,8 @@ from typing import Final, TypeAlias
 from actors import Ref, TraceLog
 from cluster.core.messages.operations import ClientReply, ReplicaReply
 from cluster.core.replicator.requests.coordinator import Coordinator
-from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.messages.front_door import ToSession
+from cluster.services.subscriptions import FollowedPeers, FollowedRing
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.messages import ToPeer
 

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Final
 
 from actors import Context, Ref
-from cluster.core.messages.following import Changed
+from cluster.core.messages.invalidations import Changed
 from cluster.core.storage.changes import KeyChanges
 from cluster.core.storage.table import RecordTable
 from cluster.core.telemetry.metrics import Registry

@@ -32,7 +32,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.output import Effects, NodeReply, NodeRequest
-from cluster.core.replicator.common.own_replicas import OwnReplicas
+from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.reserved_keys import PREFIX, reserved_prefix
 from cluster.core.storage.promises import AWAITED
 from cluster.services.hops import flush_id

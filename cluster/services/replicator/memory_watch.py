@@ -13,7 +13,7 @@ from math import inf
 from typing import Final
 
 from cluster.core.replicator.common.batch_time import BatchTime
-from cluster.core.replicator.common.own_replicas import OwnReplicas
+from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.storage.memory.container import ContainerLimit, is_filling_up, is_near
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.sizing import MIB, MachineMemory, Spare

@@ -13,7 +13,7 @@ from cluster.core.messages.operations import NOT_REFUSED
 from cluster.core.replicator.common.output import Effects
 from cluster.core.replicator.common.request import PendingRequest
 from cluster.core.replicator.requests.push import Pusher
-from cluster.core.values import NodeId, partition_of, partition_shift
+from cluster.core.types import NodeId, partition_of, partition_shift
 from cluster.services.hops import begin_delivery, name_of, write_ids
 from cluster.services.messages.replicator import Deliver, Delivered, Missed, UncertainWrites
 from cluster.services.node_context import NodeContext

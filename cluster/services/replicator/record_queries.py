@@ -12,7 +12,7 @@ from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.replicator.requests.replica import Replica
 from cluster.core.storage.counting import KeyCounter
 from cluster.core.storage.scanning import largest, scan
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 from cluster.services.messages.replicator import (
     CountedKeys,
     CountKeys,

@@ -11,7 +11,7 @@ from typing import Final
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.reserved_keys import any_reserved
-from cluster.core.values import KEY_BYTES_MAX
+from cluster.core.types import KEY_BYTES_MAX
 from cluster.services.replicator.metrics import ReplicatorMetrics
 
 

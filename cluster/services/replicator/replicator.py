@@ -14,9 +14,9 @@ from typing import Final, TypeAlias, assert_never
 import attrs
 
 from actors import Behaviour, Context, Reply
-from cluster.core.identity.fair_line import FINISHING_S, IDLE_WAITS
 from cluster.core.journal.flushes import BeginTurn, ChangesSaved, ContinueTurn
 from cluster.core.replicator.requests.coordinator import Coordinator
+from cluster.core.scheduling.fair_queue import FINISHING_S, IDLE_WAITS
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.services.decisions import SumsDue
 from cluster.services.inboxes import ToReplicator
@@ -143,7 +143,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
     batch_s = FINISHING_S / IDLE_WAITS
     """The time limit for one batch of messages.
 
-    A busy node admits client requests in cycles (`core.identity.fair_line`), about `IDLE_WAITS`
+    A busy node admits client requests in cycles (`core.scheduling.fair_queue`), about `IDLE_WAITS`
     event loop passes apart. With this limit, the replicator either finishes a cycle in that many
     batches, or takes so long that the next cycle is made smaller. With shorter batches, a flood of
     client requests would pile up in the replicator's mailbox, ahead of peer messages."""

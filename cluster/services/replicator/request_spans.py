@@ -42,7 +42,7 @@ from cluster.core.telemetry.spans import (
     SpanKind,
     checked,
 )
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.services.spans import Spans
 
 OPEN_MAX: Final = 10_000

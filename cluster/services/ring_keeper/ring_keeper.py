@@ -32,10 +32,9 @@ from cluster.core.ring_keeper.effects import (
 from cluster.core.ring_keeper.founding import NO_FOUNDERS
 from cluster.core.ring_keeper.ring_agreement import PeerVote, RingPeer
 from cluster.core.ring_keeper.ring_machine import RingMachine
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 from cluster.services.background_work import run_in_slices
 from cluster.services.decisions import Decision
-from cluster.services.following import FollowedPeers, header_of
 from cluster.services.inboxes import ToRingKeeper
 from cluster.services.messages.front_door import Bound
 from cluster.services.messages.link import Outgoing
@@ -61,6 +60,7 @@ from cluster.services.messages.ring_keeper import (
 from cluster.services.node_context import NodeContext
 from cluster.services.ring_keeper.idle_warning import IdleWarning
 from cluster.services.ring_keeper.metrics import RingKeeperMetrics
+from cluster.services.subscriptions import FollowedPeers, header_of
 from cluster.services.timer import Timer
 from cluster.wire.client_messages import RingRequest, RingState
 

@@ -6,9 +6,9 @@
 import attrs
 import pytest
 
+from chaos._selftest.swarm import cached_calls
+from chaos._selftest.swarm.draw import draw
 from chaos.history.violation import CACHED_RESULTS
-from chaos.swarm import cached_calls
-from chaos.swarm.draw import draw
 from tests.chaos.cached import bugs
 from tests.chaos.kit.search import search_plans
 

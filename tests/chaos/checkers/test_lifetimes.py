@@ -12,8 +12,8 @@ import random
 import attrs
 import pytest
 
+from chaos.checkers.guarantees import check_history
 from chaos.checkers.key_history import KeyHistory
-from chaos.checkers.promises import check_history
 from chaos.checkers.reads_and_writes import regularity, resurrection
 from chaos.history.operations import History
 from chaos.history.violation import NO_RESURRECTION, REGULAR_READS

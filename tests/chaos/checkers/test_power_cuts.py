@@ -8,8 +8,8 @@ level is QUORUM.
 
 import pytest
 
+from chaos.checkers.guarantees import check_history
 from chaos.checkers.power_cuts import Doubt
-from chaos.checkers.promises import check_history
 from chaos.history.operations import History
 from chaos.history.violation import FENCING, NEAR_READS, NO_INVENTED_VALUE, SESSION_GUARANTEES
 from tests.chaos.checkers.kit.histories import Maker, kinds

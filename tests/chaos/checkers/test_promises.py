@@ -13,7 +13,7 @@ import random
 import attrs
 import pytest
 
-from chaos.checkers.promises import check_history
+from chaos.checkers.guarantees import check_history
 from chaos.history.operations import Action, History, OperationOutcome
 from chaos.history.violation import (
     DURABILITY,

@@ -4,18 +4,18 @@ import math
 
 import pytest
 
-from chaos.checkers.usefulness import (
+from chaos._selftest.availability import (
     lock_lines,
     long_absence,
     popular_keys,
     spare_memory,
     weaker_levels,
 )
-from chaos.checkers.usefulness.lock_lines import Wait
-from chaos.checkers.usefulness.memory_samples import MemorySample
-from chaos.checkers.usefulness.popular_keys import WantedKeys
-from chaos.checkers.usefulness.weaker_levels import LevelCall
+from chaos._selftest.availability.lock_lines import Wait
+from chaos._selftest.availability.popular_keys import WantedKeys
+from chaos._selftest.availability.weaker_levels import LevelCall
 from chaos.history import violation
+from chaos.history.memory_samples import MemorySample
 from chaos.history.result import FailedCall
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import coverage
 
-from chaos.explore.search import search
+from chaos._selftest.explore.search import search
 from tests.chaos.explore.mutation import say
 
 GROUPS = {
@@ -30,7 +30,7 @@ GROUPS = {
         core/replicator/requests/direct core/owners/voting_replicas core/storage/promises
         core/replicator/paxos/acceptor core/replicator/paxos/ancestry core/replicator/paxos/rounds
         core/replicator/paxos/proposer core/replicator/paxos/intake core/replicator/paxos/key_queues
-        core/replicator/paxos/sealing_places core/replicator/paxos/open_steps
+        core/replicator/paxos/seal_limit core/replicator/paxos/open_steps
         core/replicator/paxos/ballots core/replicator/paxos/outcomes client/machine/direct/path
         client/machine/direct/rounds client/machine/direct/choice client/machine/direct/owners
         client/machine/direct/unsent client/machine/direct/outcomes""",

@@ -22,8 +22,8 @@ import tomllib
 from pathlib import Path
 from types import CodeType
 
-from chaos.explore.replay import replay, shrink
-from chaos.explore.search import SCHEDULES_PER_SEED, THEMES, search
+from chaos._selftest.explore.replay import replay, shrink
+from chaos._selftest.explore.search import SCHEDULES_PER_SEED, THEMES, search
 
 MUTANTS = {
     name: mutant

@@ -5,15 +5,15 @@ import shlex
 
 import pytest
 
-from chaos.explore import command
-from chaos.explore.replay import make_world
-from chaos.explore.search import THEMES, search
+from chaos._selftest.explore import command
+from chaos._selftest.explore.replay import make_world
+from chaos._selftest.explore.search import THEMES, search
 from tests.chaos.explore.mutation import mutated
 
 
 def explore(*arguments):
     parser = argparse.ArgumentParser()
-    command.add_explore_parser(parser.add_subparsers())
+    command.add_parser(parser.add_subparsers())
     options = parser.parse_args(["explore", *arguments])
     return options.act(options)
 

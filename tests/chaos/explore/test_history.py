@@ -9,7 +9,7 @@ import random
 
 import pytest
 
-from chaos.explore.history import ATOMICS, READS, ClockError, KeyOperation, has_order
+from chaos._selftest.explore.history import ATOMICS, READS, ClockError, KeyOperation, has_order
 
 
 def done(kind, began, ended, value=0, result=None, outcome="ok"):

@@ -5,8 +5,8 @@
 
 import pytest
 
-from chaos.explore.replay import replay
-from chaos.explore.search import THEMES
+from chaos._selftest.explore.replay import replay
+from chaos._selftest.explore.search import THEMES
 from tests.chaos.explore.mutation import MUTANTS, mutated
 
 

@@ -6,8 +6,8 @@ stands for n1, n2 and n3. docs/internals/explorer.md explains the steps.
 
 import pytest
 
-from chaos.explore.replay import make_world
-from chaos.explore.schedule import ScheduleError
+from chaos._selftest.explore.replay import make_world
+from chaos._selftest.explore.schedule import ScheduleError
 
 PURGE = "age; compare 123; age; compare 123; purge 123"
 

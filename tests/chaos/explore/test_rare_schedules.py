@@ -6,8 +6,8 @@ steps.
 
 import pytest
 
-from chaos.explore.history import KeyOperation, has_order
-from chaos.explore.replay import replay
+from chaos._selftest.explore.history import KeyOperation, has_order
+from chaos._selftest.explore.replay import replay
 
 SCHEDULES = {
     "a write is resent soon after a refusal for the ring": (

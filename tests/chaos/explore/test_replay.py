@@ -6,8 +6,8 @@ A schedule has settings before its colon, and then steps, which docs/internals/e
 
 import pytest
 
-from chaos.explore.replay import make_world, replay, shrink
-from chaos.explore.schedule import Schedule
+from chaos._selftest.explore.replay import make_world, replay, shrink
+from chaos._selftest.explore.schedule import Schedule
 from tests.chaos.explore.mutation import MUTANTS, mutated
 
 NEW_VOTE = """nodes=4 skew=0,50: kill n3; start n3; pull n3 xy 2; wait 55; hold n2 n1; hold n2 n3

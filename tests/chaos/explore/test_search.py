@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from chaos.explore.search import search
+from chaos._selftest.explore.search import search
 
 pytestmark = pytest.mark.swarm
 
@@ -16,7 +16,7 @@ def test_a_fixed_search_finds_nothing():
 
 
 def test_a_seed_gives_the_same_schedules_in_every_process():
-    program = "from chaos.explore.search import search; print(*search(2, 150), sep='\\n')"
+    program = "from chaos._selftest.explore.search import search; print(*search(2, 150), sep='\\n')"
     first, second = (
         subprocess.check_output(
             [sys.executable, "-c", program], env=os.environ | {"PYTHONHASHSEED": each}

@@ -2,7 +2,7 @@
 
 import pytest
 
-from chaos.checkers.promises import check_history
+from chaos.checkers.guarantees import check_history
 from chaos.history import violation
 from chaos.history.evictions import Evictions
 from chaos.history.operations import Action, History, OperationOutcome

@@ -4,7 +4,7 @@ from itertools import islice
 
 import pytest
 
-from chaos.swarm.judge import judge, play_plan
+from chaos._selftest.swarm.judge import judge, play_plan
 
 RUNS_MAX = 100
 """Most runs for a bug that many seeds show."""

@@ -29,7 +29,7 @@ from cluster.core.storage import record
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.services.messages.replicator import Deliver
 from cluster.services.replicator.replicator import Replicator
 

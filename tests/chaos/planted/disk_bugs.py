@@ -11,7 +11,7 @@ from cluster.core.replicator.recovery.loaded_replicas import LoadedReplicas
 from cluster.core.ring.cluster_ids import NodePlace
 from cluster.core.ring_keeper.ring_agreement import RingAgreement
 from cluster.core.ring_keeper.ring_consensus import RingConsensus
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from cluster.services.journal.journal import Journal
 from cluster.services.journal.memory_files import MemoryFiles
 from cluster.services.replicator.held_replies import ReservedReplies

@@ -16,7 +16,7 @@ from cluster.core.owners.local_replicas import Replicas, carry_over
 from cluster.core.rebalancer.pulls import Pulls
 from cluster.core.rebalancer.wanted import Pulled, WantedPartitions
 from cluster.core.replicator.requests.replica import Replica
-from cluster.core.values import Level
+from cluster.core.types import Level
 
 
 @contextmanager

@@ -6,6 +6,7 @@ rare bug, it skips the test.
 
 import pytest
 
+from chaos._selftest.swarm.draw import draw
 from chaos.history.violation import (
     BOUNDED_QUEUES,
     DURABILITY,
@@ -14,7 +15,6 @@ from chaos.history.violation import (
     PLANNED_SHARES,
     REGULAR_READS,
 )
-from chaos.swarm.draw import draw
 from tests.chaos.kit.search import search_plans
 from tests.chaos.planted import disk_bugs
 

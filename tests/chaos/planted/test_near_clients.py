@@ -8,9 +8,9 @@ from contextlib import nullcontext
 
 import pytest
 
+from chaos._selftest.swarm.draw import draw
 from chaos.history.violation import NEAR_READS, REGULAR_READS, WATCHED_KEYS
 from chaos.scenarios import near_clients
-from chaos.swarm.draw import draw
 from tests.chaos.kit.playing import play
 from tests.chaos.kit.search import search_plans, search_runs
 from tests.chaos.planted import near_bugs

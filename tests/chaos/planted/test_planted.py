@@ -11,6 +11,10 @@ Each bug also has a script in `tests/chaos/scripted`, as have those that hardly 
 import attrs
 import pytest
 
+from chaos._selftest.swarm.draw import NEEDS_DISKS, draw
+from chaos._selftest.swarm.judge import judge, play_plan
+from chaos._selftest.swarm.kinds import DEFAULT_KINDS
+from chaos._selftest.swarm.loads.ordered import WITH_ORDERED
 from chaos.history.violation import (
     APPLIED_ONCE,
     CONVERGENCE,
@@ -24,10 +28,6 @@ from chaos.history.violation import (
     REGULAR_READS,
     SESSION_GUARANTEES,
 )
-from chaos.swarm.draw import NEEDS_DISKS, draw
-from chaos.swarm.judge import judge, play_plan
-from chaos.swarm.kinds import DEFAULT_KINDS
-from chaos.swarm.loads.ordered import WITH_ORDERED
 from tests.chaos.kit.search import RUNS_MAX
 from tests.chaos.planted import bugs
 from tests.chaos.planted.saturation import saturation_bugs

@@ -8,6 +8,7 @@ skips the test.
 import attrs
 import pytest
 
+from chaos._selftest.swarm.draw import draw
 from chaos.history.violation import (
     CHANNELS,
     FAILED_NEVER_HAPPENS,
@@ -15,7 +16,6 @@ from chaos.history.violation import (
     SESSION_GUARANTEES,
     WATCH,
 )
-from chaos.swarm.draw import draw
 from tests.chaos.kit.playing import play
 from tests.chaos.kit.search import search_plans, search_runs
 from tests.chaos.planted import redis_bugs

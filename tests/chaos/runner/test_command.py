@@ -12,13 +12,13 @@ from unittest.mock import patch
 import pytest
 
 from chaos.__main__ import EXIT_INTERRUPTED, EXIT_PIPE, main
+from chaos._selftest.swarm.kinds import DEFAULT_KINDS
+from chaos._selftest.swarm.show import command as swarm_command
 from chaos.history.result import Verdict
 from chaos.runner.catalogue import built_in
 from chaos.runner.command import folded
 from chaos.runner.scenario import Scenario, command_of
 from chaos.search import command
-from chaos.swarm.kinds import DEFAULT_KINDS
-from chaos.swarm.show import command as swarm_command
 from tests.chaos.kit.playing import DIFFERS, HOLDS
 
 EXIT_HELD, EXIT_VIOLATED, EXIT_USAGE, EXIT_FAILED = 0, 1, 2, 5

@@ -11,7 +11,7 @@ import pytest
 
 from chaos.history import violation
 from chaos.world.absent_owners import demand_commands_without
-from cluster.client.machine.silence import SilenceJudge
+from cluster.client.machine.probing import SilenceJudge
 from cluster.gateway.own_client import OwnDriver
 from tests.chaos.scripted.kit import REDIS, shows
 

@@ -9,8 +9,8 @@ from unittest.mock import patch
 import pytest
 import trio
 
+from chaos._selftest.swarm.loads.counts import ELEMENTS_MAX, CountLoad
 from chaos.history.violation import COUNTS
-from chaos.swarm.loads.counts import ELEMENTS_MAX, CountLoad
 from cluster.core.storage.counting import KeyCounter
 from cluster.redis.core.commands.hyperloglog import commands, sketch
 from cluster.redis.port.records import key_counts

@@ -10,6 +10,7 @@ from unittest.mock import patch
 
 import pytest
 
+from chaos._selftest.swarm.outage import LATE, NEVER, Outage, play_outage
 from chaos.history.violation import (
     BOUNDED_QUEUES,
     FENCING,
@@ -18,7 +19,6 @@ from chaos.history.violation import (
     REGULAR_READS,
     SESSION_GUARANTEES,
 )
-from chaos.swarm.outage import LATE, NEVER, Outage, play_outage
 from cluster.services.journal.memory_files import _File
 from tests.chaos.planted import disk_bugs as bugs
 from tests.chaos.planted.bugs import sessions_that_forget

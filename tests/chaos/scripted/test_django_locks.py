@@ -3,8 +3,8 @@
 import pytest
 import trio
 
+from chaos._selftest.swarm.loads.django_locks import DjangoLockLoad
 from chaos.history.violation import EXCLUSION, LIVENESS
-from chaos.swarm.loads.django_locks import DjangoLockLoad
 from tests.chaos.planted.expiry import django_lock_bugs as bugs
 from tests.chaos.scripted.kit import shows
 

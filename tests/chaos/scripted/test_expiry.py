@@ -8,9 +8,9 @@ import random
 
 import pytest
 
+from chaos._selftest.swarm.loads.locks import LockLoad
 from chaos.clients.redis.client import RedisClient
 from chaos.history.violation import EXCLUSION, FENCING, LINEARIZABLE, LIVENESS, RATE_LIMITS
-from chaos.swarm.loads.locks import LockLoad
 from tests.chaos.kit.playing import NO_IDLING
 from tests.chaos.planted.expiry import expiry_bugs as bugs
 from tests.chaos.scripted.kit import REDIS, attempt, client_at, shows, under_way

@@ -22,7 +22,7 @@ from chaos.clients.redis.client import (
 )
 from chaos.clients.redis.subscriber import Subscriber
 from chaos.history import violation
-from cluster.gateway.access.buffer_limit import KeptBytes
+from cluster.gateway.scheduling.buffer_limit import KeptBytes
 from tests.chaos.planted import redis_bugs as bugs
 from tests.chaos.scripted.kit import NO_REPAIR, REDIS, attempt, client_at, lose, shows, under_way
 

@@ -3,16 +3,16 @@
 import attrs
 import pytest
 
+from chaos._selftest.swarm import show
+from chaos._selftest.swarm.batch import SHRUNK_MAX, Batch, BatchOrder, BatchTally
+from chaos._selftest.swarm.judge import QUIET_OPERATIONS, RunResult
+from chaos._selftest.swarm.kinds import DEFAULT_KINDS
+from chaos._selftest.swarm.plan import PlanSelection
+from chaos._selftest.swarm.sometimes import RARE_PATHS, never_taken
+from chaos._selftest.swarm.work import Shrunk
 from chaos.history.result import Verdict
 from chaos.history.violation import DURABILITY, LIVENESS, NO_CRASH, Violation
-from chaos.swarm import show
-from chaos.swarm.batch import SHRUNK_MAX, Batch, BatchOrder, BatchTally
-from chaos.swarm.judge import QUIET_OPERATIONS, RunResult
-from chaos.swarm.kinds import DEFAULT_KINDS
-from chaos.swarm.plan import PlanSelection
-from chaos.swarm.pool import Lost
-from chaos.swarm.sometimes import RARE_PATHS, never_taken
-from chaos.swarm.work import Shrunk
+from chaos.runner.pool import Lost
 from cluster.core.rare_branches import Rare
 
 

@@ -6,12 +6,12 @@ from unittest.mock import patch
 import attrs
 import pytest
 
+from chaos._selftest.swarm.draw import draw
+from chaos._selftest.swarm.judge import judge, play_plan
+from chaos._selftest.swarm.kinds import DEFAULT_KINDS, chosen_kinds
+from chaos._selftest.swarm.plan import SMALL_NODES_MAX, Outcast, PlanStep
 from chaos.history.violation import LIVENESS, REGULAR_READS
 from chaos.simulated.cluster import SimulatedCluster
-from chaos.swarm.draw import draw
-from chaos.swarm.judge import judge, play_plan
-from chaos.swarm.kinds import DEFAULT_KINDS, chosen_kinds
-from chaos.swarm.plan import SMALL_NODES_MAX, Outcast, PlanStep
 from cluster.core.replicator.replication.shares import MixedRead, Shares
 from cluster.wire.dissect import message_names
 

@@ -6,21 +6,21 @@ from pathlib import Path
 import attrs
 import pytest
 
+from chaos._selftest.swarm.draw import SITES, draw
+from chaos._selftest.swarm.kinds import DEFAULT_KINDS, KINDS, chosen_kinds, text_of
+from chaos._selftest.swarm.loads.counts import COUNTING
+from chaos._selftest.swarm.loads.expiry import EXPIRY, LATE_RENEWALS
+from chaos._selftest.swarm.loads.fills import FILLS
+from chaos._selftest.swarm.loads.large import large_size
+from chaos._selftest.swarm.loads.ordered import ALONE, OWN_LIMITS, WITH_ORDERED
+from chaos._selftest.swarm.loads.saturation import FLOOD, SATURATION
+from chaos._selftest.swarm.loads.shared_cache import SHARED_CACHE
+from chaos._selftest.swarm.plan import ENDS_A_NODE, SAFETY_S, PlanSelection
+from chaos._selftest.swarm.trials.fresh_clients import FRESH_CLIENTS
+from chaos._selftest.swarm.trials.lock_line import LOCK_LINE
+from chaos._selftest.swarm.trials.long_absence import ABSENCE
+from chaos._selftest.swarm.trials.spare_memory import SPARE
 from chaos.clients.workload import KINDS as KINDS_OF_OPERATIONS
-from chaos.swarm.draw import SITES, draw
-from chaos.swarm.kinds import DEFAULT_KINDS, KINDS, chosen_kinds, text_of
-from chaos.swarm.loads.counts import COUNTING
-from chaos.swarm.loads.expiry import EXPIRY, LATE_RENEWALS
-from chaos.swarm.loads.fills import FILLS
-from chaos.swarm.loads.large import large_size
-from chaos.swarm.loads.ordered import ALONE, OWN_LIMITS, WITH_ORDERED
-from chaos.swarm.loads.saturation import FLOOD, SATURATION
-from chaos.swarm.loads.shared_cache import SHARED_CACHE
-from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, PlanSelection
-from chaos.swarm.trials.fresh_clients import FRESH_CLIENTS
-from chaos.swarm.trials.lock_line import LOCK_LINE
-from chaos.swarm.trials.long_absence import ABSENCE
-from chaos.swarm.trials.spare_memory import SPARE
 from chaos.world import World
 from chaos.world.faults import Faults
 

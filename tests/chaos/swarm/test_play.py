@@ -6,15 +6,23 @@ The "core" is all nodes but the outcast, which stays broken after the other faul
 import attrs
 import pytest
 
+from chaos._selftest.swarm.draw import draw
+from chaos._selftest.swarm.judge import judge, play_plan
+from chaos._selftest.swarm.kinds import chosen_kinds
+from chaos._selftest.swarm.plan import (
+    DEMAND_S,
+    GRACE_S,
+    SAFETY_S,
+    Load,
+    Outcast,
+    PlanSelection,
+    PlanStep,
+)
+from chaos._selftest.swarm.watcher import STEADY_KEY
+from chaos._selftest.swarm.work import Task, work
 from chaos.history.result import Verdict
 from chaos.history.violation import CONVERGENCE, LIVENESS, REGULAR_READS
 from chaos.simulated.world import SimulatedWorld
-from chaos.swarm.draw import draw
-from chaos.swarm.judge import judge, play_plan
-from chaos.swarm.kinds import chosen_kinds
-from chaos.swarm.plan import DEMAND_S, GRACE_S, SAFETY_S, Load, Outcast, PlanSelection, PlanStep
-from chaos.swarm.watcher import STEADY_KEY
-from chaos.swarm.work import Task, work
 from cluster.core.replicator.recovery.announcer import Announcer
 from cluster.errors import Unavailable
 from tests.chaos.planted import bugs, near_bugs
@@ -190,7 +198,7 @@ def test_a_watch_must_not_show_a_failed_read_as_an_absent_key():
 def test_a_member_in_its_backoff_has_to_return_when_it_is_needed(has_bug, monkeypatch):
     if has_bug:
         monkeypatch.setattr(Announcer, "set_needs_void", lambda *_, **__: None)
-    monkeypatch.setattr("chaos.swarm.play.SAFETY_S", 65.0)
+    monkeypatch.setattr("chaos._selftest.swarm.play.SAFETY_S", 65.0)
     steps = tuple(
         step(n, at_s, "crash", "n3", for_s=25, undo="restart") for n, at_s in ((1, 1), (2, 35))
     )

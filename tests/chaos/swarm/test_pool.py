@@ -8,8 +8,8 @@ from collections import deque
 
 import pytest
 
-from chaos.swarm import pool as pool_module
-from chaos.swarm.pool import Lost, Pool
+from chaos.runner import pool as pool_module
+from chaos.runner.pool import Lost, Pool
 
 HANG_S = 600
 

@@ -5,9 +5,10 @@ import itertools
 import attrs
 import pytest
 
-from chaos.swarm.draw import draw
-from chaos.swarm.plan import PlanSelection
-from chaos.swarm.shrink import Shrinker, minimize
+from chaos._selftest.swarm.draw import draw
+from chaos._selftest.swarm.plan import PlanSelection
+from chaos._selftest.swarm.shrink import Shrinker
+from chaos.runner.minimize import minimize
 
 PLAN = next(
     plan

@@ -2,9 +2,9 @@
 
 import pytest
 
+from chaos._selftest.swarm.draw import SITES
 from chaos.history.result import Verdict
 from chaos.runner.scenario import Scenario, run_simulated
-from chaos.swarm.draw import SITES
 from cluster.environment import BuggifySites
 
 pytestmark = pytest.mark.swarm

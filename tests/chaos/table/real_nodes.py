@@ -10,8 +10,8 @@ from itertools import count
 import redis
 import trio
 
-from chaos.table.cells import OPTIONS
-from chaos.table.play import PURGED_S
+from chaos._selftest.failure_matrix.cells import OPTIONS
+from chaos._selftest.failure_matrix.play import PURGED_S
 from cluster.client import connect
 from cluster.client.control.link import ask_node
 from cluster.errors import ClusterError

@@ -7,13 +7,13 @@ from unittest.mock import AsyncMock, patch
 import pytest
 
 from chaos.__main__ import main
+from chaos._selftest.failure_matrix.cells import CLUSTERS, cell_of, cells_named
+from chaos._selftest.failure_matrix.failures import ILLNESSES
+from chaos._selftest.failure_matrix.load import running_load
+from chaos._selftest.failure_matrix.play import mend_named_nodes, run_cell
+from chaos._selftest.failure_matrix.second_events import SECOND_EVENTS
 from chaos.history import violation
 from chaos.history.result import Verdict
-from chaos.table.cells import CLUSTERS, cell_of, cells_named
-from chaos.table.illnesses import ILLNESSES
-from chaos.table.load import running_load
-from chaos.table.play import mend_named_nodes, run_cell
-from chaos.table.second_events import SECOND_EVENTS
 from cluster.management.control.drain_topic import DrainTopic
 from tests.chaos.planted.usefulness import usefulness_bugs as bugs
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from chaos.checkers.usefulness.sick_node import Handicap, UnservedCall, check_calls
+from chaos._selftest.availability.sick_node import Handicap, UnservedCall, check_calls
 from chaos.history.violation import HEALTHY_MAJORITY, NO_WORSE_THAN_DEAD
 
 OWNERS = {"key": ["n1", "n2", "n3"]}

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from chaos.table.play import WHOLE_S
+from chaos._selftest.failure_matrix.play import WHOLE_S
 from cluster.client import connect
 from cluster.launch import launch_cluster
 from tests.chaos.table.real_nodes import SIZES, Users, ask, start

@@ -3,10 +3,10 @@
 import pytest
 
 from actors import RestartLimits
+from chaos._selftest.swarm.draw import OCCURRENCES_MAX
 from chaos.errors import NotPossible
 from chaos.history.violation import NO_CRASH
 from chaos.runner.scenario import Scenario, run_simulated
-from chaos.swarm.draw import OCCURRENCES_MAX
 from tests.chaos.kit.playing import play
 
 pytestmark = pytest.mark.slow

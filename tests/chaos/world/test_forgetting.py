@@ -5,7 +5,7 @@ which were acknowledged between these seconds may be lost.
 """
 
 from chaos.checkers.power_cuts import Doubt
-from chaos.world.forgetting import Forgetting
+from chaos.world.allowed_loss import Forgetting
 
 MAJORITY = 2
 

@@ -30,7 +30,7 @@ from cluster.core.identity.proofs import digest_of
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.replicator.replication import admission
 from cluster.core.storage.record import body_of, expiry_of, make
-from cluster.core.values import WALL_MS_MAX
+from cluster.core.types import WALL_MS_MAX
 from cluster.errors import Timeout
 from cluster.management.exports.export_file import START, frame_of
 from cluster.redis.core.commands.calls import answers_in, body_of_calls

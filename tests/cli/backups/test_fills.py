@@ -16,7 +16,7 @@ from cluster.core.replicator.replication import admission
 from cluster.core.replicator.requests.fills import _fill_id
 from cluster.core.storage.clock import is_ballot
 from cluster.core.storage.record import STR, is_lock
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import Timeout
 from tests.cli.backups.test_backup import bodies, run
 from tests.cli.backups.test_commits import copy_disk

@@ -17,7 +17,7 @@ from actors.testing import virtual
 from cluster.cli.backups import json_lines
 from cluster.cli.backups.importing import record_of
 from cluster.core.storage.record import body_of, expiry_of
-from cluster.core.values import WALL_MS_MAX
+from cluster.core.types import WALL_MS_MAX
 from tests.cli.backups.test_backup import NUMBERED, bodies, run
 from tests.cluster.kit.memory_cluster import memory_cluster
 

@@ -14,7 +14,7 @@ from cluster.core.journal.frames import START, framed
 from cluster.core.journal.replay import Moment, SegmentHead
 from cluster.core.storage.record import make, tombstone, value_of
 from cluster.core.storage.unsaved import Portion
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from cluster.management.exports.export_file import parts_of
 from cluster.redis.core.ordered.head import Head
 from cluster.redis.core.ordered.storing import page_prefix, register_key

@@ -14,7 +14,7 @@ import pytest
 from msgpack import Timestamp
 
 from cluster.cli.terminal.quoting import quoted_key
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import (
     BatchError,
     Forbidden,

@@ -11,7 +11,7 @@ from cluster.cli.shell import Shell, client_options
 from cluster.cli.terminal.output import Printer
 from cluster.client import Entry, Stamp
 from cluster.client.control.link import OtherNode
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import ConnectionLost, InvalidValue, Timeout, Unavailable, WrongValue
 
 STAMP = Stamp(bytes(range(16)))

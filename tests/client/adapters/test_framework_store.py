@@ -21,7 +21,7 @@ from cluster.client.methods import error_log
 from cluster.core.messages.operations import FailureCode, Read, Refused
 from cluster.core.storage import record as rec
 from cluster.core.telemetry.log_throttle import LogThrottle
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.types import COUNTER_BITS, Level
 from cluster.errors import BatchError, Effect, Unavailable, ValueTooLarge
 from tests.client.kit.fake_cluster import PATIENCE_S
 from tests.client.kit.threaded_nodes import nodes_beside

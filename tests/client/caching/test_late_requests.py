@@ -17,8 +17,8 @@ from actors.testing import virtual
 from cluster.client.caching import cached
 from cluster.client.machine.operation import AtomicOperation, DeleteOperation, WriteOperation
 from cluster.client.methods.loading.load_request import LEASE_TTL_S
+from cluster.client.methods.loading.loader_election import CLAIM_WAIT_S
 from cluster.client.methods.loading.misses import begin_miss
-from cluster.client.methods.loading.turns import CLAIM_WAIT_S
 from cluster.errors import ClusterError, Effect, Timeout
 from tests.chaos.kit.playing import play
 from tests.cluster.kit.memory_cluster import QUIET, memory_cluster

@@ -10,7 +10,7 @@ from cluster.client.control.key_listing import KeyListing, place_of
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.client.methods.listing import InTurn
 from cluster.core.reserved_keys import PREFIX
-from cluster.core.values import partition_of, partition_shift
+from cluster.core.types import partition_of, partition_shift
 from cluster.errors import Forbidden, InvalidValue, Unavailable
 
 PARTITIONS = 8

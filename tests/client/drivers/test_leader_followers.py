@@ -8,7 +8,7 @@ import pytest
 
 from cluster.client.drivers.leader_followers import CallingThread, LeaderFollowers, WakeQueue
 from cluster.client.machine.operation import ReadOperation
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import Timeout
 
 WAKE_AT = 5.0

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.client.machine.core import ClientCore
 from cluster.core.storage import record as rec
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.handshake import PROTOCOL_VERSION, Welcome
 from tests.client.kit.fakes import WALL_MS, stamp_at

@@ -10,7 +10,7 @@ import trio
 
 from actors.testing import run_virtual
 from cluster.client import connect
-from cluster.client.machine import silence
+from cluster.client.machine import probing
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
 from cluster.environment import RealEnvironment, SimulatedEnvironment
@@ -104,8 +104,8 @@ class Town:
 async def town_of(kind: str, count: int = NODES, certificates=None, **options):
     with ExitStack() as ports, pytest.MonkeyPatch.context() as patched:
         if kind != "memory":  # else a busy machine could end connections, or make nodes seem far
-            patched.setattr(silence, "CLOSE_AFTER_S", TEST_TIMEOUT_S)
-            patched.setattr(silence, "NEAR_S", TEST_TIMEOUT_S)
+            patched.setattr(probing, "CLOSE_AFTER_S", TEST_TIMEOUT_S)
+            patched.setattr(probing, "NEAR_S", TEST_TIMEOUT_S)
         async with trio.open_nursery() as nursery:
             yield await Town(kind, nursery, ports, certificates).build(count, **options)
             nursery.cancel_scope.cancel()

@@ -7,7 +7,7 @@ from typing import Any
 import attrs
 import trio
 
-from cluster.core.messages.following import Follow
+from cluster.core.messages.invalidations import Follow
 from cluster.core.messages.operations import (
     Atomic,
     CallReport,
@@ -32,7 +32,7 @@ from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import ConnectionLost, ProtocolError
 from cluster.net.handshake import accept_handshake
 from cluster.net.interface import Connection

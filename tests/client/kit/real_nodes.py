@@ -3,12 +3,12 @@
 from types import SimpleNamespace
 from unittest.mock import patch
 
-from chaos.explore import client
-from chaos.explore.node import Extension
-from chaos.explore.world import World
+from chaos._selftest.explore import client
+from chaos._selftest.explore.node import Extension
+from chaos._selftest.explore.world import World
 from cluster.client.machine.core import ClientCore
 from cluster.client.machine.operation import DeleteOperation, ReadOperation, WriteOperation
-from cluster.core.values import Level
+from cluster.core.types import Level
 
 
 class Caller(Extension):

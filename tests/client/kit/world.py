@@ -16,7 +16,7 @@ from cluster.client.machine.operation import (
 )
 from cluster.core.messages.operations import AtomicKind, Inquiry
 from cluster.core.ring.ring import RingView
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.wire.client_messages import FrameHeader
 from tests.client.kit.fakes import WALL_MS, FakeNode, address_of, ring_of
 

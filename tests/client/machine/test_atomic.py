@@ -20,7 +20,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.types import COUNTER_BITS, Level
 from cluster.errors import InternalError, Timeout, WrongValue
 from tests.client.kit.fakes import WALL_MS, address_of, ring_of, stamp_at
 from tests.client.kit.world import World, cluster, key_of

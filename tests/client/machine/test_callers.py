@@ -1,7 +1,7 @@
 """Callers that arrive, wait, leave, or learn that no node answers."""
 
 from cluster.core.messages.operations import ReadReply, Write
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import InternalError, Overloaded, Timeout
 from tests.client.kit.fakes import address_of
 from tests.client.kit.world import World, cluster

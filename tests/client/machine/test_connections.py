@@ -16,7 +16,7 @@ from cluster.client.machine.links import DIAL_BACKOFF_MAX_S
 from cluster.core.messages.operations import Read, ReadReply, Write
 from cluster.core.ring.decisions import begin, finish
 from cluster.core.ring.ring import RingView
-from cluster.core.values import COUNTER_BITS, VIRTUAL_NODES_MIN
+from cluster.core.types import COUNTER_BITS, VIRTUAL_NODES_MIN
 from cluster.errors import Timeout, Unavailable
 from cluster.wire.client_messages import FrameHeader, ProtocolFailure, RingState
 from tests.client.kit.fakes import WALL_MS, FakeNode, address_of, ring_of

@@ -19,7 +19,7 @@ from cluster.client.machine.coordinators import (
 )
 from cluster.client.machine.health import Rank, rank_nodes
 from cluster.core.messages.operations import Atomic, AtomicKind, Read, Write, WriteReply
-from cluster.core.values import SUCCESSOR_MAX_MS, Level
+from cluster.core.types import SUCCESSOR_MAX_MS, Level
 from tests.client.kit.fakes import address_of, ring_of
 from tests.client.kit.world import World, cluster, key_of
 from tests.client.machine.test_routing import router_of

@@ -6,9 +6,9 @@ import pytest
 
 from cluster.client.machine.health import MEMORY_MAX_S, NodeHealth
 from cluster.client.machine.heartbeat import HEARTBEAT_S
-from cluster.client.machine.silence import CONFIRM_AFTER_S
+from cluster.client.machine.probing import CONFIRM_AFTER_S
 from cluster.core.distance import SAMPLES, SIMILAR_RATIO, nearest
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.wire.client_messages import BUSY, DISTANT
 from tests.client.kit.world import World, cluster, key_of
 from tests.client.machine.test_health import N1, add, start

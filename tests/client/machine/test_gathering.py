@@ -2,7 +2,7 @@
 
 from cluster.client.machine.in_flight.requests import GATHERED_FROM, TOGETHER_MAX, WAITING_MAX
 from cluster.core.messages.operations import Write
-from cluster.core.values import Level
+from cluster.core.types import Level
 from tests.client.kit.fakes import address_of
 from tests.client.kit.world import World, cluster
 

@@ -5,7 +5,7 @@ import pytest
 from cluster.client.machine.health import CLOSE_AFTER_S, SILENT_AFTER_S, STALLED_AFTER_S
 from cluster.client.machine.heartbeat import HEARTBEAT_S
 from cluster.client.machine.links import BUSY_S, EXPECTED_S
-from cluster.client.machine.silence import BUSY_CLOSE_AFTER_S
+from cluster.client.machine.probing import BUSY_CLOSE_AFTER_S
 from cluster.core.messages.operations import AtomicKind, FailureCode, Refused
 from cluster.errors import Overloaded
 from cluster.wire.client_messages import BUSY, DEGRADED

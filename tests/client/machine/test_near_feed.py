@@ -6,9 +6,9 @@ import pytest
 
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.near_feed import IN_VAIN_MAX, Feed
-from cluster.core.messages.following import Changed, Follow
+from cluster.core.messages.invalidations import Changed, Follow
 from cluster.core.messages.operations import Delete, Read, Settled
-from cluster.core.values import Level, hash_of, partition_of, partition_shift
+from cluster.core.types import Level, hash_of, partition_of, partition_shift
 from tests.client.kit.fakes import address_of, ring_of, stamp_at
 from tests.client.kit.world import World, cluster
 

@@ -15,7 +15,7 @@ from cluster.core.key_limits import CLIENT_REQUEST_KEYS_MAX
 from cluster.core.messages.operations import FailureCode, Read, Write
 from cluster.core.ring.decisions import begin, finish
 from cluster.core.ring.ring import RingView
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.wire.client_messages import DEGRADED
 from tests.client.kit.fakes import address_of, ring_of
 from tests.client.kit.world import World, cluster

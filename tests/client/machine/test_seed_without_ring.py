@@ -4,7 +4,7 @@ import pytest
 
 from cluster.client.machine.links import DIAL_BACKOFF_MAX_S, EXPECTED_S
 from cluster.core.messages.operations import FailureCode, Refused
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import Unavailable
 from tests.client.kit.fakes import FakeNode, address_of
 from tests.client.kit.world import World, cluster

@@ -13,7 +13,7 @@ from cluster.core.messages.operations import Expire, FailureCode, Read, ReadRepl
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import above, ballot
 from cluster.core.storage.sealing import seal
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.types import COUNTER_BITS, Level
 from cluster.errors import Unavailable
 from tests.client.kit.fakes import WALL_MS, address_of, stamp_at
 from tests.client.kit.world import World, cluster, key_of

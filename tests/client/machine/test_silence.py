@@ -9,7 +9,7 @@ from cluster.client.machine.health import CLOSE_AFTER_S, LATE_MIN_S, HealthState
 from cluster.client.machine.heartbeat import ASLEEP_S, HEARTBEAT_S
 from cluster.client.machine.links import Links
 from cluster.client.machine.output import Actions
-from cluster.client.machine.silence import FORGOTTEN, SilenceJudge
+from cluster.client.machine.probing import FORGOTTEN, SilenceJudge
 from tests.client.kit.fakes import address_of
 from tests.client.kit.world import cluster
 

@@ -15,7 +15,7 @@ from cluster.core.messages.operations import (
     WriteReply,
 )
 from cluster.core.storage.clock import is_ballot
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import (
     BatchError,
     Contended,

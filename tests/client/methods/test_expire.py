@@ -4,7 +4,7 @@ import pytest
 
 from cluster.client.machine.operation import ExpireOperation
 from cluster.core.messages.operations import Expire
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import Unavailable
 from cluster.wire.client_messages import CLIENT_MESSAGES
 from cluster.wire.handshake import REQUEST_TAG_MAX, Welcome

@@ -16,7 +16,7 @@ from cluster.core.messages.operations import Atomic, AtomicKind, FailureCode, Re
 from cluster.core.replicator.paxos.acceptor import STRIDE
 from cluster.core.storage.clock import ballot
 from cluster.core.storage.record import lease_body
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from cluster.errors import ClusterError, Contended, LockLost, Overloaded
 from tests.chaos.kit.playing import play
 from tests.client.kit.fake_cluster import (

@@ -17,7 +17,7 @@ from cluster.client.near.options import Near
 from cluster.client.near.outcomes import ABSENT, MISSED
 from cluster.client.values import ValueCodec
 from cluster.core.storage import record as rec
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import Timeout
 from tests.client.kit.fakes import WALL_MS, stamp_at
 

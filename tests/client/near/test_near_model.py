@@ -19,12 +19,12 @@ from cluster.client.near.near_cache import NearCache
 from cluster.client.near.outcomes import MISSED
 from cluster.client.near.store import Asked, Ended, NearStore
 from cluster.client.values import ValueCodec
-from cluster.core.messages.following import Changed
+from cluster.core.messages.invalidations import Changed
 from cluster.core.messages.operations import Read
 from cluster.core.storage import record as rec
 from cluster.core.storage.changes import KeyChanges
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.values import Level
+from cluster.core.types import Level
 from tests.client.kit.fakes import ring_of, stamp_at
 from tests.client.near.model import KEYS, STEPS, Town, random_steps
 

@@ -6,9 +6,9 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from chaos._selftest.failure_matrix.cells import cell_of
+from chaos._selftest.failure_matrix.play import run_cell
 from chaos.runner.scenario import Scenario, run_simulated
-from chaos.table.cells import cell_of
-from chaos.table.play import run_cell
 from cluster.core.failure_detector.degradation import DEGRADED_S, OUT_OF_TOUCH_S
 from cluster.errors import ClusterError
 from tests.cluster.kit.memory_cluster import memory_cluster

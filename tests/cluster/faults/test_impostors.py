@@ -6,7 +6,7 @@ import trio
 from actors.testing import virtual
 from cluster.core.membership.peer_directory import MemberEntry
 from cluster.core.messages.transfer import WarmBits
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from cluster.errors import NodeFailed
 from cluster.net.handshake import dial_handshake
 from cluster.services.messages.replicator import ClientBatch

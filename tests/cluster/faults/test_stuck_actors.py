@@ -3,12 +3,12 @@
 import pytest
 import trio
 
-from chaos.table.cells import cell_of
-from chaos.table.play import run_cell
+from chaos._selftest.failure_matrix.cells import cell_of
+from chaos._selftest.failure_matrix.play import run_cell
 from cluster.core.messages.operations import FailureDetail
 from cluster.errors import Timeout
-from cluster.gateway.access.turns import ClientTurns
 from cluster.gateway.request_gate import ESSENTIAL_ACTORS, RequestGate
+from cluster.gateway.scheduling.turns import ClientTurns
 from cluster.wire.client_messages import BUSY, DEGRADED
 from tests.chaos.kit.playing import play
 

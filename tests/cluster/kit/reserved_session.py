@@ -8,7 +8,7 @@ from cluster.core.messages.operations import Atomic, AtomicKind, FailureCode, Re
 from cluster.core.reserved_keys import PREFIX, ROOM_PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.storage.integers import integer_of_body
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.services.messages.replicator import ClientBatch, GetRecord
 from cluster.wire.client_messages import FrameHeader
 

@@ -8,7 +8,7 @@ from actors.testing import virtual
 from cluster.assembly.node import DRAIN_TIMEOUT_S
 from cluster.client.machine.health import CLOSE_AFTER_S
 from cluster.core.messages.operations import Write
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import Unavailable
 from cluster.gateway.websocket.client_writer import WriteAndClose
 from cluster.gateway.websocket.graceful_close import ACTIVE_WAIT_MAX_S, CLOSE_MAX_S

@@ -11,7 +11,7 @@ from cluster.core.messages.digests import DigestRequest, RecordsRequest
 from cluster.core.messages.operations import FailureCode
 from cluster.core.replicator.digest_responder import QUESTION_WORK
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import hash_of
+from cluster.core.types import hash_of
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.replicator import (
     ComparedEqual,

@@ -8,7 +8,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.client import Consistency
-from cluster.core.values import partition_of, partition_shift
+from cluster.core.types import partition_of, partition_shift
 from tests.cluster.kit.memory_cluster import ALL, ONE, QUORUM, memory_cluster
 
 LINEARIZABLE = Consistency.LINEARIZABLE

@@ -11,7 +11,7 @@ from actors.testing import virtual
 from cluster.client import Cache, Near
 from cluster.client.caching import cached
 from cluster.client.limiting import RateLimit
-from cluster.core.values import KEY_BYTES_MAX
+from cluster.core.types import KEY_BYTES_MAX
 from cluster.errors import BatchError, ConfigError, Contended, InvalidKey
 from tests.cluster.kit.memory_cluster import memory_cluster
 

@@ -8,8 +8,8 @@ import trio
 
 from actors.testing import virtual
 from cluster.client.caching import cached
+from cluster.client.methods.loading.loader_election import CLAIM_WAIT_S
 from cluster.client.methods.loading.misses import begin_miss
-from cluster.client.methods.loading.turns import CLAIM_WAIT_S
 from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
 
 pytestmark = pytest.mark.slow

@@ -12,10 +12,10 @@ from cluster.client.near import near_cache, shared_cache, shared_file
 from cluster.client.near.shared_store import SharedStore
 from cluster.client.near.shared_table import PlainMemory
 from cluster.core.identity.proofs import digest_of
-from cluster.core.ring_tenders import absence
+from cluster.core.ring_automation import absence
 from cluster.core.storage.change_log import REPORT
 from cluster.core.storage.memory.popularity import Popularity
-from cluster.core.values import hash_of
+from cluster.core.types import hash_of
 from cluster.errors import ConfigError, InvalidValue, Timeout, Unavailable
 from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
 from tests.cluster.ring import test_absence

@@ -8,7 +8,7 @@ import trio
 from actors import introspection
 from actors.testing import virtual
 from cluster.core.messages.operations import Read, ReadReply, Refused, Write, WriteReply
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import ConfigError, Timeout, ValueTooLarge
 from cluster.net.handshake import dial_handshake
 from cluster.wire.client_messages import FrameHeader

@@ -4,9 +4,9 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.identity.usage import REQUESTS
 from cluster.core.messages.operations import DirectRead, Read, ReadReply, Settled, Write
-from cluster.core.values import Level
+from cluster.core.scheduling.usage import REQUESTS
+from cluster.core.types import Level
 from cluster.net.handshake import dial_handshake
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.codec import Codec

@@ -9,10 +9,10 @@ import trio
 
 from actors.testing import virtual
 from cluster.core.rebalancer import pulls, remote_source
+from cluster.core.ring_automation import absence
 from cluster.core.ring_keeper.change_driver import STUCK_DISK_S
-from cluster.core.ring_tenders import absence
 from cluster.errors import ClusterError, StoreFull, Unavailable
-from cluster.services.ring_tenders import absence_tender, tender
+from cluster.services.ring_automation import absence_tender, tender
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.cluster.storage.test_memory import metric
 

@@ -5,7 +5,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.core.messages.transfer import PAGE_BYTES_MAX, WarmBits
-from cluster.core.values import hash_of
+from cluster.core.types import hash_of
 from cluster.services.messages.replicator import PeerBatch
 from cluster.wire.client_messages import FrameHeader
 from tests.cluster.kit import ring_changes

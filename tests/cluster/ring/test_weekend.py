@@ -17,7 +17,7 @@ from cluster.management import history_keeper
 from cluster.services.peers import link
 from cluster.services.replicator import digest_answers
 from cluster.services.replicator.messaging import timers
-from cluster.services.ring_tenders import absence_tender
+from cluster.services.ring_automation import absence_tender
 from tests.cluster.kit.memory_cluster import generator, memory_cluster
 from tests.cluster.ring.test_absence import ring_becomes
 from tests.cluster.storage.test_memory import metric

@@ -12,10 +12,10 @@ import trio
 
 from actors.testing import virtual
 from cluster.client import Consistency
-from cluster.core.journal.found import FoundJournal
 from cluster.core.journal.frames import frames_in
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.replay import Replay
+from cluster.core.journal.startup_state import FoundJournal
 from cluster.core.messages.paxos import RegisterAccept
 from cluster.core.owners.peer_journals import JournalVerdict, PeerJournals
 from cluster.core.replicator.purging import tombstone_gc

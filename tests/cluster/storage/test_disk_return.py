@@ -10,7 +10,7 @@ import trio
 from actors import Ref
 from actors.testing import virtual
 from cluster.core.journal.frames import START, framed
-from cluster.core.values import COUNTER_BITS, JOURNAL_BOOTS_MAX
+from cluster.core.types import COUNTER_BITS, JOURNAL_BOOTS_MAX
 from cluster.services.journal.contents import packed_head
 from cluster.services.journal.loading import segment_of
 from cluster.services.messages.ring_keeper import RingChanged

@@ -12,7 +12,7 @@ from actors.testing import virtual
 from cluster.core.messages.operations import FailureCode, Read
 from cluster.core.replicator.eviction.evictor import Evictor
 from cluster.core.reserved_keys import PREFIX, ROOM_PREFIX
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import InvalidValue, StoreFull
 from cluster.services.messages.replicator import FindLargeKeys, ScanKeys
 from tests.chaos.planted import disk_bugs

@@ -9,7 +9,7 @@ from cluster.core.messages.operations import FailureCode
 from cluster.core.owners import memory_sizes
 from cluster.core.reserved_keys import ROOM_PREFIX
 from cluster.core.ring import waiting
-from cluster.core.ring_tenders import absence
+from cluster.core.ring_automation import absence
 from cluster.errors import Unavailable
 from tests.cluster.kit.memory_cluster import ALL, memory_cluster
 from tests.cluster.kit.reserved_session import ReservedSession, page

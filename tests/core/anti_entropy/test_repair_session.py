@@ -14,7 +14,7 @@ from cluster.core.messages.digests import DigestRequest, RecordsRequest
 from cluster.core.messages.operations import FailureCode
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, stamp
-from cluster.core.values import COUNTER_BITS, hash_of
+from cluster.core.types import COUNTER_BITS, hash_of
 from tests.core.anti_entropy.two_owners import AGES, SHIFT, WALL_MS, Owner, Pair, leaf_of
 
 LEAVES_PER_PARTITION = 256

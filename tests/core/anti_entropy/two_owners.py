@@ -13,7 +13,7 @@ from cluster.core.anti_entropy.repair_session import RepairSession
 from cluster.core.messages.digests import DigestReply, DigestRequest, RecordsReply
 from cluster.core.storage.merkle import LEAVES
 from cluster.core.storage.record import version
-from cluster.core.values import hash_of, partition_shift
+from cluster.core.types import hash_of, partition_shift
 
 PARTITIONS = 256
 SHIFT = partition_shift(PARTITIONS)

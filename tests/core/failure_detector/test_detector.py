@@ -9,7 +9,7 @@ from cluster.core.failure_detector.detector import Swim
 from cluster.core.failure_detector.lifeguard import SCORE_MAX
 from cluster.core.failure_detector.members import ObservedState, SwimSettings
 from cluster.core.messages.swim import Gossip, MemberState, Ping, SwimUpdate
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from tests.core.failure_detector.world import World
 
 ALIVE, UNREACHABLE, SUSPECT = ObservedState.ALIVE, ObservedState.UNREACHABLE, ObservedState.SUSPECT

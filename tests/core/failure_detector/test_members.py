@@ -33,7 +33,7 @@ from cluster.core.messages.swim import (
     size_of,
     update_bytes,
 )
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from cluster.wire.codec import Codec
 
 WALL_MS = 1_700_000_000_000

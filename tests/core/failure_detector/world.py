@@ -11,7 +11,7 @@ from collections import Counter
 from cluster.core.failure_detector.detector import Swim
 from cluster.core.failure_detector.members import ObservedState, SwimSettings
 from cluster.core.messages.swim import MemberState
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from cluster.wire.codec import Codec
 
 WALL_MS = 1_700_000_000_000

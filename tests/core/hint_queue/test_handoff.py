@@ -19,7 +19,7 @@ from cluster.core.hint_queue.store import HintLedger, HintLimits
 from cluster.core.messages.operations import FailureCode
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
-from cluster.core.values import partition_of, partition_shift
+from cluster.core.types import partition_of, partition_shift
 
 PARTITIONS = 256
 SHIFT = partition_shift(PARTITIONS)

@@ -2,8 +2,8 @@
 
 import pytest
 
-from cluster.core.identity.common_words import is_common
 from cluster.core.identity.proofs import digest_of
+from cluster.core.identity.weak_tokens import is_common
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from collections import Counter
 import attrs
 import pytest
 
-from cluster.core.identity.fair_line import (
+from cluster.core.scheduling.fair_queue import (
     CYCLE_WORK,
     FINISHING_S,
     LONG_WAIT_S,

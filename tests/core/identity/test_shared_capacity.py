@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.core.identity.shared_capacity import SharedCapacity
+from cluster.core.scheduling.shared_capacity import SharedCapacity
 
 NEVER = float("inf")
 

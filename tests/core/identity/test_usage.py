@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.core.identity.usage import InFlight, Quota, Usage, Usages
+from cluster.core.scheduling.usage import InFlight, Quota, Usage, Usages
 
 
 def flights(quota, count):

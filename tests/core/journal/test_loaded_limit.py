@@ -5,7 +5,7 @@ import pytest
 from cluster.core.journal.loaded_limit import LoadedLimit
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import stamp
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 
 LIMIT = 10_000
 

@@ -16,7 +16,7 @@ from cluster.core.membership.peer_directory import (
     MembershipOutput,
     PeerDirectory,
 )
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 
 OWN = MemberEntry("n1", "h1:1", 100, "", 1.0)
 WALL_MS = 1_700_000_000_000

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from cluster.core.membership.restart import LASTING, obstacles
 from cluster.core.ring.decisions import begin, finish
 from cluster.core.ring.ring import RingView
-from cluster.core.ring_tenders.absence import change_without
+from cluster.core.ring_automation.absence import change_without
 from cluster.core.values import quorum
 from tests.core.replicator.replication.coordination import view_of
 

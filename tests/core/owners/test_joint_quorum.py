@@ -10,7 +10,8 @@ from hypothesis import strategies as st
 from cluster.core.messages.operations import NonVoting
 from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.tally import QuorumAnswer, QuorumTally
-from cluster.core.values import Level, quorum
+from cluster.core.types import Level
+from cluster.core.values import quorum
 
 NODES = tuple("abcdefg")
 LATE, NOWHERE = NonVoting.CURRENT, NonVoting.CURRENT | NonVoting.TARGET

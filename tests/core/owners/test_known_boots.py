@@ -3,7 +3,7 @@
 from cluster.core.owners.known_boots import KnownBoots, saved_rows
 from cluster.core.owners.peer_journals import NO_POSITION
 from cluster.core.ring.ring_spec import MEMBERS_MAX
-from cluster.core.values import fence_above
+from cluster.core.types import fence_above
 
 
 def test_the_latest_boot_and_fence_survive_a_restart():

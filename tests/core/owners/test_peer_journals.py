@@ -11,7 +11,7 @@ from cluster.core.owners.peer_journals import (
     PeerJournals,
     floor_for,
 )
-from cluster.core.values import JOURNAL_BOOTS_MAX
+from cluster.core.types import JOURNAL_BOOTS_MAX
 
 CURRENT, ROLLED_BACK, OUTDATED = JournalVerdict
 NOW_MS = 1_700_000_000_000

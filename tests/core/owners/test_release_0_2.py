@@ -14,7 +14,7 @@ from cluster.core.replicator.replication.quorum import ReadRound
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import stamp
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from tests.core.replicator.replication.coordination import Cluster
 
 NOW_MS = 1_700_000_000_000

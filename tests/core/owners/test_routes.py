@@ -6,7 +6,7 @@ from cluster.core.owners.routes import Routes
 from cluster.core.ring.decisions import begin
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
-from cluster.core.values import Level
+from cluster.core.types import Level
 from tests.core.replicator.replication.coordination import view_of
 
 

@@ -17,7 +17,7 @@ from cluster.core.owners.voting_replicas import (
 )
 from cluster.core.values import quorum
 from tests.core.replicator.replication.coordination import view_of
-from tests.core.ring_tenders.test_absence import returned, voided
+from tests.core.ring_automation.test_absence import returned, voided
 
 VOTING = PulledFrom(1, recovering=False)
 RECOVERING = PulledFrom(1, recovering=True)

@@ -6,7 +6,7 @@ import attrs
 
 from cluster.core.messages.operations import FailureCode, Refused, ReplicaWriteReply
 from cluster.core.owners.voting_replicas import VotingReplicas
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.types import COUNTER_BITS, Level
 from tests.core.replicator.replication.coordination import Cluster
 
 ALL_PARTITIONS = (1 << 256) - 1

@@ -34,7 +34,7 @@ from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.record import make, tombstone
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import partition_of
+from cluster.core.types import partition_of
 from tests.core.anti_entropy.digests import fold
 from tests.core.replicator.replication.coordination import view_of
 

@@ -8,7 +8,7 @@ from cluster.core.messages.replicas import DiskReport
 from cluster.core.messages.transfer import TransferReply
 from cluster.core.rebalancer.pulls import Pulls
 from cluster.core.rebalancer.source_queue import ASK_AGAIN_S
-from cluster.core.values import fence_above
+from cluster.core.types import fence_above
 from tests.core.replicator.replication.coordination import view_of
 
 BOOT = 2

@@ -23,7 +23,7 @@ from cluster.core.storage import record as r
 from cluster.core.storage.clock import stamp
 from cluster.core.storage.merkle import packed
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import hash_of
+from cluster.core.types import hash_of
 from tests.core.anti_entropy.digests import ask, fold
 from tests.core.replicator.replication.coordination import view_of
 

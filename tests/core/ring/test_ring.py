@@ -24,7 +24,7 @@ from cluster.core.ring.ring_spec import (
     RingSpec,
 )
 from cluster.core.ring_keeper.ring_tracker import NO_EPOCH, RingOutput, RingTracker
-from cluster.core.values import CoreError, InvalidNodeIdError, partition_of
+from cluster.core.types import CoreError, InvalidNodeIdError, partition_of
 
 NO_DIGEST = 0
 A, B, C, D = (RingMember(name, f"10.0.0.{n}:7000") for n, name in enumerate("abcd"))

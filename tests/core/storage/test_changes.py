@@ -4,13 +4,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.core.messages.following import CHANGE_BYTES, HASH_BYTES
+from cluster.core.messages.invalidations import CHANGE_BYTES, HASH_BYTES
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.storage.changes import WAITING_MAX, KeyChanges
 from cluster.core.storage.clock import ballot
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import hash_of, partition_of, partition_shift
+from cluster.core.types import hash_of, partition_of, partition_shift
 
 PARTITIONS = 16
 SHIFT = partition_shift(PARTITIONS)

@@ -16,7 +16,7 @@ from cluster.core.storage.clock import (
     hlc_of,
     stamp,
 )
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 
 FULL_COUNTER = 0xFFFF
 WALLS = st.integers(1, 1 << 40)

@@ -11,7 +11,7 @@ from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.record import make, tombstone
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import hash_of, partition_shift
+from cluster.core.types import hash_of, partition_shift
 
 PARTITIONS = 256
 SHIFT = partition_shift(PARTITIONS)

@@ -7,7 +7,7 @@ import pytest
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.record import LEASE_OWNER_BITS, is_lease, lease_body
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 
 BALLOT = ballot(5 << COUNTER_BITS, 1)
 END_MS = 1_700_000_000_000

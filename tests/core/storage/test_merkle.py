@@ -16,7 +16,7 @@ from cluster.core.storage.merkle import (
     packed,
 )
 from cluster.core.storage.table import DELETED_TOGETHER_MIN, RecordTable
-from cluster.core.values import COUNTER_BITS, hash_of, partition_shift
+from cluster.core.types import COUNTER_BITS, hash_of, partition_shift
 from tests.core.anti_entropy.digests import fold
 
 PARTITIONS = 4

@@ -5,7 +5,7 @@ import pytest
 from cluster.core.storage import record as r
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import COUNTER_BITS, hash_of, partition_of, partition_shift
+from cluster.core.types import COUNTER_BITS, hash_of, partition_of, partition_shift
 
 KEY = b"key"
 PARTITION = partition_of(KEY, partition_shift(256))

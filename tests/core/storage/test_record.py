@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from cluster.core.storage import record as r
 from cluster.core.storage.clock import ballot, hlc_of, stamp
-from cluster.core.values import COUNTER_BITS, WALL_MS_MAX
+from cluster.core.types import COUNTER_BITS, WALL_MS_MAX
 
 STAMP = stamp(1000 << COUNTER_BITS, 7)
 VALUE_MAX = 64

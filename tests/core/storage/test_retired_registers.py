@@ -7,7 +7,7 @@ from cluster.core.storage import record as r
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.retired_registers import ENTRY_BYTES
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import hash_of, partition_of, partition_shift
+from cluster.core.types import hash_of, partition_of, partition_shift
 
 KEY, OTHER = b"key", b"other"
 PARTITION = partition_of(KEY, partition_shift(256))

@@ -23,7 +23,7 @@ from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.overwritten import KEPT_S
 from cluster.core.storage.scanning import scan
 from cluster.core.storage.table import DELETED_TOGETHER_MIN, RecordTable
-from cluster.core.values import partition_of, partition_shift
+from cluster.core.types import partition_of, partition_shift
 from tests.kit.memory import reachable
 from tests.process.kit.raw import PATIENCE_S
 

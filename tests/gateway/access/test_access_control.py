@@ -16,7 +16,7 @@ from loguru import logger
 from actors.testing import virtual
 from cluster.core.identity.attempts import ATTEMPT_S, FREE_ATTEMPTS
 from cluster.core.identity.proofs import TOKEN_CHARS_MAX, key_of
-from cluster.core.messages.following import Changed, Follow
+from cluster.core.messages.invalidations import Changed, Follow
 from cluster.core.messages.operations import FailureCode, Refused
 from cluster.core.telemetry.metrics import Counter
 from cluster.errors import ConnectionLost, Forbidden, HandshakeRefused, Unauthorized, Unavailable

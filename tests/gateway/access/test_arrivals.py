@@ -7,9 +7,9 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.identity.fair_line import CYCLE_WORK
+from cluster.core.scheduling.fair_queue import CYCLE_WORK
 from cluster.core.telemetry.metrics import Counter
-from cluster.gateway.access.arrivals import (
+from cluster.gateway.scheduling.arrivals import (
     LEFT_AFTER_S,
     OPENING_WORK,
     REFUSED_AFTER_S,

@@ -7,7 +7,7 @@ from actors.testing import virtual
 from cluster.assembly.client_budget import MEASURE_INTERVAL_S, ClientBudget
 from cluster.config import Config
 from cluster.core.storage.memory.sizing import MIB, MachineMemory, Spare
-from cluster.gateway.access.buffer_limit import Held
+from cluster.gateway.scheduling.buffer_limit import Held
 from cluster.redis import channels
 from cluster.redis.port import parsing
 from cluster.redis.port.connection.subscriptions import NO_ROOM_TO_LISTEN

@@ -11,7 +11,7 @@ import trio
 import trio.lowlevel
 
 from actors.testing import virtual
-from cluster.gateway.access.buffer_limit import (
+from cluster.gateway.scheduling.buffer_limit import (
     KEPT_BYTES_MAX,
     LEAST_S,
     REFERENCE_BYTES,

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from cluster.core.identity.identity import Identity, Scope
 from cluster.core.identity.proofs import digest_of, hint_of, key_of
 from cluster.core.identity.rules import RulesError
-from cluster.core.identity.usage import Quota
+from cluster.core.scheduling.usage import Quota
 from cluster.gateway.access.identity_rules import parse_rules, parse_verified
 
 SECRET = "0123456789abcdef" * 4

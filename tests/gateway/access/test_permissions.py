@@ -14,7 +14,7 @@ from actors import NoSuchActor
 from actors.testing import virtual
 from cluster.config import Config
 from cluster.core.identity.identity_resolver import ANONYMOUS
-from cluster.core.messages.following import Follow
+from cluster.core.messages.invalidations import Follow
 from cluster.core.messages.operations import CallReport
 from cluster.errors import ClusterError, Forbidden, Unauthorized
 from cluster.gateway.access.access_control import Principal

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.identity.fair_line import (
+from cluster.core.scheduling.fair_queue import (
     IDLE_WAIT_S,
     IDLE_WAITS,
     TURN_WORK,
@@ -17,8 +17,8 @@ from cluster.core.identity.fair_line import (
 from cluster.core.telemetry.busiest_clients import PERIOD_S, BusiestClients
 from cluster.core.telemetry.metrics import Registry
 from cluster.environment import RealEnvironment
-from cluster.gateway.access import turns as module
-from cluster.gateway.access.turns import SAMPLED_EVERY, ClientTurns
+from cluster.gateway.scheduling import turns as module
+from cluster.gateway.scheduling.turns import SAMPLED_EVERY, ClientTurns
 from cluster.wire.client_messages import BUSY, DEGRADED
 
 CLIENT = SimpleNamespace(shown_as="billing")

@@ -8,11 +8,11 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.identity.fair_line import REQUEST_WORK, TURN_WORK
 from cluster.core.messages.operations import FailureCode, Read, Refused, Settled
+from cluster.core.scheduling.fair_queue import REQUEST_WORK, TURN_WORK
 from cluster.environment import SimulatedEnvironment
 from cluster.errors import ConnectionLost
-from cluster.gateway.access import turns
+from cluster.gateway.scheduling import turns
 from cluster.gateway.websocket.client_writer import NO_REQUEST
 from cluster.gateway.websocket.connected_principals import ConnectedPrincipals
 from cluster.gateway.websocket.graceful_close import GracefulClose

@@ -8,7 +8,6 @@ import trio
 
 from actors import ActorSystem, ChildSpec, MailboxSpec, Restart, SupervisorSpec
 from actors.testing import virtual
-from cluster.core.identity.usage import InFlight, Quota, Usage
 from cluster.core.messages.operations import (
     Failure,
     FailureCode,
@@ -18,6 +17,7 @@ from cluster.core.messages.operations import (
     TouchReply,
     WriteReply,
 )
+from cluster.core.scheduling.usage import InFlight, Quota, Usage
 from cluster.core.telemetry.metrics import Registry
 from cluster.environment import SimulatedEnvironment
 from cluster.errors import (
@@ -29,7 +29,7 @@ from cluster.errors import (
     Timeout,
     Unavailable,
 )
-from cluster.gateway.access.buffer_limit import LEAST_S, KeptBytes
+from cluster.gateway.scheduling.buffer_limit import LEAST_S, KeptBytes
 from cluster.gateway.websocket import client_writer as writer_module
 from cluster.gateway.websocket.client_writer import (
     CONTROL_MAX,

@@ -13,7 +13,7 @@ from actors.testing import virtual
 from cluster.core.storage import record as records
 from cluster.core.storage.clock import stamp
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from cluster.errors import InternalError, InvalidKey, InvalidValue, Timeout, Unavailable
 from cluster.management.control import record_topics
 from cluster.parsing.option_table import release

@@ -9,7 +9,7 @@ from cluster.core.messages.operations import FailureDetail
 from cluster.core.storage import record as records
 from cluster.core.storage.clock import stamp
 from cluster.core.telemetry.busiest_clients import PERIOD_S
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from cluster.errors import InvalidValue, Timeout
 from cluster.gateway.access.permissions import permission_of_topic
 from cluster.management.control.forwarding import ROWS, permitted

@@ -14,7 +14,7 @@ from cluster.client import Consistency
 from cluster.config import load
 from cluster.core.telemetry.history import STEP_S, sample_of
 from cluster.errors import InvalidValue
-from cluster.gateway.access.turns import SHED_TOTAL, WAIT_SECONDS
+from cluster.gateway.scheduling.turns import SHED_TOTAL, WAIT_SECONDS
 from cluster.management.control.overview import (
     INTERVAL_S,
     findings_of,

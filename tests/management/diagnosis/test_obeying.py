@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from actors.testing import run_virtual, virtual
-from cluster.core.ring_tenders import absence
+from cluster.core.ring_automation import absence
 from cluster.management.diagnosis import advice, situation
 from cluster.management.diagnosis.situation import BEHIND_S
 from tests.cluster.kit.memory_cluster import empty_cluster, generator

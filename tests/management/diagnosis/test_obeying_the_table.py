@@ -7,11 +7,11 @@ have to be readable at `ALL`, and the checkers of the run judge all that clients
 import attrs
 import pytest
 
+from chaos._selftest.failure_matrix.cells import cell_of
+from chaos._selftest.failure_matrix.failures import ILLNESSES
+from chaos._selftest.failure_matrix.load import running_load
+from chaos._selftest.failure_matrix.play import PRESSED_S, WHOLE_S, run_cell
 from chaos.history.result import Verdict
-from chaos.table.cells import cell_of
-from chaos.table.illnesses import ILLNESSES
-from chaos.table.load import running_load
-from chaos.table.play import PRESSED_S, WHOLE_S, run_cell
 from cluster.assembly.wiring import Wiring
 from cluster.management.diagnosis import situation
 from cluster.management.diagnosis.late_probes import LatePlace

@@ -13,7 +13,7 @@ import trio
 from actors import ChildSpec
 from cluster.core.storage import record as records
 from cluster.core.storage.clock import stamp
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from cluster.gateway.own_client import HttpDataClient
 from cluster.management.http import app, event_stream
 from cluster.management.http.actor import HttpActor, open_http

@@ -7,9 +7,9 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.identity import fair_line
-from cluster.core.identity.fair_line import TURN_WORK
-from cluster.core.identity.usage import DEFAULT_QUOTA, Usages
+from cluster.core.scheduling import fair_queue
+from cluster.core.scheduling.fair_queue import TURN_WORK
+from cluster.core.scheduling.usage import DEFAULT_QUOTA, Usages
 from cluster.core.telemetry.metrics import Registry
 from cluster.management.http import app
 from cluster.management.http import in_flight as module
@@ -105,7 +105,7 @@ async def test_many_requests_of_an_identity_get_its_share_of_the_turns(monkeypat
     monkeypatch.setattr(module, "standing_clock", lambda _: nullcontext())
     (turns, _, _), served, others = turns_of(wait_until_idle), [], []
     turns.line.room = 0
-    monkeypatch.setattr(fair_line, "CYCLE_WORK", TURN_WORK)
+    monkeypatch.setattr(fair_queue, "CYCLE_WORK", TURN_WORK)
     guarded = module.HttpInFlight(Usages(), turns, Registry(), app.WAIT_S, VALUE_MAX).guard(page)
     identity = SimpleNamespace(quota=DEFAULT_QUOTA)
     principal = SimpleNamespace(counts_as="web", shown_as="web", identity=identity)

@@ -9,7 +9,7 @@ import trio
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from chaos.checkers.promises import check_history
+from chaos.checkers.guarantees import check_history
 from chaos.history.counter_values import COUNT_SPAN
 from chaos.history.operations import Action, History, OperationOutcome
 from cluster.launch import launch_cluster

@@ -3,7 +3,7 @@
 import pytest
 
 from actors.testing import virtual
-from cluster.redis.port import batches, lone_commands
+from cluster.redis.port import batches, fast_path
 from cluster.redis.port.transactions import execution
 from tests.redis.port.ports import ports, say
 
@@ -25,7 +25,7 @@ async def test_the_clock_may_advance_between_the_port_and_the_coordinator(monkey
     def a_moment_earlier(step, clock, value_max):
         return replaced(step, lambda: clock() - 3, value_max)
 
-    for module in (batches, lone_commands, execution):
+    for module in (batches, fast_path, execution):
         monkeypatch.setattr(module, "replaced", a_moment_earlier)
     async with ports() as (_, connect):
         link = await connect("n1")

@@ -13,7 +13,7 @@ from redis.retry import Retry
 from actors import ChildSpec
 from cluster.config.redis_ports import PortKind
 from cluster.core.identity.proofs import digest_of
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.own_client import OwnDriver
 from cluster.net.tcp.bind import bound_address

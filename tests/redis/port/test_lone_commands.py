@@ -12,7 +12,7 @@ from chaos.clients.redis import stream as streams
 from cluster.errors import ConnectionLost, Timeout, Unavailable
 from cluster.gateway.own_client import OwnDriver
 from cluster.net.tcp.stream import TcpStream
-from cluster.redis.port import lone_commands
+from cluster.redis.port import fast_path
 from cluster.redis.port.connection.executor import RespConnection
 from cluster.redis.port.port import SocketPoller
 from cluster.redis.port.records import local_requests
@@ -313,8 +313,8 @@ async def test_a_port_that_stops_answers_what_is_under_way():
 async def test_an_error_ends_only_its_connection(monkeypatch):
     async with ports() as (cluster, connect):
         links = await opened(connect, 3)
-        monkeypatch.setattr(lone_commands, "replaced", lambda *_: 1 / 0)
-        monkeypatch.setattr(lone_commands, "cell_of", lambda *_: 1 / 0)
+        monkeypatch.setattr(fast_path, "replaced", lambda *_: 1 / 0)
+        monkeypatch.setattr(fast_path, "cell_of", lambda *_: 1 / 0)
         for link, line in zip(links, ("SET k v EX 9", "TTL k"), strict=False):
             with pytest.raises(ConnectionLost):
                 await say(link, line)

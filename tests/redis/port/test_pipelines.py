@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.gateway.access.buffer_limit import KeptBytes
+from cluster.gateway.scheduling.buffer_limit import KeptBytes
 from cluster.redis.port.pipelines import (
     CHUNK_BYTES,
     RECEIVE_BYTES,

@@ -7,7 +7,7 @@ from cluster.core.hint_queue.store import HintLedger, HintLimits
 from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
-from cluster.core.values import partition_of, partition_shift
+from cluster.core.types import partition_of, partition_shift
 from cluster.environment import BuggifySites, SimulatedEnvironment
 from cluster.services.hint_queue.hint_queue import (
     BUGGIFIED_LATE_S,

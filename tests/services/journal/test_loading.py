@@ -17,7 +17,7 @@ from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import make_table
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.unsaved import Portion
-from cluster.core.values import partition_of, partition_shift
+from cluster.core.types import partition_of, partition_shift
 from cluster.errors import ConfigError
 from cluster.services.journal.contents import packed, packed_head
 from cluster.services.journal.files import Directory

@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from cluster.core.messages.following import Changed
+from cluster.core.messages.invalidations import Changed
 from cluster.core.storage import record as rec
 from cluster.core.storage.table import RecordTable
 from cluster.core.telemetry.metrics import Registry

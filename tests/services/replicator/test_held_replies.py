@@ -2,8 +2,8 @@
 
 from actors import TraceLog
 from cluster.core.journal.flushes import BeginTurn, ChangesSaved
-from cluster.core.journal.found import FoundJournal
 from cluster.core.journal.ledger import JournalLedger
+from cluster.core.journal.startup_state import FoundJournal
 from cluster.core.messages.operations import ReplicaWriteReply
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.table import RecordTable

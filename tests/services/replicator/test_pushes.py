@@ -6,7 +6,7 @@ from actors import TraceLog
 from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.replicator.common.output import Effects, UnackedWrites
 from cluster.core.replicator.common.request import DELIVER, PendingRequest, RequestStage
-from cluster.core.values import partition_of, partition_shift
+from cluster.core.types import partition_of, partition_shift
 from cluster.services.messages.replicator import Deliver, Delivered, Missed, UncertainWrites
 from cluster.services.replicator.pushes import Pushes
 

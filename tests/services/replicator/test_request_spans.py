@@ -3,7 +3,7 @@
 import random
 
 from cluster.core.messages.operations import EarlyWriteReply, Write, WriteReply
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.services.replicator.request_spans import RequestSpans
 from cluster.services.spans import Spans
 

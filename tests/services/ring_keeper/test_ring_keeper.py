@@ -8,7 +8,6 @@ from cluster.core.ring_keeper.founding import StartPlan
 from cluster.core.ring_keeper.ring_consensus import RingConsensus
 from cluster.core.ring_keeper.ring_machine import RingMachine
 from cluster.environment import SimulatedEnvironment
-from cluster.services.following import header_of
 from cluster.services.messages.front_door import Bound
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import PeerUp
@@ -23,6 +22,7 @@ from cluster.services.messages.ring_keeper import (
 )
 from cluster.services.ring_keeper.idle_warning import CommandAccess, IdleWarning
 from cluster.services.ring_keeper.ring_keeper import RingKeeper
+from cluster.services.subscriptions import header_of
 from cluster.wire.client_messages import RingRequest, RingState
 from tests.services.context import SettlingHarness, context_of
 

@@ -29,7 +29,7 @@ from chaos.simulated.workers.redis.sockets import RedisEndpoint
 from chaos.simulated.workers.threads import block_on, on_loop
 from cluster.config.redis_ports import PortKind
 from cluster.core.messages.operations import Effect
-from cluster.core.values import MS_PER_S
+from cluster.core.types import MS_PER_S
 from cluster.environment import random_stream
 from cluster.errors import ConnectionLost
 from cluster.net.interface import Connection

@@ -15,7 +15,7 @@ from cluster.client.machine.operation import (
     WriteOperation,
 )
 from cluster.client.machine.routing import Router, sizes_of
-from cluster.core.values import Level
+from cluster.core.types import Level
 
 DIRECT_IN_FLIGHT_MAX: Final = 64
 """With at least this many operations in flight, large bundles to one coordinator are as fast, if it

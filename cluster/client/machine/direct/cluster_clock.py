@@ -17,7 +17,7 @@ from typing import Final
 
 from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.storage.clock import client_boot, stamp
-from cluster.core.values import COUNTER_BITS, MS_PER_S, Stamp
+from cluster.core.types import COUNTER_BITS, MS_PER_S, Stamp
 
 AHEAD_MAX_MS: Final = 250
 """How far ahead of the clock of the nodes a reading may be for the client to follow it. Nodes

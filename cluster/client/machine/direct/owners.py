@@ -27,7 +27,7 @@ from cluster.core.key_limits import DIRECT_BATCH_KEYS_MAX, DIRECT_SHARED_KEYS_MA
 from cluster.core.replicator.replication.shares import Owners
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingSpec
-from cluster.core.values import Level, NodeId, hash_of
+from cluster.core.types import Level, NodeId, hash_of
 
 
 class _RoundPlan(NamedTuple):

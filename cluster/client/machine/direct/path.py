@@ -70,7 +70,7 @@ from cluster.core.rare_branches import Rare, reach
 from cluster.core.replicator.replication.shares import TOGETHER_S
 from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot
 from cluster.core.telemetry.calls import NO_WAIT
-from cluster.core.values import NO_BOOT, BootId, NodeId
+from cluster.core.types import NO_BOOT, BootId, NodeId
 
 _REPLIES: Final = frozenset((ReplicaWriteReply, ReplicaReadReply, Refused))
 """The types of messages that may answer a round."""

@@ -13,7 +13,8 @@ from cluster.client.machine.in_flight.operations import OperationsInFlight
 from cluster.client.machine.links import ClientLink, Links
 from cluster.client.machine.operation import POLL_TAG, PollOperation
 from cluster.core.messages.operations import Poll, PollReply, Refused
-from cluster.core.values import ITEM_BYTES, quorum
+from cluster.core.types import ITEM_BYTES
+from cluster.core.values import quorum
 
 LIST_BYTES_MAX: Final = 64 * 1024
 """Maximum size of each list of keys in a poll."""

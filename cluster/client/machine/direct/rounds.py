@@ -54,7 +54,7 @@ from cluster.core.storage.clock import wall_ms_of
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.sealing import is_unsealed_register
 from cluster.core.telemetry.calls import NO_CHAIN, NO_WAIT, Step
-from cluster.core.values import NO_STAMP, BootId, Level, NodeId, Stamp
+from cluster.core.types import NO_STAMP, BootId, Level, NodeId, Stamp
 
 _UNFIT: Final = "the answer does not fit the request"
 

@@ -19,7 +19,7 @@ from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import (
     BatchOperation,
 )
-from cluster.core.values import Level
+from cluster.core.types import Level
 
 
 class UnsentRounds:

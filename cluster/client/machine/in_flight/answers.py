@@ -50,7 +50,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import HEADER_BYTES, with_known
-from cluster.core.values import NO_STAMP, Level
+from cluster.core.types import NO_STAMP, Level
 from cluster.errors import ProtocolError
 from cluster.wire.control import ControlReply, ControlRequest
 

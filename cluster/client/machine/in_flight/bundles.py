@@ -37,7 +37,7 @@ from cluster.core.messages.operations import (
     Write,
     WriteReply,
 )
-from cluster.core.values import Stamp
+from cluster.core.types import Stamp
 from cluster.errors import ProtocolError
 
 BYTES_MAX: Final = 128 * 1024

@@ -12,7 +12,7 @@ from cluster.client.machine.in_flight.requests import Deadlines, Requests
 from cluster.client.machine.operation import BatchOperation, NodePart
 from cluster.client.machine.output import Actions
 from cluster.client.machine.seen_stamps import SeenStamps
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import ClusterError
 
 

@@ -42,7 +42,7 @@ from cluster.client.machine.routing import Router
 from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.messages.operations import FailureCode, Refused
 from cluster.core.telemetry.calls import NO_CHAIN, NO_NODE
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import ClusterError
 
 IN_FLIGHT_MAX: Final = 10_000

@@ -12,7 +12,7 @@ import attrs
 
 from cluster.client.machine.operation import BatchOperation, ControlOperation
 from cluster.core.messages.operations import FailureCode, FailureDetail, Refused
-from cluster.core.values import MS_PER_S, Level
+from cluster.core.types import MS_PER_S, Level
 from cluster.errors import ClusterError, Unavailable, error_for
 
 ONE_IS_BAD: Final = frozenset(

@@ -25,7 +25,7 @@ from cluster.client.machine.output import Actions
 from cluster.core.backoff import RetryDelays
 from cluster.core.messages.operations import Atomic, Delete, Expire, Touch, Write, chain_of
 from cluster.core.telemetry.calls import NO_WAIT
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.wire.control import ControlRequest
 
 GATHERED_FROM: Final = 3

@@ -27,7 +27,7 @@ from cluster.client.machine.in_flight.requests import Delayed, DelayedRetries, P
 from cluster.client.machine.links import Links
 from cluster.client.machine.operation import OPEN, BatchOperation, ControlOperation, NodePart
 from cluster.core.messages.operations import FailureCode, Refused
-from cluster.core.values import MS_PER_S, Level
+from cluster.core.types import MS_PER_S, Level
 
 PAUSE_RATIOS: Final = (2.0, 4.0)
 ASKED_MAX_S: Final = 1.0

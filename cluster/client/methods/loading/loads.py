@@ -36,12 +36,17 @@ from cluster.client.methods.error_log import warn
 from cluster.client.methods.lease import Lease
 from cluster.client.methods.loading.groups import Groups
 from cluster.client.methods.loading.load_request import Loading
+from cluster.client.methods.loading.loader_election import (
+    QUICK_LOAD_S,
+    Turn,
+    contended_error,
+    lease_of,
+)
 from cluster.client.methods.loading.misses import Miss, begin_miss
 from cluster.client.methods.loading.refreshes import Refreshes
 from cluster.client.methods.loading.single_flight import Failed, Flight, Loaded, SingleFlight
 from cluster.client.methods.loading.stored_values import StoredValue, StoredValues, remember
-from cluster.client.methods.loading.turns import QUICK_LOAD_S, Turn, contended_error, lease_of
-from cluster.client.methods.loading.unkept_notes import Unkept, leave_note
+from cluster.client.methods.loading.uncacheable import Unkept, leave_note
 from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.client.near.fresh_reads import FreshReads
 from cluster.client.near.outcomes import MISSED

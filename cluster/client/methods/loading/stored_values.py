@@ -15,7 +15,8 @@ from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.near.outcomes import ABSENT, KEPT_DECODED, MISSED
 from cluster.client.values import expires_at
 from cluster.core.storage.record import has_value, stamp_of, value_of
-from cluster.core.values import KEY_BYTES_MAX, VALUE_BYTES_MAX, Consistency
+from cluster.core.types import KEY_BYTES_MAX, VALUE_BYTES_MAX
+from cluster.core.values import Consistency
 from cluster.errors import ClusterError, InvalidValue, Timeout, ValueTooLarge
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ from typing import Final
 import attrs
 
 from cluster.core.replicator.common.client_load import ClientLoad
-from cluster.core.values import MS_PER_S
+from cluster.core.types import MS_PER_S
 
 IDLE_AFTER_S: Final = 1.0
 """After this time without clients, background work need not leave room for them."""

@@ -15,7 +15,7 @@ from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.request import PendingRequest
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 NodeRequest: TypeAlias = ReplicaRequest | RegisterRequest
 """A message from a coordinator to owners."""

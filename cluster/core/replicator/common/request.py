@@ -26,7 +26,7 @@ from cluster.core.messages.operations import (
 from cluster.core.storage import claims
 from cluster.core.storage import record as rec
 from cluster.core.storage.record import NO_EXPIRY
-from cluster.core.values import NO_STAMP, Level
+from cluster.core.types import NO_STAMP, Level
 
 SET: Final = "set"
 GET: Final = "get"

@@ -5,7 +5,7 @@ from collections.abc import Callable
 import attrs
 
 from cluster.core.commands import KeyCommands
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 
 @attrs.frozen

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
-from cluster.core.values import ITEM_BYTES
+from cluster.core.types import ITEM_BYTES
 
 VERSION_BYTES: Final = 32
 """Size assumed for the version that is sent with each key of a read."""

@@ -38,13 +38,13 @@ from typing import Final
 
 from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
-from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.eviction.registers import (
     MARKER_BYTES,
     EvictRegister,
     RegisterEvictions,
 )
 from cluster.core.replicator.eviction.victims import VictimSampler, eviction_marker
+from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.replicator.replication.follow_ups import PushRecords
 from cluster.core.replicator.replication.writes import WriteCoordinator
 from cluster.core.reserved_keys import PREFIX
@@ -55,7 +55,7 @@ from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
-from cluster.core.values import (
+from cluster.core.types import (
     PERMILLE,
     NodeId,
     has_bit,

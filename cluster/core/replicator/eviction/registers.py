@@ -29,7 +29,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import above, is_ballot
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
-from cluster.core.values import NO_STAMP, Level, Stamp
+from cluster.core.types import NO_STAMP, Level, Stamp
 
 RESERVE_SHARE: Final = 5
 """The part of the limit that is reserved for evicted registers if all records are registers: one

@@ -44,7 +44,7 @@ from cluster.core.storage.clock import (
 from cluster.core.storage.locks.kinds import LockGroup, group_of
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable, is_held_lock
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 
 DRAWN_PER_VICTIM: Final = 8
 """Records that are drawn for each victim."""

@@ -37,13 +37,13 @@ from collections.abc import Collection, Container, Iterable, Sequence
 from itertools import islice
 from typing import Any, Final
 
-from cluster.core.replicator.common.own_replicas import KeepReplaced
+from cluster.core.replicator.own_replicas import KeepReplaced
 from cluster.core.storage.clock import LOWEST_BALLOT, READING_BYTES, STAMP_BYTES, is_ballot
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.record import stamp_of
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import CoreError, Stamp, hash_of, partition_shift
+from cluster.core.types import CoreError, Stamp, hash_of, partition_shift
 
 STRIDE: Final = 256
 """Clock readings from a record to its successor. The readings between them are the stamps of steps

@@ -48,7 +48,7 @@ from cluster.core.storage.clock import (
     stamps_in,
     wall_ms_of,
 )
-from cluster.core.values import Stamp
+from cluster.core.types import Stamp
 
 ANCESTORS_MAX: Final = 16
 """Coordinators that are remembered; if more of them write one key at a time, the oldest are

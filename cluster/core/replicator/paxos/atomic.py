@@ -47,7 +47,7 @@ from cluster.core.storage.integers import (
 )
 from cluster.core.storage.record import NO_EXPIRY
 from cluster.core.storage.sealing import seal
-from cluster.core.values import NO_STAMP, Stamp
+from cluster.core.types import NO_STAMP, Stamp
 
 
 class Act(enum.Enum):

@@ -18,7 +18,7 @@ from cluster.core.storage.clock import (
     ballot,
     hlc_of,
 )
-from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, Stamp
+from cluster.core.types import COUNTER_BITS, SUCCESSOR_MAX_MS, Stamp
 
 SUCCESSORS_MAX: Final = 10_000
 """Keys that are remembered as writable without a prepare."""

@@ -12,21 +12,21 @@ from cluster.core.messages.operations import ClientRequest, FailureCode, Origin
 from cluster.core.owners.routes import Route, Routes
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
-from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.request import PendingRequest
 from cluster.core.replicator.common.settings import Settings
+from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, step_of, steps_of
 from cluster.core.replicator.paxos.follow_ups import QueueSteps
 from cluster.core.replicator.paxos.key_queues import KeyQueues
 from cluster.core.replicator.paxos.open_steps import OpenSteps
 from cluster.core.replicator.replication.admission import why_unavailable
-from cluster.core.replicator.replication.room_elsewhere import RoomElsewhere
+from cluster.core.replicator.replication.full_replica import RoomElsewhere
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import (
     STAMP_BYTES,
 )
-from cluster.core.values import WALL_MS_MAX, Level, Stamp
+from cluster.core.types import WALL_MS_MAX, Level, Stamp
 
 _ANY_STAMP: Final = b"\xff" * STAMP_BYTES
 """Stands for the stamp of a record that is not made yet: above every held one."""

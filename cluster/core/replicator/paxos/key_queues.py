@@ -28,7 +28,7 @@ import attrs
 from cluster.core.replicator.paxos.acceptor import STRIDE
 from cluster.core.replicator.paxos.atomic import AtomicStep
 from cluster.core.replicator.paxos.proposal import Proposal
-from cluster.core.replicator.paxos.sealing_places import SealingPlaces
+from cluster.core.replicator.paxos.seal_limit import SealingPlaces
 
 PROPOSALS_MAX: Final = 8_192
 """Proposals of one node that are under way; other keys wait for their turn. An owner has room for

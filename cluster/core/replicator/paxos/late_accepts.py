@@ -19,7 +19,7 @@ from cluster.core.replicator.common.output import Output
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.common.sizes import pieces, size_of
 from cluster.core.replicator.replication.follow_ups import PushRecords
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 GATHER_S: Final = 0.05
 DELIVERY_S: Final = 2.0

@@ -13,7 +13,7 @@ from cluster.core.replicator.common.request import PendingRequest
 from cluster.core.replicator.paxos.atomic import AtomicStep
 from cluster.core.replicator.paxos.follow_ups import FollowUp, StepDone
 from cluster.core.replicator.replication.follow_ups import Agenda
-from cluster.core.values import Stamp
+from cluster.core.types import Stamp
 
 UPKEEP_MAX: Final = 1_000
 """Steps that no client waits for, and that a node has open at a time."""

@@ -29,7 +29,7 @@ from cluster.core.storage import claims
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.memory.watermarks import is_watermark
-from cluster.core.values import Level
+from cluster.core.types import Level
 
 _RETURN_A_RECORD: Final = frozenset((Act.TOUCH, Act.UPDATE, Act.INCREMENT, Act.COMMAND, Act.CLAIM))
 """Steps that return a record to the client even if they have written: the new one, or answers."""

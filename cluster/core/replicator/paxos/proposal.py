@@ -53,7 +53,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import boot_of, hlc_of, is_ballot, wall_ms_of
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.sealing import is_seal, is_unsealed, is_unsealed_register, seal
-from cluster.core.values import MS_PER_S, SUCCESSOR_MAX_MS, BootId, NodeId, Stamp
+from cluster.core.types import MS_PER_S, SUCCESSOR_MAX_MS, BootId, NodeId, Stamp
 
 NOTHING: Final = b""
 

@@ -20,7 +20,7 @@ from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.output import Output
-from cluster.core.replicator.common.own_replicas import OwnReplicas
+from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep
 from cluster.core.replicator.paxos.ballots import Ballots
 from cluster.core.replicator.paxos.follow_ups import EndProposal, FollowUp
@@ -32,7 +32,7 @@ from cluster.core.replicator.paxos.rounds import PaxosRounds
 from cluster.core.replicator.replication.follow_ups import Agenda
 from cluster.core.storage.clock import HybridClock, hlc_of
 from cluster.core.storage.sealing import is_unsealed_register
-from cluster.core.values import HASH_BITS, Level, hash_of
+from cluster.core.types import HASH_BITS, Level, hash_of
 
 JITTER_MIN: Final = 0.5
 """The pause after a duel is multiplied by a factor from this to 1 more."""

@@ -59,7 +59,8 @@ from cluster.core.reserved_keys import reserved_prefix
 from cluster.core.storage import record as rec
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.watermarks import is_watermark
-from cluster.core.values import BootId, NodeId, Stamp, quorum
+from cluster.core.types import BootId, NodeId, Stamp
+from cluster.core.values import quorum
 
 SILENCE_MAX_S: Final = 0.05
 """How long a proposal waits for silent owners, which may be unreachable, once the owners that

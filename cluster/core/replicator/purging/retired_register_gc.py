@@ -44,7 +44,7 @@ from cluster.core.owners.peer_journals import JournalPosition, floor_for
 from cluster.core.storage.merkle import LEAVES
 from cluster.core.storage.purge_cutoffs import MESSAGE_LIFETIME_MS
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import NO_BOOT, BootId, NodeId, hash_of
+from cluster.core.types import NO_BOOT, BootId, NodeId, hash_of
 
 _LONG_AGO_MS: Final = 0
 _NEVER_COMPARED: Final = (NO_BOOT, _LONG_AGO_MS)

@@ -74,7 +74,7 @@ from cluster.core.storage.record import (
 )
 from cluster.core.storage.sealing import aging_from_ms
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import COUNTER_BITS, BootId, NodeId, hash_of
+from cluster.core.types import COUNTER_BITS, BootId, NodeId, hash_of
 
 BATCH_MS: Final = 2 * MESSAGE_LIFETIME_MS
 """Leaves time for all owners to retire a batch of registers, and then to compare twice."""

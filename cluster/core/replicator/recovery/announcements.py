@@ -16,7 +16,7 @@ import attrs
 from cluster.core.backoff import ExponentialBackoff
 from cluster.core.messages.replicas import DiskNews
 from cluster.core.messages.transfer import WarmBits, WarmBitsHeard, bitmap_of
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 PACE_S: Final = 0.05
 """Changes within this time are sent together."""

@@ -17,7 +17,7 @@ from cluster.core.replicator.recovery.counters import RecoveryCounters
 from cluster.core.replicator.recovery.disk_recovery import DiskRecovery
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.ring.ring import RingView
-from cluster.core.values import (
+from cluster.core.types import (
     BootId,
     NodeId,
 )

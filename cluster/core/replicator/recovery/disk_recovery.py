@@ -27,7 +27,8 @@ from cluster.core.replicator.recovery.majority import (
 )
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.ring.ring import RingView
-from cluster.core.values import COUNTER_BITS, BootId, NodeId, fence_above, quorum
+from cluster.core.types import COUNTER_BITS, BootId, NodeId, fence_above
+from cluster.core.values import quorum
 
 CEILING_WAIT_MS: Final = CEILING_MS + 4_000
 """Longest wait for a ceiling. One that is further ahead shows that the clock was set back."""

@@ -13,7 +13,8 @@ from cluster.core.journal.saved_state import SavedReplicas
 from cluster.core.messages.replicas import NO_REPLICA, DiskNews, ReplicaState, highest_fences
 from cluster.core.owners.local_replicas import Replicas, begin
 from cluster.core.ring.ring import RingView
-from cluster.core.values import BootId, NodeId, quorum
+from cluster.core.types import BootId, NodeId
+from cluster.core.values import quorum
 
 MAJORITY_WAIT_S: Final = 4.0
 """How long a confirmed node waits for all other owners before a majority is enough."""

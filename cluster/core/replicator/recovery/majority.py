@@ -28,7 +28,8 @@ from collections.abc import Collection, Mapping
 import attrs
 
 from cluster.core.messages.replicas import DiskReport, ReplicaState, highest_fences
-from cluster.core.values import BootId, NodeId, quorum
+from cluster.core.types import BootId, NodeId
+from cluster.core.values import quorum
 
 
 @attrs.frozen

@@ -16,7 +16,7 @@ from cluster.core.storage.clock import highest_reading
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.watermarks import highest_of
 from cluster.core.storage.record import check_many
-from cluster.core.values import (
+from cluster.core.types import (
     CoreError,
     NodeId,
     check_key,

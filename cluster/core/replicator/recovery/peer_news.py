@@ -11,7 +11,7 @@ import attrs
 from cluster.core.messages.transfer import WarmBits
 from cluster.core.replicator.recovery.counters import RecoveryCounters
 from cluster.core.replicator.requests.coordinator import Coordinator
-from cluster.core.values import (
+from cluster.core.types import (
     BootId,
     NodeId,
 )

@@ -33,7 +33,7 @@ from cluster.core.reserved_keys import PREFIX
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.memory.evicting_table import EvictingTable
-from cluster.core.values import (
+from cluster.core.types import (
     BootId,
     NodeId,
 )

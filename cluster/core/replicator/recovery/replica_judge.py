@@ -22,7 +22,7 @@ from cluster.core.replicator.recovery.majority import (
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.clock import ballot
-from cluster.core.values import (
+from cluster.core.types import (
     NodeId,
 )
 

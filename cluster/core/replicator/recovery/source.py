@@ -48,7 +48,7 @@ from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, packed, unpacked
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import ITEM_BYTES, BootId, NodeId, Stamp, hash_of
+from cluster.core.types import ITEM_BYTES, BootId, NodeId, Stamp, hash_of
 
 ROOTS_LOOKED_MAX: Final = 1_000
 """Records that are read for one page to rebuild digests. The page ends with the partition in which

@@ -35,7 +35,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, is_ballot, stamps_in
 from cluster.core.storage.integers import integer_of_body
 from cluster.core.storage.memory.limit import MemoryLimit
-from cluster.core.values import KEY_BYTES_MAX, WALL_MS_MAX, Level
+from cluster.core.types import KEY_BYTES_MAX, WALL_MS_MAX, Level
 
 RETRY_AFTER_MS: Final = 50
 """How long a client should wait before it tries again after a temporary refusal, such as a limit

@@ -21,7 +21,7 @@ from cluster.core.replicator.common.request import PendingRequest, RequestPart
 from cluster.core.replicator.common.sizes import size_of
 from cluster.core.replicator.replication.quorum import ACK, WriteRound
 from cluster.core.replicator.replication.verdict import WriteKind
-from cluster.core.values import NodeId, Stamp
+from cluster.core.types import NodeId, Stamp
 
 WriteRoundT = TypeVar("WriteRoundT", bound=WriteRound)
 FollowUpT_contra = TypeVar("FollowUpT_contra", contravariant=True)

@@ -27,7 +27,7 @@ from cluster.core.replicator.replication.rounds import RequestHandler, why_late
 from cluster.core.replicator.replication.shares import MixedRead
 from cluster.core.storage.memory.watermarks import without_watermarks
 from cluster.core.storage.record import NO_VERSION, version
-from cluster.core.values import BootId, NodeId
+from cluster.core.types import BootId, NodeId
 
 
 @attrs.define(eq=False)

@@ -51,7 +51,8 @@ from cluster.core.storage.record import (
     stamp_of,
     version,
 )
-from cluster.core.values import NO_STAMP, BootId, Level, NodeId, Stamp, quorum
+from cluster.core.types import NO_STAMP, BootId, Level, NodeId, Stamp
+from cluster.core.values import quorum
 
 if TYPE_CHECKING:  # clients count answers, too, and load no coordinator for it
     from cluster.core.replicator.common.output import NodeRequest

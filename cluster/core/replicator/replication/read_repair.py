@@ -20,11 +20,11 @@ from cluster.core.owners.routes import Routes
 from cluster.core.progress import transfer_time_s
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
-from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.settings import Settings
+from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.replicator.replication.follow_ups import PushRecords
 from cluster.core.storage.clock import is_ballot
-from cluster.core.values import ITEM_BYTES, NodeId
+from cluster.core.types import ITEM_BYTES, NodeId
 
 FLUSH_S: Final = 0.02
 """How long a repair waits for others to the same peer."""

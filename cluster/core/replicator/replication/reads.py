@@ -49,7 +49,7 @@ from cluster.core.replicator.replication.write_back import write_backs
 from cluster.core.reserved_keys import reserved_prefix
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.watermarks import without_watermarks
-from cluster.core.values import Level, NodeId
+from cluster.core.types import Level, NodeId
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)

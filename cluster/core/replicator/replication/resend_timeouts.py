@@ -17,7 +17,7 @@ from typing import Final
 
 import attrs
 
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 SHARE: Final = 1 / 8
 SHARE_OF_DEVIATION: Final = 1 / 4

@@ -31,15 +31,15 @@ from cluster.core.progress import STALL_S
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.output import NodeReply, Output
-from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.request import PendingRequest, RequestPart
 from cluster.core.replicator.common.settings import Settings
+from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.replicator.replication.follow_ups import Agenda, PartDone, ReplicationFollowUp
 from cluster.core.replicator.replication.quorum import RequestRound, Round
 from cluster.core.replicator.replication.resend_timeouts import ResendTimeouts
 from cluster.core.storage.clock import HybridClock, highest_reading
 from cluster.core.storage.record import check_many
-from cluster.core.values import BootId, CoreError, NodeId
+from cluster.core.types import BootId, CoreError, NodeId
 
 SPREADING: Final = ExponentialBackoff(0.01, 0.16)
 """Pauses before a resend to an owner that refused because its ring is different: one of the two

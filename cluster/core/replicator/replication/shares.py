@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final, TypeAlias
 
 from cluster.core.storage.record import version
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 Owners: TypeAlias = tuple[NodeId, ...]
 

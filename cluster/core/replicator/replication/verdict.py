@@ -29,7 +29,8 @@ from enum import Enum, auto
 
 from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.tally import QuorumTally
-from cluster.core.values import NodeId, quorum
+from cluster.core.types import NodeId
+from cluster.core.values import quorum
 
 
 class WriteKind(Enum):

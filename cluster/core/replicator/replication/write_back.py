@@ -9,7 +9,7 @@ from cluster.core.replicator.common.request import RequestPart
 from cluster.core.replicator.common.sizes import pieces
 from cluster.core.replicator.replication.follow_ups import PushRecords
 from cluster.core.replicator.replication.quorum import ReadOutcome, ReadRound, locate
-from cluster.core.values import Level
+from cluster.core.types import Level
 
 
 def write_backs(read: ReadRound, outcome: ReadOutcome, bytes_max: int) -> list[PushRecords]:

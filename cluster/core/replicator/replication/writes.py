@@ -58,8 +58,8 @@ from cluster.core.replicator.replication.follow_ups import (
     TellEarly,
     WriteAgain,
 )
+from cluster.core.replicator.replication.full_replica import RoomElsewhere
 from cluster.core.replicator.replication.quorum import ACK, Refusals, WriteRound, locate
-from cluster.core.replicator.replication.room_elsewhere import RoomElsewhere
 from cluster.core.replicator.replication.rounds import (
     ANY_OWNERS,
     RequestHandler,
@@ -79,7 +79,7 @@ from cluster.core.storage.clock import (
     stamp,
 )
 from cluster.core.storage.record import stamp_of
-from cluster.core.values import BootId, NodeId, Stamp
+from cluster.core.types import BootId, NodeId, Stamp
 
 _PERMANENT_REFUSALS: Final = frozenset((FailureCode.INVALID, FailureCode.TOO_OLD))
 """Refusals that a resend cannot fix. A delivery that gets one fails immediately."""

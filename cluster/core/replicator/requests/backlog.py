@@ -39,9 +39,9 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
-from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.request import PendingRequest, RequestStage
 from cluster.core.replicator.common.settings import Settings
+from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.replicator.requests.reply_cache import SessionReplies
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.memory.limit import MemoryLimit
@@ -52,7 +52,7 @@ from cluster.core.storage.record import (
     has_value,
 )
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
-from cluster.core.values import Level
+from cluster.core.types import Level
 
 COUNT_MAX: Final = 2_000
 BYTES_MAX: Final = 16 << 20

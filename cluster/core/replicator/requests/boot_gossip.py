@@ -30,7 +30,7 @@ from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.ring.ring_spec import MEMBERS_MAX
 from cluster.core.storage.clock import HybridClock
-from cluster.core.values import COUNTER_BITS, BootId, NodeId, is_fence
+from cluster.core.types import COUNTER_BITS, BootId, NodeId, is_fence
 
 
 class BootGossip:

@@ -98,10 +98,10 @@ from cluster.core.replicator.replication.quorum import ReadRound, Round, WriteRo
 from cluster.core.replicator.replication.verdict import WriteKind
 from cluster.core.replicator.requests.backlog import answer_by
 from cluster.core.replicator.requests.boot_gossip import BootGossip
+from cluster.core.replicator.requests.components import CoordinatorParts
 from cluster.core.replicator.requests.direct import may_continue
 from cluster.core.replicator.requests.fills import write_absent
 from cluster.core.replicator.requests.invariants import check_invariants
-from cluster.core.replicator.requests.parts import CoordinatorParts
 from cluster.core.replicator.requests.reply_cache import ReplyCache, SessionReplies
 from cluster.core.ring.ring import RingView
 from cluster.core.storage import record as rec
@@ -116,7 +116,7 @@ from cluster.core.storage.clock import (
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import COUNTER_BITS, BootId, Level, NodeId, Stamp
+from cluster.core.types import COUNTER_BITS, BootId, Level, NodeId, Stamp
 
 Groups: TypeAlias = Mapping[int, Sequence[int]]
 """The indices of a request's keys, by partition group; see `Routes.groups`."""

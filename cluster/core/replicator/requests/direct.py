@@ -39,8 +39,8 @@ from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.output import Output
-from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.settings import Settings
+from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.replicator.replication.admission import TTL_MS_MAX
 from cluster.core.replicator.requests.polls import answer_poll
 from cluster.core.replicator.requests.replica import Replica
@@ -58,7 +58,7 @@ from cluster.core.storage.clock import (
     wall_ms_of,
 )
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
-from cluster.core.values import COUNTER_BITS, KEY_BYTES_MAX, CoreError, Stamp
+from cluster.core.types import COUNTER_BITS, KEY_BYTES_MAX, CoreError, Stamp
 
 AGE_MAX_MS: Final = 10_000
 """Greatest age of a client's stamp when an owner reads it."""

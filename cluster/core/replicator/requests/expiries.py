@@ -11,15 +11,15 @@ from typing import Final
 from cluster.core.messages.operations import Origin
 from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
-from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.request import TOUCH, PendingRequest
+from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.replicator.paxos.intake import StepIntake
 from cluster.core.replicator.replication.verdict import WriteKind
 from cluster.core.replicator.replication.writes import WriteCoordinator
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import LOWEST_BALLOT, is_ballot
 from cluster.core.storage.sealing import is_unsealed_register
-from cluster.core.values import Level
+from cluster.core.types import Level
 
 
 class Expiries:

@@ -23,7 +23,7 @@ from cluster.core.storage.clock import EVICTED_ABOVE, STAMP_BYTES, hlc_of, is_ba
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.purge_cutoffs import MESSAGE_LIFETIME_MS
 from cluster.core.storage.record import is_visible
-from cluster.core.values import COUNTER_BITS, BootId, hash_of
+from cluster.core.types import COUNTER_BITS, BootId, hash_of
 
 _FILL_IDS: Final = range(1 << 48, 1 << 55, 2 * EVICTED_ABOVE)
 """These replace the boot id, to tell fills apart. They lie between expiry notes (`ancestry`) and

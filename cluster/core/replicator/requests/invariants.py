@@ -14,7 +14,7 @@ from cluster.core.replicator.common.request import PendingRequest, RequestStage
 from cluster.core.replicator.replication.mixed_reads import MixedReadRound
 from cluster.core.replicator.replication.quorum import ReadRound, RequestRound, Round, WriteRound
 from cluster.core.replicator.replication.verdict import WriteKind
-from cluster.core.replicator.requests.parts import CoordinatorParts
+from cluster.core.replicator.requests.components import CoordinatorParts
 
 _READS: Final = (
     RequestStage.READING,

@@ -16,7 +16,7 @@ from cluster.core.replicator.replication.follow_ups import PushRecords
 from cluster.core.replicator.replication.quorum import Refusals, WriteRound
 from cluster.core.replicator.replication.verdict import WriteVerdict
 from cluster.core.replicator.replication.writes import WriteCoordinator
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 
 @attrs.define(eq=False)

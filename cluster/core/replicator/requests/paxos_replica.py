@@ -20,12 +20,12 @@ from cluster.core.messages.paxos import (
 )
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
-from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.settings import Settings
+from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.replicator.paxos.acceptor import Acceptor
 from cluster.core.replicator.requests.replica import Replica
 from cluster.core.storage import record as rec
-from cluster.core.values import ITEM_BYTES
+from cluster.core.types import ITEM_BYTES
 
 
 class PaxosReplica:

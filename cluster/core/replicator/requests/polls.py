@@ -9,7 +9,7 @@ from cluster.core.storage.change_log import NO_VOTE, POLL_KEYS_MAX, REPORT, Chan
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.record import as_seen, head_of
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import KEY_BYTES_MAX, BootId, NodeId, hash_of
+from cluster.core.types import KEY_BYTES_MAX, BootId, NodeId, hash_of
 
 
 def answer_poll(

@@ -16,7 +16,6 @@ from cluster.core.owners.routes import Routes
 from cluster.core.progress import transfer_time_s
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.output import Output
-from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.request import (
     DELIVER,
     UPKEEP,
@@ -26,10 +25,11 @@ from cluster.core.replicator.common.request import (
 )
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.common.sizes import pieces, size_of
+from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.replicator.replication.follow_ups import PushRecords
 from cluster.core.replicator.replication.verdict import WriteKind
 from cluster.core.replicator.replication.writes import WriteCoordinator
-from cluster.core.values import Level, NodeId
+from cluster.core.types import Level, NodeId
 
 
 class Pusher:

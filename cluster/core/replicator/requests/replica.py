@@ -29,8 +29,8 @@ from cluster.core.owners.release_0_2 import OldPeers
 from cluster.core.owners.routes import Routes
 from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.replicator.common.batch_time import BatchTime
-from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.settings import Settings
+from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import (
     STAMP_BYTES,
@@ -50,7 +50,7 @@ from cluster.core.storage.record import (
     tombstone,
     version,
 )
-from cluster.core.values import (
+from cluster.core.types import (
     COUNTER_BITS,
     ITEM_BYTES,
     NO_STAMP,

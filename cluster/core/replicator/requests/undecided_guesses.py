@@ -21,7 +21,7 @@ from cluster.core.replicator.replication.quorum import WriteRound, locate
 from cluster.core.replicator.replication.reads import ReadCoordinator
 from cluster.core.replicator.replication.writes import WriteCoordinator
 from cluster.core.storage.clock import hlc_of, is_ballot, just_below
-from cluster.core.values import Level
+from cluster.core.types import Level
 
 _ROOM: Final = (1 << 48) - 59
 """A prime below the distance between the stamps of two clock readings."""

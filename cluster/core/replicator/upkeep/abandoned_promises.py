@@ -16,10 +16,10 @@ from typing import Final
 from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
-from cluster.core.replicator.common.own_replicas import OwnReplicas
+from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.replicator.upkeep.registers import RegisterUpkeep
 from cluster.core.storage.clock import ballot, hlc_of
-from cluster.core.values import COUNTER_BITS, NO_BOOT
+from cluster.core.types import COUNTER_BITS, NO_BOOT
 
 MESSAGE_LIFETIME_MS: Final = 65_000
 """Age of an abandoned promise: longer than any message between nodes is valid, 60 s at most."""

@@ -23,7 +23,7 @@ from cluster.core.replicator.paxos.open_steps import OnWritten, OpenSteps
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import READING_BYTES, HybridClock, hlc_of
 from cluster.core.storage.record import NO_EXPIRY
-from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, Level, Stamp
+from cluster.core.types import COUNTER_BITS, SUCCESSOR_MAX_MS, Level, Stamp
 
 UPKEEP_S: Final = 5.0
 """The deadline of steps that no client waits for."""

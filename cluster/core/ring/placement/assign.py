@@ -30,7 +30,7 @@ from cluster.core.ring.placement.limits import (
 from cluster.core.ring.placement.pair_costs import CheapPairCosts, PairCosts
 from cluster.core.ring.placement.rendezvous import choose
 from cluster.core.slices import Steps, run_all
-from cluster.core.values import VIRTUAL_NODES_DEFAULT, NodeId
+from cluster.core.types import VIRTUAL_NODES_DEFAULT, NodeId
 
 PRIMARY_EPSILON: Final = 0.03
 """`EPSILON` for primaries. It is smaller because choosing another primary moves no replica."""

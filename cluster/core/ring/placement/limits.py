@@ -4,7 +4,7 @@ import math
 from collections.abc import Sequence
 from typing import Final, Protocol
 
-from cluster.core.values import VIRTUAL_NODES_MAX, VIRTUAL_NODES_MIN, NodeId
+from cluster.core.types import VIRTUAL_NODES_MAX, VIRTUAL_NODES_MIN, NodeId
 
 EPSILON: Final = 0.05
 """How far a member's load may be from its fair share, as a fraction of that share."""

@@ -12,7 +12,7 @@ from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.memory.watermarks import EvictionLog, Watermarks, is_watermark
 from cluster.core.storage.record import EXPIRES, FLAGS_AT, has_value
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import VIRTUAL_NODES_DEFAULT
+from cluster.core.types import VIRTUAL_NODES_DEFAULT
 
 OVERRULED_MAX: Final = 1_000
 """Most keys that wait to be evicted at other owners, too; comparisons find the rest."""

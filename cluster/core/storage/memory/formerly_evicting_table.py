@@ -12,7 +12,7 @@ from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.watermarks import highest_of
 from cluster.core.storage.record import tombstone
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import NO_BOOT
+from cluster.core.types import NO_BOOT
 
 
 class FormerlyEvictingTable(EvictingTable):

@@ -39,7 +39,7 @@ from cluster.core.storage.record import FLAGS_AT, TOMBSTONE
 from cluster.core.storage.sealing import is_seal
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
 from cluster.core.telemetry.metrics import Counter
-from cluster.core.values import PERMILLE, CoreError
+from cluster.core.types import PERMILLE, CoreError
 
 HARD_PERMILLE: Final = 1100
 """`hard_max` in permille of `bytes_max`."""

@@ -27,7 +27,7 @@ from typing import Final
 from cluster.core.messages.popularity import PopularKeys
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.memory.regret import Regret
-from cluster.core.values import NodeId, hash_of
+from cluster.core.types import NodeId, hash_of
 
 NOTED_MAX: Final = 1024
 """Uses that are noted before they are counted; counting them takes about 0.1 ms."""

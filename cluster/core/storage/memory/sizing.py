@@ -10,7 +10,7 @@ from typing import Final
 
 import attrs
 
-from cluster.core.values import PERMILLE
+from cluster.core.types import PERMILLE
 
 MIB: Final = 1 << 20
 

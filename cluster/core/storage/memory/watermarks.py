@@ -35,7 +35,7 @@ from typing import Final
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import READING_BYTES, STAMP_BYTES, is_ballot, reading_of
 from cluster.core.storage.record import EXPIRES, EXPIRY_BYTES
-from cluster.core.values import COUNTER_BITS, CoreError, has_bit, hash_of, partition_shift
+from cluster.core.types import COUNTER_BITS, CoreError, has_bit, hash_of, partition_shift
 
 RECENT_MAX: Final = 10_000
 """Number of the last evictions that are remembered one by one."""

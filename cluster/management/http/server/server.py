@@ -7,7 +7,7 @@ A clean shutdown leaves no request without an answer. Clients that were answered
 `AT_WORK_S` ago may send one more request, even on new connections; its answer says that it was the
 last one. Requests under way have `GRACE_S` to finish. Idle connections are closed.
 
-Addresses share the connections, see `core.identity.shared_capacity`. An address that has as many as
+Addresses share the connections, see `shared_capacity`. An address that has as many as
 it may still gets answers to health checks: a supervisor that gets none would restart the node.
 """
 
@@ -23,7 +23,7 @@ from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from cluster.core.identity.attempts import place_of
-from cluster.core.identity.shared_capacity import SharedCapacity
+from cluster.core.scheduling.shared_capacity import SharedCapacity
 from cluster.core.telemetry.metrics import Registry
 from cluster.management.http.server.goaway import PREFACE
 from cluster.management.http.server.http1 import serve_http1

@@ -12,7 +12,7 @@ from math import isfinite
 from typing import Any, Final, Self, TypeAlias
 
 from cluster.core.messages.operations import Effect
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 
 
 class ErrorCause(enum.IntEnum):

@@ -25,7 +25,7 @@ from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.integers import integer_of_body
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.record import BYTES
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 from cluster.redis.core.commands.answers import (
     BETWEEN_NODES,
     Answer,

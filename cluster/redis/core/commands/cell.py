@@ -18,7 +18,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.claims import is_claim
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN, body_of_integer, integer_of_body
 from cluster.core.storage.record import BYTES, STR
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 from cluster.redis.core.commands.answers import ErrorCause, Problem
 from cluster.redis.core.commands.packed import (
     TYPE_NAMES,

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
-from cluster.core.values import WALL_MS_MAX
+from cluster.core.types import WALL_MS_MAX
 from cluster.redis.core.commands.answers import Answer
 from cluster.redis.core.commands.cell import CommandError, integer
 from cluster.redis.core.commands.interface import Value

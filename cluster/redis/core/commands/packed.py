@@ -22,7 +22,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 import msgpack
 
 from cluster.core.storage.record import MSGPACK
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 
 _V = TypeVar("_V")
 

@@ -29,7 +29,7 @@ from typing import Final
 
 import attrs
 
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.transactions import (

@@ -4,14 +4,14 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from cluster.core.messages.ordered import OrderedPart
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 from cluster.redis.core.event_setting import EventSetting
+from cluster.redis.core.ordered.chunking import PartJoiner, parts_of
 from cluster.redis.core.ordered.events.survey import EventSurvey, setting_in_force, survey_events
 from cluster.redis.core.ordered.head import Head
 from cluster.redis.core.ordered.leading.checkpoints import LoadedTree
 from cluster.redis.core.ordered.leading.queues import SEARCH_S, DatabaseQueues, QueueWatch
 from cluster.redis.core.ordered.leading.shared import SharedLeaderState
-from cluster.redis.core.ordered.parts import PartJoiner, parts_of
 from cluster.redis.core.ordered.runtime.flows import Flow, answer_in
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import NodeScheduler

@@ -15,7 +15,7 @@ from typing import Final
 
 import attrs
 
-from cluster.core.values import NODE_ID_CHARS_MAX, NodeId
+from cluster.core.types import NODE_ID_CHARS_MAX, NodeId
 from cluster.redis.core.event_setting import EventSetting, bits_of, setting_in
 from cluster.redis.core.ordered.packing import (
     UnpackError,

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from itertools import accumulate, chain, pairwise
 from typing import Final, TypeVar
 
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 
 Data = TypeVar("Data", bytes, memoryview)
 

@@ -12,7 +12,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.core.values import WALL_MS_MAX
+from cluster.core.types import WALL_MS_MAX
 from cluster.redis.core.commands.cell import CommandError
 from cluster.redis.core.commands.sorted_sets import score_in
 from cluster.redis.core.ordered.commands.layout import LONG_KEY_BYTES_MAX

@@ -17,10 +17,10 @@ from typing import Any, Final, TypeAlias, TypeVar
 import attrs
 from sortedcontainers import SortedDict, SortedSet
 
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
+from cluster.redis.core.ordered.consumer_activity import ConsumerVisits
 from cluster.redis.core.ordered.packing import UnpackError
 from cluster.redis.core.ordered.tree import EMPTY, MissingPagesError, PageCache, PageId, Row
-from cluster.redis.core.ordered.visits import ConsumerVisits
 
 T = TypeVar("T")
 Pause: TypeAlias = Callable[[MissingPagesError | None], None]

@@ -12,7 +12,7 @@ from typing import Final, TypeAlias, TypeVar
 
 import attrs
 
-from cluster.core.values import hash_of
+from cluster.core.types import hash_of
 from cluster.redis.core.commands.answers import number_text, without_negative_zero
 from cluster.redis.core.ordered.commands import layout
 from cluster.redis.core.ordered.commands.all_keys import SAMPLES

@@ -14,7 +14,7 @@ from cluster.core.messages.operations import Atomic, AtomicKind, FailureCode, Re
 from cluster.core.progress import transfer_time_s
 from cluster.core.reserved_keys import DATABASES, PREFIX, ROOM_PREFIX
 from cluster.core.storage import record as rec
-from cluster.core.values import CoreError, Level, Stamp
+from cluster.core.types import CoreError, Level, Stamp
 from cluster.redis.core.commands.answers import Problem, decoded
 from cluster.redis.core.commands.calls import body_of_calls
 from cluster.redis.core.event_setting import EventSetting, bits_of, setting_in

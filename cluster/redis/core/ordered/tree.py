@@ -16,7 +16,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.core.values import CoreError
+from cluster.core.types import CoreError
 from cluster.redis.core.ordered.packing import SIZE_BYTES, packed_pieces, unpacked
 
 PageId: TypeAlias = bytes

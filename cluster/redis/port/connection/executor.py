@@ -4,7 +4,7 @@ Commands that have arrived together wait to be executed together. They are of th
 run in this order: PUBLISH, commands of an ordered database (`ordered`), and other commands on keys
 (`batches`). A refused command waits in the batch, so that its error keeps its place. Each other
 command is executed alone, after all that wait. Between MULTI and EXEC, commands are only queued
-(`transactions`). Most commands that arrive alone never get here (`lone_commands`).
+(`transactions`). Most commands that arrive alone never get here (`fast_path`).
 """
 
 import enum
@@ -155,7 +155,7 @@ class RespConnection:
 
     @property
     def is_plain(self) -> bool:
-        """Whether `lone_commands` may serve the client, as the only task that writes to it."""
+        """Whether `fast_path` may serve the client, as the only task that writes to it."""
         if self.ordered.is_selected and self._transaction.has_watched:
             return False
         return self._state is _State.READY and not self.subscriptions.is_started
@@ -217,7 +217,7 @@ class RespConnection:
     async def finish(
         self, commands: Sequence[Sequence[bytes]], write: Callable[[], Awaitable[list[bytes]]]
     ) -> None:
-        """Complete by `write` the commands that `lone_commands` has begun, and answer them."""
+        """Complete by `write` the commands that `fast_path` has begun, and answer them."""
         self._services.reports.log.add(self.call, commands)
         self._services.reports.log.trace_keys(self.call, commands)
         self._repeats.note_commands(commands)
@@ -229,7 +229,7 @@ class RespConnection:
         await self.answer()
 
     async def answer_executed(self, commands: Sequence[Sequence[bytes]], call: OrderedCall) -> None:
-        """Answer the commands that `lone_commands` has checked, and has sent to a leader.
+        """Answer the commands that `fast_path` has checked, and has sent to a leader.
 
         They are not checked again: a refusal would tell the client that nothing was done.
 

@@ -15,7 +15,7 @@ import trio
 
 from cluster.core.reserved_keys import DATABASES
 from cluster.errors import Unauthorized
-from cluster.gateway.access.buffer_limit import REMEDY, Held, KeptBytes
+from cluster.gateway.scheduling.buffer_limit import REMEDY, Held, KeptBytes
 from cluster.redis.channels import ChannelListener
 from cluster.redis.core.channel_names import client_name, full_name, is_shard
 from cluster.redis.core.commands.answers import RESP2, ErrorCause, Problem

@@ -16,7 +16,7 @@ from typing import Final
 
 import trio
 
-from cluster.gateway.access.buffer_limit import KeptBytes, Reservation
+from cluster.gateway.scheduling.buffer_limit import KeptBytes, Reservation
 from cluster.net.tcp.stream import UntakenError
 from cluster.redis.core.commands.answers import OK, Answer, bytes_in, encoded, pieces
 from cluster.redis.core.ordered.sending.pending import LATE_START_S

@@ -53,7 +53,7 @@ from cluster.core.messages.operations import (
 from cluster.core.telemetry.calls import OK, Step
 from cluster.core.telemetry.hot_keys import HotKeys
 from cluster.core.telemetry.metrics import Registry
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import Overloaded, Timeout, error_for
 from cluster.gateway.request_gate import RequestGate
 from cluster.redis.core.ordered.runtime.flows import answer_in

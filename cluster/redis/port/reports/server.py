@@ -12,7 +12,7 @@ from cluster.core.owners.availability import is_cut_off
 from cluster.core.reserved_keys import DATABASES as ORDERED_DATABASES
 from cluster.core.telemetry.calls import SLOW_S
 from cluster.core.telemetry.history import total_of
-from cluster.core.values import hash_of
+from cluster.core.types import hash_of
 from cluster.errors import ClusterError
 from cluster.net.addresses import parse_address
 from cluster.redis.core.commands.answers import NO_LIST, OK, Answer, Problem

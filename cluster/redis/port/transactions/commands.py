@@ -10,9 +10,9 @@ import trio
 
 from cluster.core.identity.identity import Identity
 from cluster.core.reserved_keys import DATABASES
-from cluster.core.values import KEY_BYTES_MAX
+from cluster.core.types import KEY_BYTES_MAX
 from cluster.errors import ClusterError, Effect
-from cluster.gateway.access.buffer_limit import REMEDY, Held
+from cluster.gateway.scheduling.buffer_limit import REMEDY, Held
 from cluster.redis.core.commands.answers import NO_LIST, OK, Answer, ErrorCause, Problem
 from cluster.redis.core.commands.calls import discarded
 from cluster.redis.core.commands.cell import CommandError, keys_of_script

@@ -12,7 +12,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.core.values import KEY_BYTES_MAX
+from cluster.core.types import KEY_BYTES_MAX
 from cluster.redis.core.commands.answers import Answer, ErrorCause, Problem
 from cluster.redis.core.commands.calls import (
     CALLS_MAX,

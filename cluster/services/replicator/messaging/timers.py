@@ -5,7 +5,7 @@ from typing import Final
 from actors import Context
 from cluster.core.replicator.recovery.clock_trust import ClockTrust
 from cluster.core.replicator.requests.coordinator import Coordinator
-from cluster.core.values import MS_PER_S
+from cluster.core.types import MS_PER_S
 from cluster.services.messages.failure_detector import ProbeNow
 from cluster.services.messages.peers import ReplyOverdue
 from cluster.services.node_context import NodeContext

@@ -6,10 +6,10 @@ import random
 import attrs
 import pytest
 
+from chaos.checkers.guarantees import check_history
 from chaos.checkers.linearizable.held import ABSENT
 from chaos.checkers.linearizable.linear_search import SearchVerdict, search
 from chaos.checkers.linearizable.steps import steps_of
-from chaos.checkers.promises import check_history
 from chaos.history.operations import History
 from tests.chaos.checkers.kit.expiring_store import KINDS, ExpiringStore
 from tests.chaos.checkers.kit.histories import Maker

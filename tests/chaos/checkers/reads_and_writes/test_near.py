@@ -9,7 +9,7 @@ blames, counted from 1.
 
 import pytest
 
-from chaos.checkers.promises import check_history
+from chaos.checkers.guarantees import check_history
 from chaos.checkers.reads_and_writes import near
 from chaos.history.operations import History
 from chaos.history.violation import NEAR_READS

@@ -7,9 +7,9 @@ from unittest.mock import patch
 
 import pytest
 
+from chaos._selftest.swarm.draw import draw
+from chaos._selftest.swarm.loads.deletes import DELETES
 from chaos.history.violation import LIVENESS, NO_RESURRECTION
-from chaos.swarm.draw import draw
-from chaos.swarm.loads.deletes import DELETES
 from cluster.core.replicator.purging import tombstone_gc
 from cluster.core.storage import record as rec
 from cluster.core.storage.memory.watermarks import Watermarks

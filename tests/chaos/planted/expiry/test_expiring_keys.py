@@ -6,9 +6,9 @@
 import attrs
 import pytest
 
+from chaos._selftest.swarm.draw import draw
+from chaos._selftest.swarm.loads.expiry import EXPIRY, MIXES
 from chaos.history.violation import EXCLUSION, FENCING, LINEARIZABLE, LIVENESS, RATE_LIMITS
-from chaos.swarm.draw import draw
-from chaos.swarm.loads.expiry import EXPIRY, MIXES
 from tests.chaos.kit.search import search_plans
 from tests.chaos.planted.expiry import expiry_bugs as bugs
 

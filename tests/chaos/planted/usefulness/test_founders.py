@@ -10,9 +10,9 @@ from unittest.mock import patch
 
 import pytest
 
+from chaos._selftest.swarm.draw import draw
+from chaos._selftest.swarm.trials import founders
 from chaos.history import violation
-from chaos.swarm.draw import draw
-from chaos.swarm.trials import founders
 from cluster.core.replicator.recovery.stray_writes import StrayWrites
 from cluster.core.ring_keeper.earlier_cluster import EarlierClusterProof
 from tests.chaos.kit.search import search_plans

@@ -10,12 +10,12 @@ from unittest.mock import patch
 import attrs
 import pytest
 
+from chaos._selftest.swarm.trials import fresh_clients
 from chaos.history.violation import LINEARIZABLE, LIVENESS, NO_INVENTED_VALUE
-from chaos.swarm.trials import fresh_clients
 from cluster.client.machine.direct.rounds import DirectReads
 from cluster.client.machine.in_flight.inquiries import Inquiries
 from cluster.client.machine.links import ClientLink
-from cluster.client.machine.silence import SilenceJudge
+from cluster.client.machine.probing import SilenceJudge
 from cluster.core.replicator.requests.reply_cache import ReplyCache
 from tests.chaos.scripted.kit import lose, shows, under_way
 

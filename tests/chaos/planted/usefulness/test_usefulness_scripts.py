@@ -8,13 +8,13 @@ import random
 
 import pytest
 
-from chaos.checkers.usefulness import spare_memory
+from chaos._selftest.availability import spare_memory
+from chaos._selftest.swarm.trials import full_cache, long_absence
+from chaos._selftest.swarm.trials.absence import CRASH, LOSE_DISK, absent
+from chaos._selftest.swarm.trials.lock_line import demand_end_of_line
+from chaos._selftest.swarm.trials.spare_memory import LIMIT_BYTES, miss_sessions_and_pages
+from chaos._selftest.swarm.trials.weaker_levels import compare_levels
 from chaos.history import violation
-from chaos.swarm.trials import full_cache, long_absence
-from chaos.swarm.trials.absence import CRASH, LOSE_DISK, absent
-from chaos.swarm.trials.lock_line import demand_end_of_line
-from chaos.swarm.trials.spare_memory import LIMIT_BYTES, miss_sessions_and_pages
-from chaos.swarm.trials.weaker_levels import compare_levels
 from cluster.client import Consistency
 from cluster.config import Config
 from tests.chaos.planted.usefulness import usefulness_bugs as bugs

@@ -5,12 +5,12 @@
 
 import pytest
 
+from chaos._selftest.swarm.draw import draw
+from chaos._selftest.swarm.trials.full_cache import FULL_CACHE
+from chaos._selftest.swarm.trials.lock_line import LOCK_LINE
+from chaos._selftest.swarm.trials.long_absence import ABSENCE
+from chaos._selftest.swarm.trials.spare_memory import SPARE
 from chaos.history import violation
-from chaos.swarm.draw import draw
-from chaos.swarm.trials.full_cache import FULL_CACHE
-from chaos.swarm.trials.lock_line import LOCK_LINE
-from chaos.swarm.trials.long_absence import ABSENCE
-from chaos.swarm.trials.spare_memory import SPARE
 from tests.chaos.kit.search import search_plans
 from tests.chaos.planted.usefulness import usefulness_bugs as bugs
 

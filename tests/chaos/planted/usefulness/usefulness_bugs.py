@@ -5,7 +5,7 @@ from unittest.mock import patch
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.methods import lock_line
 from cluster.core.replicator.eviction.registers import RegisterEvictions
-from cluster.core.ring_tenders.absence import AbsenceWatch
+from cluster.core.ring_automation.absence import AbsenceWatch
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import is_ballot
 from cluster.core.storage.locks import held as held_locks
@@ -13,7 +13,7 @@ from cluster.core.storage.locks import kinds
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.popularity import Popularity
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.redis.core import register_steps
 
 

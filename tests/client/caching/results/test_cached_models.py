@@ -19,7 +19,7 @@ from cluster.client import asyncio as on_asyncio
 from cluster.client import blocking
 from cluster.client.caching import cached
 from cluster.core.messages.operations import Delete, Read
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import Unavailable
 from tests.client.caching.test_caching import logged
 from tests.client.kit.fake_cluster import PATIENCE_S, in_time

@@ -18,7 +18,7 @@ from cluster.client.machine.operation import DIRECT_TAG, ReadOperation, WriteOpe
 from cluster.client.machine.output import Actions
 from cluster.client.machine.routing import Router
 from cluster.core.backoff import RetryDelays
-from cluster.core.values import Level
+from cluster.core.types import Level
 from tests.client.kit.fakes import ring_of
 
 NODES = ("n1", "n2", "n3")

@@ -9,7 +9,7 @@ from cluster.client.machine.direct.rounds import DirectReads
 from cluster.client.machine.operation import WriteOperation
 from cluster.core.messages.operations import DirectMissed, DirectRead, DirectWrite, Read, Write
 from cluster.core.storage.record import value_of, version
-from cluster.core.values import Level
+from cluster.core.types import Level
 from tests.client.kit.real_nodes import Caller
 
 KEYS = [b"key%d" % number for number in range(100)]

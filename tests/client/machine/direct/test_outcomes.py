@@ -15,7 +15,7 @@ from cluster.client.machine.routing import Router
 from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.messages.operations import FailureCode, Refused
 from cluster.core.storage import record as rec
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.types import COUNTER_BITS, Level
 from tests.client.kit.fakes import ring_of, stamp_at
 
 BODY = b"\x01value"

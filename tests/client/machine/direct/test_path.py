@@ -8,7 +8,7 @@ b`, and `wait` takes milliseconds.
 import attrs
 import pytest
 
-from chaos.explore.replay import make_world
+from chaos._selftest.explore.replay import make_world
 from cluster.client.machine.core import KEYS_BEFORE_DIRECT
 from cluster.client.machine.direct.cluster_clock import ClusterClock
 from cluster.client.machine.operation import ReadOperation, WriteOperation
@@ -16,7 +16,7 @@ from cluster.core.key_limits import DIRECT_BATCH_KEYS_MAX
 from cluster.core.messages.operations import FailureCode
 from cluster.core.storage.clock import STAMP_BYTES, stamp
 from cluster.core.storage.record import stamp_of, tombstone
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.types import COUNTER_BITS, Level
 from cluster.errors import Overloaded, Timeout, Unavailable
 from tests.client.kit.real_nodes import Caller
 from tests.core.owners.votes.races import seen

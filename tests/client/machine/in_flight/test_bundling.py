@@ -18,7 +18,7 @@ from cluster.core.messages.operations import (
     Write,
     WriteReply,
 )
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import InternalError, InvalidValue, Overloaded, Timeout, ValueTooLarge
 from tests.client.kit.fakes import address_of, stamp_at
 from tests.client.kit.world import World, cluster, key_of

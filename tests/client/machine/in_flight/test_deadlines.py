@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from cluster.client.machine.in_flight.requests import SWEEP_SLACK, Deadlines
 from cluster.client.machine.operation import ReadOperation
-from cluster.core.values import Level
+from cluster.core.types import Level
 
 
 def operation(deadline):

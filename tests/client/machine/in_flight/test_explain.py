@@ -5,7 +5,7 @@ import pytest
 from cluster.client.machine.in_flight.explain import no_node
 from cluster.client.machine.in_flight.refusals import without_key
 from cluster.core.messages.operations import FailureCode, Read, Refused, Write
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import Timeout, Unavailable, ValueTooLarge
 from tests.client.kit.fakes import FakeNode, address_of, ring_of
 from tests.client.kit.world import World, cluster

@@ -18,7 +18,7 @@ from cluster.core.messages.operations import (
     Write,
     WriteReply,
 )
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import (
     ClockSkew,
     Draining,

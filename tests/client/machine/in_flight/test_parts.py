@@ -19,7 +19,7 @@ from cluster.client.machine.routing import Router
 from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.backoff import RetryDelays
 from cluster.core.messages.operations import FailureCode
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import Overloaded, Timeout, Unavailable
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from cluster.client.machine.health import LATE_MIN_S, QUIET_RATIO
 from cluster.core.messages.operations import AtomicKind
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import Unavailable
 from tests.client.kit.fakes import address_of
 from tests.client.kit.world import World, cluster, key_of

@@ -23,7 +23,7 @@ from cluster.client.machine.routing import Router
 from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.backoff import RetryDelays
 from cluster.core.messages.operations import FailureCode, Refused
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import Overloaded, Unavailable
 from tests.client.kit.fakes import address_of
 

@@ -1,7 +1,7 @@
 """Plays scripted races in the explorer's world. docs/internals/explorer.md lists the steps."""
 
-from chaos.explore.history import WRITES
-from chaos.explore.replay import make_world
+from chaos._selftest.explore.history import WRITES
+from chaos._selftest.explore.replay import make_world
 
 
 def seen(setup, steps):

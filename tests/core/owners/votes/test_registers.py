@@ -6,8 +6,8 @@ y at LINEARIZABLE; Q is QUORUM. It returns a result for each key of each call.
 
 import pytest
 
-from cluster.core.replicator.common import own_replicas
-from cluster.core.values import Level
+from cluster.core.replicator import own_replicas
+from cluster.core.types import Level
 from tests.core.owners.votes.races import seen, unheard
 from tests.core.replicator.replication.coordination import Cluster
 

@@ -23,7 +23,7 @@ from cluster.core.replicator.common.request import (
 )
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import stamp
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.types import COUNTER_BITS, Level
 
 NOW_MS = 1_700_000_000_000
 STAMP = stamp(NOW_MS << COUNTER_BITS, 1)

@@ -18,7 +18,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import EVICTED_ABOVE, above, hlc_of, stamp
 from cluster.core.storage.memory.limit import MemoryLimit, make_memory_limit, make_table
 from cluster.core.storage.record import check, make
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.types import COUNTER_BITS, Level
 from tests.core.replicator.replication.coordination import CLIENT, Cluster, view_of
 
 NOW_MS = 1_700_000_000_000

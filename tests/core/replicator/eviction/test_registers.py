@@ -15,7 +15,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock, ballot, is_ballot, stamp
 from cluster.core.storage.integers import body_of_integer, integer_of_body
 from cluster.core.storage.memory.limit import make_memory_limit, make_table
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.types import COUNTER_BITS, Level
 from tests.core.replicator.eviction.test_evictor import is_due
 from tests.core.replicator.replication.coordination import (
     Cluster,

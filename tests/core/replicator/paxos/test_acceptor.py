@@ -20,7 +20,7 @@ from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import hash_of, partition_of
+from cluster.core.types import hash_of, partition_of
 
 ACCEPTED = NOTHING
 NO_ANCESTRY = b""

@@ -17,7 +17,7 @@ from cluster.core.replicator.paxos.ancestry import (
     ordinary_of,
 )
 from cluster.core.storage.clock import RENEWALS_MAX, STAMP_BYTES, above, ballot, stamp
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 
 NOW = 1_700_000_000_000 << COUNTER_BITS
 

@@ -12,7 +12,7 @@ from cluster.core.replicator.paxos.atomic import Act, AtomicStep, below, execute
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN, body_of_integer, integer_of_body
-from cluster.core.values import Level
+from cluster.core.types import Level
 
 WALL_MS = 1_000_000
 TTL_MS = 5_000

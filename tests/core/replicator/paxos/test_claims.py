@@ -8,7 +8,7 @@ from cluster.core.replicator.paxos.atomic import Act, AtomicStep, execute_steps
 from cluster.core.storage import claims
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from cluster.redis.core.commands.calls import body_of_calls
 from cluster.redis.core.register_steps import KEY_COMMANDS
 

@@ -9,7 +9,7 @@ from cluster.core.replicator.paxos.key_queues import PROPOSALS_MAX
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.memory.limit import make_memory_limit
-from cluster.core.values import Level
+from cluster.core.types import Level
 from tests.core.replicator.paxos.world import RegisterCluster
 
 ROUND_TRIP_S = 0.0021

@@ -12,7 +12,7 @@ from cluster.core.storage.integers import body_of_integer
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.record import body_of, make
-from cluster.core.values import Level
+from cluster.core.types import Level
 from tests.core.replicator.paxos.world import RegisterCluster
 from tests.core.replicator.replication import coordination
 

@@ -11,7 +11,7 @@ from cluster.core.replicator.paxos.proposal import LOOKS_MAX, Next, OwnerAnswer,
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.integers import body_of_integer, integer_of_body
-from cluster.core.values import Level
+from cluster.core.types import Level
 
 OWNERS = ("a", "b", "c")
 WALL_MS = 1

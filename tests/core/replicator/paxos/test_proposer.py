@@ -15,7 +15,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, hlc_of, is_ballot, stamp
 from cluster.core.storage.integers import body_of_integer, integer_of_body
 from cluster.core.storage.memory.limit import make_memory_limit
-from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, Level
+from cluster.core.types import COUNTER_BITS, SUCCESSOR_MAX_MS, Level
 from tests.core.replicator.paxos.world import RegisterCluster
 from tests.core.replicator.replication.coordination import START_MS, change_settings
 

@@ -7,7 +7,7 @@ from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.request import SET, PendingRequest, RequestStage
 from cluster.core.replicator.common.settings import Settings
-from cluster.core.replicator.paxos import open_steps, sealing_places
+from cluster.core.replicator.paxos import open_steps, seal_limit
 from cluster.core.replicator.paxos.acceptor import STRIDE
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep
 from cluster.core.replicator.paxos.ballots import Ballots
@@ -17,7 +17,7 @@ from cluster.core.replicator.paxos.open_steps import OpenSteps
 from cluster.core.replicator.paxos.proposal import Proposal
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock
-from cluster.core.values import SUCCESSOR_MAX_MS, Level
+from cluster.core.types import SUCCESSOR_MAX_MS, Level
 
 BODY = b"\x01value"
 
@@ -70,7 +70,7 @@ def test_a_pause_does_not_outlast_its_proposal():
 
 
 def test_a_place_for_a_seal_goes_to_the_oldest_key_that_still_needs_it(monkeypatch):
-    monkeypatch.setattr(sealing_places, "SEALING_MAX", 1)
+    monkeypatch.setattr(seal_limit, "SEALING_MAX", 1)
     waiting = (b"written", b"timed out", b"oldest", b"youngest")
     queues = queues_with(b"holder", *waiting)
     holder = begin(queues, b"holder", needs_place=True)

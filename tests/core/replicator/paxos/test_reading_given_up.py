@@ -7,7 +7,7 @@ import pytest
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot
 from cluster.core.storage.sealing import seal
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.types import COUNTER_BITS, Level
 from tests.core.replicator.paxos.world import RegisterCluster
 from tests.core.replicator.replication.coordination import START_MS
 

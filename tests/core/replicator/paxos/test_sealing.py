@@ -8,7 +8,7 @@ from cluster.core.replicator.paxos.proposal import Proposal
 from cluster.core.storage.clock import ballot
 from cluster.core.storage.record import value_of
 from cluster.core.storage.sealing import is_seal
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.types import COUNTER_BITS, Level
 from tests.core.replicator.paxos.world import RegisterCluster
 
 KEY = b"key"
@@ -172,7 +172,7 @@ def test_a_reader_stops_giving_way_when_a_write_waits_behind_it():
 
 @pytest.mark.slow
 def test_a_read_that_misses_its_deadline_leaves_seals_for_the_next_one(monkeypatch):
-    monkeypatch.setattr("cluster.core.replicator.paxos.sealing_places.SEALING_MAX", 10)
+    monkeypatch.setattr("cluster.core.replicator.paxos.seal_limit.SEALING_MAX", 10)
     cluster = RegisterCluster()
     cluster.write("n1", dict.fromkeys(MANY, b"value"), Level.LINEARIZABLE, ttl_ms=1000)
     cluster.run(2.0)
@@ -187,7 +187,7 @@ def test_a_read_that_misses_its_deadline_leaves_seals_for_the_next_one(monkeypat
 
 @pytest.mark.slow
 def test_a_write_does_not_wait_for_the_seals_of_other_keys(monkeypatch):
-    monkeypatch.setattr("cluster.core.replicator.paxos.sealing_places.SEALING_MAX", 1)
+    monkeypatch.setattr("cluster.core.replicator.paxos.seal_limit.SEALING_MAX", 1)
     cluster = RegisterCluster()
     cluster.write("n1", dict.fromkeys(MANY, b"value"), Level.LINEARIZABLE, ttl_ms=1000)
     cluster.run(2.0)

@@ -9,7 +9,7 @@ from cluster.core.replicator.paxos.late_accepts import GATHER_S
 from cluster.core.replicator.paxos.rounds import SILENCE_MAX_S, SPARED_BYTES_MAX, SPARED_KEYS_MAX
 from cluster.core.replicator.replication.hedging import DELAY_FIRST_S, GRID_S
 from cluster.core.storage import record as rec
-from cluster.core.values import Level
+from cluster.core.types import Level
 from tests.core.replicator.paxos.world import RegisterCluster
 
 ROUND_TRIP_S = 0.002

@@ -2,9 +2,9 @@
 
 import pytest
 
-from chaos.explore.calls import KEYS
-from chaos.explore.replay import make_world, play_out
-from chaos.explore.search import search
+from chaos._selftest.explore.calls import KEYS
+from chaos._selftest.explore.replay import make_world, play_out
+from chaos._selftest.explore.search import search
 
 ROUNDS = 8
 """A repair, two comparisons to retire a register and two to remove it, and some to spare."""

@@ -10,7 +10,7 @@ from cluster.core.replicator.purging.retired_register_gc import RetiredRegisterG
 from cluster.core.storage import record as r
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from tests.core.replicator.purging.three_owners import KEY, NAMES, ThreeOwners
 from tests.kit.memory import retained_bytes
 

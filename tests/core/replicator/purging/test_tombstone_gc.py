@@ -6,8 +6,8 @@ import math
 import attrs
 import pytest
 
-from chaos.explore.calls import KEYS
-from chaos.explore.replay import make_world
+from chaos._selftest.explore.calls import KEYS
+from chaos._selftest.explore.replay import make_world
 from cluster.core.messages.operations import Origin, ReplicaWrite
 from cluster.core.replicator.purging.tombstone_gc import PURGE_COST, PURGED_MAX, TombstoneGc
 from cluster.core.ring.decisions import begin, cancel
@@ -18,7 +18,7 @@ from cluster.core.storage.promises import Promises
 from cluster.core.storage.purge_cutoffs import MESSAGE_LIFETIME_MS
 from cluster.core.storage.sealing import seal
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import COUNTER_BITS, hash_of, partition_of
+from cluster.core.types import COUNTER_BITS, hash_of, partition_of
 from tests.core.anti_entropy.digests import fold
 from tests.core.replicator.purging.three_owners import (
     KEY,

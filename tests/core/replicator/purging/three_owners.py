@@ -7,7 +7,7 @@ from cluster.core.replicator.purging.tombstone_gc import TombstoneGc
 from cluster.core.storage import record as r
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import hash_of, partition_of
+from cluster.core.types import hash_of, partition_of
 from tests.core.anti_entropy.digests import fold
 from tests.core.replicator.replication.coordination import START_MS, view_of
 

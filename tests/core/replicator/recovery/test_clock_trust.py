@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from chaos.explore.replay import make_world
+from chaos._selftest.explore.replay import make_world
 from cluster.core.storage.clock import OFFSET_MAX_MS_DEFAULT
 
 EVENTS = st.sampled_from(

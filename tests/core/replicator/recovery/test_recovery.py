@@ -4,9 +4,9 @@ import itertools
 
 import pytest
 
-from cluster.core.journal.found import FoundJournal
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.replay import Replay
+from cluster.core.journal.startup_state import FoundJournal
 from cluster.core.membership.peer_directory import BOOT_SLACK_MS
 from cluster.core.messages.operations import Origin
 from cluster.core.messages.transfer import TransferReply, WarmBits, WarmBitsHeard
@@ -24,7 +24,7 @@ from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.record import make
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import COUNTER_BITS, partition_of
+from cluster.core.types import COUNTER_BITS, partition_of
 from tests.core.replicator.replication.coordination import view_of
 
 MERGED = ""

@@ -35,7 +35,7 @@ from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import Level
+from cluster.core.types import Level
 
 START_MS = 1_700_000_000_000
 CLIENT = 7

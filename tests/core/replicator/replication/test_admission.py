@@ -6,7 +6,7 @@ import pytest
 from cluster.core.messages.operations import Delete, FailureCode, Refused
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.clock import stamp
-from cluster.core.values import Level
+from cluster.core.types import Level
 from tests.core.replicator.replication.coordination import Cluster, view_of
 
 

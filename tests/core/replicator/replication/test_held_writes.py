@@ -8,7 +8,7 @@ from cluster.core.owners.quickest import RACE_S
 from cluster.core.replicator.common.output import HELD_S
 from cluster.core.replicator.replication.writes import SMALL_KEYS_MAX
 from cluster.core.storage.clock import STAMP_BYTES, boot_of, hlc_of, stamp
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.types import COUNTER_BITS, Level
 from tests.core.replicator.replication.coordination import Cluster
 
 GAP_S = 0.0015

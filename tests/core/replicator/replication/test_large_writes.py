@@ -2,7 +2,7 @@
 
 from cluster.core.messages.operations import Write
 from cluster.core.replicator.replication.writes import LARGE_KEYS
-from cluster.core.values import Level
+from cluster.core.types import Level
 from tests.core.replicator.replication.coordination import CLIENT, Cluster
 
 

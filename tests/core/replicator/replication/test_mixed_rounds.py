@@ -17,7 +17,7 @@ from cluster.core.messages.paxos import RegisterAccept, RegisterPrepare
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import is_ballot
 from cluster.core.storage.integers import body_of_integer
-from cluster.core.values import Level
+from cluster.core.types import Level
 from tests.core.replicator.replication.coordination import Cluster, change_settings
 
 KEYS = [b"key%d" % number for number in range(100)]

@@ -6,7 +6,7 @@ from cluster.core.replicator.replication.quorum import ReadRound, Refusals, Writ
 from cluster.core.replicator.replication.verdict import WriteKind, WriteVerdict
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, stamp
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 
 BOOT, NEXT_BOOT = 10, 11
 OWNERS = ("n1", "n2", "n3")

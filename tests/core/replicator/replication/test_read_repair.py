@@ -15,7 +15,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock, stamp
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.types import COUNTER_BITS, Level
 from tests.core.replicator.replication.coordination import START_MS, Cluster
 
 

@@ -5,7 +5,7 @@ import pytest
 from cluster.core.messages.operations import Atomic, AtomicKind, FailureCode
 from cluster.core.storage.memory.limit import make_memory_limit
 from cluster.core.storage.record import value_of
-from cluster.core.values import Level
+from cluster.core.types import Level
 from tests.core.replicator.paxos.world import RegisterCluster
 
 KEY = b"key"

@@ -7,7 +7,7 @@ import pytest
 from cluster.core.replicator.replication.shares import MixedRead, Shares
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import stamp
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 
 NODES = [f"n{number}" for number in range(9)]
 OLD, NEW = stamp(1 << COUNTER_BITS, 1) + b"\x01old", stamp(2 << COUNTER_BITS, 1) + b"\x01new"

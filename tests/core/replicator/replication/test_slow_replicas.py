@@ -6,7 +6,7 @@ import pytest
 
 from cluster.core.messages.operations import FailureCode, ReadReply, ReplicaRead, ReplicaReadReply
 from cluster.core.replicator.replication.hedging import TOKENS_MAX
-from cluster.core.values import Level
+from cluster.core.types import Level
 from tests.core.replicator.replication.coordination import Cluster
 
 KEY = b"k"

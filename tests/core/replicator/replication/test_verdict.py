@@ -11,7 +11,7 @@ from cluster.core.messages.operations import NonVoting
 from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.tally import QuorumAnswer, QuorumTally
 from cluster.core.replicator.replication.verdict import Said, WriteKind, WriteVerdict, verdict
-from cluster.core.values import Level
+from cluster.core.types import Level
 
 RECOVERING, NOWHERE = int(NonVoting.CURRENT), int(NonVoting.CURRENT | NonVoting.TARGET)
 STATES = [None, *product(Said, (0, RECOVERING, NOWHERE))]

@@ -13,7 +13,7 @@ from cluster.core.messages.operations import (
     WriteReply,
 )
 from cluster.core.storage.integers import body_of_integer
-from cluster.core.values import Level
+from cluster.core.types import Level
 from tests.core.replicator.eviction.test_evictor import LIMIT, fill, limited, make_room
 from tests.core.replicator.replication.coordination import CLIENT, Cluster
 

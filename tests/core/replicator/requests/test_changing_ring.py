@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from chaos.explore.replay import make_world
+from chaos._selftest.explore.replay import make_world
 from cluster.core.messages.operations import FailureCode, Origin, Refused
 from cluster.core.replicator.replication import rounds
 from cluster.core.ring import decisions

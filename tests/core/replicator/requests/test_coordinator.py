@@ -22,7 +22,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import stamp
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.types import COUNTER_BITS, Level
 from tests.core.replicator.replication.coordination import CLIENT, START_MS, Cluster
 
 

@@ -21,7 +21,7 @@ from cluster.core.messages.operations import (
     Write,
 )
 from cluster.core.storage.clock import stamp
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from tests.core.replicator.replication.coordination import CLIENT, START_MS, Cluster
 
 numbers = st.one_of(st.integers(0, 5), st.integers(0, (1 << 64) - 1))

@@ -20,7 +20,7 @@ from cluster.core.replicator.requests.direct import AGE_MAX_MS, DirectOwner
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, client_boot, stamp
 from cluster.core.storage.memory.limit import MemoryLimit
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.types import COUNTER_BITS, Level
 from tests.core.replicator.replication.coordination import CLIENT, START_MS, Cluster
 
 BOOT = client_boot(CLIENT)

@@ -16,7 +16,7 @@ from cluster.core.messages.operations import (
 from cluster.core.owners.recent_refusals import HEALTHY_AFTER_S
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import boot_of, is_final, stamp
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.types import COUNTER_BITS, Level
 from tests.core.replicator.replication.coordination import Cluster
 
 KEY = b"k"

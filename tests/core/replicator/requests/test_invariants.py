@@ -4,7 +4,7 @@ from unittest.mock import patch
 
 import pytest
 
-from chaos.explore.replay import replay
+from chaos._selftest.explore.replay import replay
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.replicator.common.output import Output
 from cluster.core.replicator.common.request import RequestStage

@@ -2,8 +2,8 @@
 
 import pytest
 
-from chaos.explore.replay import make_world, play_out
-from chaos.explore.search import search
+from chaos._selftest.explore.replay import make_world, play_out
+from chaos._selftest.explore.search import search
 
 GAUGES = ("requests_pending", "rounds_read", "rounds_write", "rounds_register", "registers_busy")
 

@@ -8,7 +8,7 @@ from cluster.core.replicator.paxos.acceptor import STRIDE
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot
 from cluster.core.storage.integers import body_of_integer
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from tests.core.replicator.paxos.world import RegisterCluster
 from tests.core.replicator.replication.coordination import START_MS
 

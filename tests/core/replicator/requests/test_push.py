@@ -4,7 +4,7 @@ from cluster.core.messages.operations import FailureCode, Origin, ReplicaWrite, 
 from cluster.core.storage.clock import stamp
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.record import make, stamp_of
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.types import COUNTER_BITS, Level
 from tests.core.replicator.replication.coordination import START_MS, Cluster, change_settings
 
 DELIVERY_ID = 77

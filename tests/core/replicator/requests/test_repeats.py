@@ -13,7 +13,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.replicator.requests import reply_cache
 from cluster.core.storage.record import value_of
-from cluster.core.values import Level
+from cluster.core.types import Level
 from tests.core.replicator.replication.coordination import CLIENT, Cluster
 
 

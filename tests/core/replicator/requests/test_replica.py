@@ -10,7 +10,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock, stamp
 from cluster.core.storage.memory.limit import MemoryLimit, NoRoomError
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import COUNTER_BITS, VALUE_BYTES_MAX
+from cluster.core.types import COUNTER_BITS, VALUE_BYTES_MAX
 from tests.core.replicator.replication.coordination import START_MS, replica_of, view_of
 
 NOT_REFUSED = 0

@@ -20,7 +20,7 @@ from cluster.core.replicator.replication.admission import TTL_MS_MAX
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import above
 from cluster.core.storage.integers import body_of_integer, integer_of_body
-from cluster.core.values import Level
+from cluster.core.types import Level
 from tests.core.replicator.replication.coordination import Cluster
 
 ORDINARY = [Level.ONE, Level.QUORUM, Level.ALL]

@@ -15,7 +15,7 @@ from cluster.core.replicator.upkeep.abandoned_promises import (
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, is_ballot
 from cluster.core.storage.integers import body_of_integer
-from cluster.core.values import Level
+from cluster.core.types import Level
 from tests.core.replicator.paxos.world import RegisterCluster
 from tests.core.replicator.replication.coordination import START_MS
 

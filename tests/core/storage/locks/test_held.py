@@ -11,7 +11,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.memory.limit import make_table
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 
 LIMIT = 100_000
 NOW_MS = 1_700_000_000_000

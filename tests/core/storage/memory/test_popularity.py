@@ -11,7 +11,7 @@ from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.popularity import NOTED_MAX, SAMPLED, USES_PER_KEY, Popularity
 from cluster.core.storage.record import make
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import hash_of
+from cluster.core.types import hash_of
 from tests.measure.eviction import hits_of_lfu, hits_of_lru, loop, scan, zipf
 
 KEYS = [b"key %d" % number for number in range(20)]

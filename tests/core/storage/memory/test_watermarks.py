@@ -19,7 +19,7 @@ from cluster.core.storage.memory.watermarks import (
     highest_of,
     is_watermark,
 )
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from tests.core.replicator.eviction.test_evictor import LIMIT, limited, make_room
 from tests.core.replicator.replication.coordination import Cluster
 

@@ -8,7 +8,7 @@ import json
 import re
 import shlex
 
-from chaos.table.play import WHOLE_S
+from chaos._selftest.failure_matrix.play import WHOLE_S
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.management.diagnosis.kit.clauses import follow, names_in
 

@@ -22,7 +22,7 @@ from starlette.routing import Route
 from trio.testing import wait_all_tasks_blocked
 
 from cluster.core.telemetry.metrics import Registry
-from cluster.gateway.access import buffer_limit
+from cluster.gateway.scheduling import buffer_limit
 from cluster.management.http import app as http_app
 from cluster.management.http.server import (
     goaway,

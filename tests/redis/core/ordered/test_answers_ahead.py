@@ -4,7 +4,7 @@ import attrs
 import pytest
 
 from cluster.redis.core.ordered.answers import ahead
-from cluster.redis.core.ordered.parts import PartJoiner
+from cluster.redis.core.ordered.chunking import PartJoiner
 from cluster.redis.core.ordered.transactions import (
     AnswersAhead,
     AnswersHeld,

@@ -14,7 +14,7 @@ import pytest
 from cluster.core.messages import operations as op
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, execute_steps
 from cluster.core.storage import record as rec
-from cluster.core.values import VALUE_BYTES_MAX, Level
+from cluster.core.types import VALUE_BYTES_MAX, Level
 from cluster.redis.core.commands.answers import decoded
 from cluster.redis.core.ordered.databases import OrderedDatabases
 from cluster.redis.core.ordered.head import head_of

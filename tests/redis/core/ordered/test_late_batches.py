@@ -4,9 +4,9 @@ import attrs
 import pytest
 
 from cluster.redis.core.ordered import transactions
+from cluster.redis.core.ordered.chunking import parts_of
 from cluster.redis.core.ordered.leading.checkpoints import CACHES_MAX
 from cluster.redis.core.ordered.leading.leader import DatabaseLeader
-from cluster.redis.core.ordered.parts import parts_of
 from cluster.redis.core.ordered.runtime import scheduler
 from cluster.redis.core.ordered.sending import route
 from cluster.redis.core.ordered.sending.pending import PendingTransaction

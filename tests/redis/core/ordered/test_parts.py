@@ -5,7 +5,7 @@ import tracemalloc
 
 import pytest
 
-from cluster.redis.core.ordered.parts import PART_BYTES, PartJoiner, parts_of
+from cluster.redis.core.ordered.chunking import PART_BYTES, PartJoiner, parts_of
 from cluster.redis.core.ordered.transactions import (
     BatchCommitted,
     Ending,

@@ -4,9 +4,9 @@ import attrs
 import pytest
 
 from cluster.redis.core.ordered import script_digests
+from cluster.redis.core.ordered.chunking import PartJoiner, parts_of
 from cluster.redis.core.ordered.leading import leader
 from cluster.redis.core.ordered.leading.calls import TransactionCalls
-from cluster.redis.core.ordered.parts import PartJoiner, parts_of
 from cluster.redis.core.ordered.transactions import (
     Ending,
     Relayed,

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import trio
 
-from cluster.gateway.access.buffer_limit import KeptBytes
+from cluster.gateway.scheduling.buffer_limit import KeptBytes
 from cluster.redis.port.client import RespClient
 from cluster.redis.port.command_log import RunningCall
 from cluster.redis.port.connection.writer import AnswerWriter

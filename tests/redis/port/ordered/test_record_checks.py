@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.values import hash_of
+from cluster.core.types import hash_of
 from cluster.redis.core.ordered.confirmations import PopConfirmations
 from cluster.services.messages.front_door import Drain
 from tests.redis.port.ordered.kit import counted, ordered

@@ -8,7 +8,7 @@ import trio
 
 from actors import Ref
 from actors.testing import virtual
-from cluster.gateway.access.buffer_limit import Held, Reservation
+from cluster.gateway.scheduling.buffer_limit import Held, Reservation
 from cluster.redis.core.ordered import confirmations
 from cluster.redis.core.ordered.leading.execution import Executor
 from cluster.redis.core.ordered.leading.tasks import tag_of

@@ -10,7 +10,7 @@ from actors import ActorSystem, Behaviour, ChildSpec, SupervisorSpec
 from actors.testing import virtual
 from cluster.core.messages.operations import Failure, FailureCode, Read, ReadReply, Write
 from cluster.core.storage.record import value_of
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.errors import Effect, Timeout
 from cluster.redis.port.records.local_requests import ELSEWHERE, LEFT_OUT, LocalCall
 from cluster.services.messages.replicator import ClientGone

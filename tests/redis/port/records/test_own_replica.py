@@ -6,7 +6,7 @@ import trio
 from actors.testing import virtual
 from cluster.core.storage.clock import is_ballot
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.redis.port.records import own_replica
 from cluster.redis.port.records.own_replica import OWN_READS_TOTAL
 from tests.redis.port.ports import key_with, ports, requests_at, say

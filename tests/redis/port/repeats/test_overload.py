@@ -7,8 +7,8 @@ import trio
 
 from actors.testing import virtual
 from chaos.clients.redis import stream as streams
-from cluster.core.identity.fair_line import FairLine
-from cluster.gateway.access.turns import SHED_TOTAL, ClientTurns
+from cluster.core.scheduling.fair_queue import FairLine
+from cluster.gateway.scheduling.turns import SHED_TOTAL, ClientTurns
 from cluster.redis.port.actor import RedisActor
 from tests.redis.port.ports import ports, say
 

@@ -7,7 +7,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.redis.core.refused_commands import lost_writes
-from cluster.redis.port.lone_commands import LoneCommands
+from cluster.redis.port.fast_path import LoneCommands
 from cluster.redis.port.pipelines import PipelineStream
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.redis.port.reports.test_refusals import taken_counts

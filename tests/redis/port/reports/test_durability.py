@@ -5,7 +5,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.config.redis_ports import PortKind
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.redis.port.reports.durability import WAIT_MAX_S, DiskWatch
 from tests.redis.port.reports.test_refusals import taken_counts
 from tests.redis.port.talk import ORDERED_PORT, redis_cluster, talker

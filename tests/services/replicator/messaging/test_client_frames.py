@@ -14,7 +14,7 @@ from cluster.core.messages.operations import (
     ReplicaWriteReply,
     Settled,
 )
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.services.messages.replicator import ClientBatch, ClientGone
 from cluster.services.replicator.destinations import ReplyRoutes
 from cluster.services.replicator.messaging.client_frames import ClientFrames

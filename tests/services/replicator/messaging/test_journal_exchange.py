@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 from actors import TraceLog
 from cluster.core.journal.flushes import BeginTurn, ChangesSaved, VoidJournal
-from cluster.core.journal.found import FoundJournal
 from cluster.core.journal.ledger import FlushAnswers, JournalLedger
 from cluster.core.journal.saved_state import SavedReplicas
+from cluster.core.journal.startup_state import FoundJournal
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.table import RecordTable

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 from actors import TraceLog
-from cluster.core.journal.found import FoundJournal
 from cluster.core.journal.ledger import JournalLedger
+from cluster.core.journal.startup_state import FoundJournal
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage.clock import HybridClock

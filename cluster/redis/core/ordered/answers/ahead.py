@@ -16,7 +16,7 @@ from typing import Final
 import attrs
 
 from cluster.core.progress import ResendTimer
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler

@@ -10,7 +10,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 import attrs
 from sortedcontainers import SortedSet as SortedNames
 
-from cluster.core.values import KEY_BYTES_MAX
+from cluster.core.types import KEY_BYTES_MAX
 from cluster.redis.core.commands.answers import Answer, Problem
 from cluster.redis.core.commands.cell import (
     TOO_LONG,

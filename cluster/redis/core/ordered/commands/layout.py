@@ -50,7 +50,7 @@ from collections.abc import Iterable, Iterator
 from hashlib import blake2b
 from typing import Final
 
-from cluster.core.values import KEY_BYTES_MAX
+from cluster.core.types import KEY_BYTES_MAX
 from cluster.redis.core.commands.answers import without_negative_zero
 from cluster.redis.core.ordered.rows import Rows
 

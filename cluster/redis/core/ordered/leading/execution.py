@@ -11,7 +11,7 @@ from math import inf
 from typing import Any, Final, TypeVar
 
 from cluster.core.storage.clock import reading_of
-from cluster.core.values import CoreError, NodeId, Stamp, hash_of
+from cluster.core.types import CoreError, NodeId, Stamp, hash_of
 from cluster.redis.core.commands.answers import NO_LIST, ErrorCause, Problem, WrittenError
 from cluster.redis.core.commands.calls import ScriptClock
 from cluster.redis.core.ordered.budget import TOO_LARGE, transaction_bytes_max, why_beyond_budget
@@ -27,7 +27,7 @@ from cluster.redis.core.ordered.leading.calls import (
     TransactionCalls,
     needs_memory,
 )
-from cluster.redis.core.ordered.leading.foresight import missing_pages
+from cluster.redis.core.ordered.leading.prefetch import missing_pages
 from cluster.redis.core.ordered.leading.waiters import STREAM, Waiters
 from cluster.redis.core.ordered.rows import Rows, TooManyRowsError
 from cluster.redis.core.ordered.runtime.host import OrderedHost

@@ -29,7 +29,7 @@ from itertools import count
 from math import inf
 from typing import Final
 
-from cluster.core.values import NODE_ID_CHARS_MAX, NodeId, Stamp, hash_of
+from cluster.core.types import NODE_ID_CHARS_MAX, NodeId, Stamp, hash_of
 from cluster.redis.core.commands.answers import OK, ErrorCause, Problem, WrittenError, encoded
 from cluster.redis.core.ordered.answers import stored
 from cluster.redis.core.ordered.answers.ahead import AheadSender

@@ -6,7 +6,7 @@ If that node dies, nobody knows whether the client got the element. Redis drops 
 
 from typing import Any, Final, NamedTuple
 
-from cluster.core.values import NodeId, hash_of
+from cluster.core.types import NodeId, hash_of
 from cluster.redis.core.commands.answers import decoded
 from cluster.redis.core.commands.table import COMMANDS
 from cluster.redis.core.ordered.commands.database import Database

@@ -8,7 +8,7 @@ import json
 import re
 from typing import Final
 
-from cluster.core.values import hash_of
+from cluster.core.types import hash_of
 from cluster.redis.core.ordered.transactions import Transaction, TransactionKind, Words
 
 _RECORD: Final = ["zadd", "hset"]

@@ -15,7 +15,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 
 TURN_S: Final = 0.25
 """How long an element is reserved for a pop that was woken."""

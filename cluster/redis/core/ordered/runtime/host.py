@@ -6,7 +6,7 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 from cluster.redis.core.commands.answers import Answer
 from cluster.redis.core.event_setting import OFF, EventSetting
 from cluster.redis.core.ordered.budget import BudgetAccess

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from cluster.core.messages.operations import Atomic, Read, Write, chain_of
-from cluster.core.values import Level
+from cluster.core.types import Level
 from cluster.redis.core.ordered.runtime.flows import Flow, FlowRequest, answer_in
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.transactions import TransactionBatch

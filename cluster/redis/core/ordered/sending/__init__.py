@@ -2,7 +2,7 @@
 
 A transaction is `pending` until it has an outcome. It is queued and then sent in a `batch`, which
 is timed by `deadlines`. `route` tracks the leader, and `relays` routes around a broken link.
-Blocking `pops` sleep between attempts, and `roll_calls` ask the Redis port which clients have
+Blocking `pops` sleep between attempts, and `disconnects` asks the Redis port which clients have
 disconnected. The `sender` drives these parts, and `outcomes` does the bookkeeping when a
 transaction ends.
 """

@@ -11,7 +11,7 @@ from typing import Final
 
 import attrs
 
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 from cluster.redis.core.ordered.answers.ahead import HeldAnswers
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler

@@ -12,12 +12,12 @@ import attrs
 
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
+from cluster.redis.core.ordered.sending.disconnects import call_roll
 from cluster.redis.core.ordered.sending.pending import (
     PendingTransaction,
     PopState,
     TransactionQueue,
 )
-from cluster.redis.core.ordered.sending.roll_calls import call_roll
 from cluster.redis.core.ordered.transactions import POPS, TransactionKind
 
 SAMPLE_POPS_MAX: Final = 50

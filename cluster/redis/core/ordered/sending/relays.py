@@ -7,7 +7,7 @@ way of the first answer is used from then on.
 from collections.abc import Sequence
 from typing import Final
 
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.transactions import LeaderProbe, Relayed

@@ -21,7 +21,7 @@ from typing import Final
 import attrs
 
 from cluster.core.backoff import RetryDelays
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 from cluster.redis.core.ordered.head import Head
 from cluster.redis.core.ordered.leading.leader import DatabaseLeader
 from cluster.redis.core.ordered.leading.shared import SharedLeaderState

@@ -11,7 +11,7 @@ from itertools import islice
 from math import inf
 from typing import Final
 
-from cluster.core.values import NodeId
+from cluster.core.types import NodeId
 from cluster.redis.core.ordered.confirmations import PopConfirmations
 from cluster.redis.core.ordered.leading import tasks
 from cluster.redis.core.ordered.leading.leader import DatabaseLeader
@@ -23,6 +23,7 @@ from cluster.redis.core.ordered.script_digests import SentScripts
 from cluster.redis.core.ordered.sending.batch import SentBatch
 from cluster.redis.core.ordered.sending.checks import LeaderChecks
 from cluster.redis.core.ordered.sending.deadlines import RESEND_S, BatchDeadlines
+from cluster.redis.core.ordered.sending.disconnects import call_roll
 from cluster.redis.core.ordered.sending.outcomes import deliver_outcome
 from cluster.redis.core.ordered.sending.pending import (
     LATE_START_S,
@@ -31,7 +32,6 @@ from cluster.redis.core.ordered.sending.pending import (
 )
 from cluster.redis.core.ordered.sending.pops import BlockingPops
 from cluster.redis.core.ordered.sending.relays import Relays
-from cluster.redis.core.ordered.sending.roll_calls import call_roll
 from cluster.redis.core.ordered.sending.route import LeaderRoute, RouteState
 from cluster.redis.core.ordered.transactions import (
     POPS,

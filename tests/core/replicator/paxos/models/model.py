@@ -31,7 +31,7 @@ from cluster.core.storage.clock import STAMP_BYTES, ballot, boot_of, is_ballot
 from cluster.core.storage.integers import integer_of_body
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import Level
+from cluster.core.types import Level
 
 KEY = b"k"
 OWNERS = ("a", "b", "c")

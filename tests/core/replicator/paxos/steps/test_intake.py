@@ -10,11 +10,11 @@ from cluster.core.replicator.common.request import EXPIRE, SET, TOUCH, PendingRe
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.paxos import open_steps
 from cluster.core.replicator.paxos.atomic import Act
-from cluster.core.replicator.requests.parts import CoordinatorParts
+from cluster.core.replicator.requests.components import CoordinatorParts
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock, ballot, reading_of, stamp
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, Level
+from cluster.core.types import COUNTER_BITS, SUCCESSOR_MAX_MS, Level
 from tests.client.kit.fakes import ring_of
 
 BODY = b"\x01value"

@@ -12,7 +12,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, boot_of, hlc_of, stamp
 from cluster.core.storage.integers import body_of_integer
 from cluster.core.storage.table import RecordTable, is_held_lock
-from cluster.core.values import COUNTER_BITS
+from cluster.core.types import COUNTER_BITS
 from cluster.redis.core.commands.calls import body_of_calls, version_of
 from cluster.redis.core.register_steps import KEY_COMMANDS
 from tests.core.replicator.paxos.test_atomic import TTL_MS, WALL_MS, step

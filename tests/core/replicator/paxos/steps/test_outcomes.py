@@ -14,7 +14,7 @@ from cluster.core.replicator.paxos.proposal import Proposal
 from cluster.core.replicator.replication.follow_ups import ReadAgain
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock, ballot, stamp
-from cluster.core.values import Level
+from cluster.core.types import Level
 
 BODY = b"\x01value"
 OWNERS = ("n1", "n2", "n3")

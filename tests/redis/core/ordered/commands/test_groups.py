@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.redis.core.commands.table import COMMANDS
-from cluster.redis.core.ordered import visits
+from cluster.redis.core.ordered import consumer_activity
 from cluster.redis.core.ordered.commands.layout import digest_of
 from cluster.redis.core.ordered.commands.streams import read_in
 from cluster.redis.core.ordered.packing import packed
@@ -86,7 +86,7 @@ def test_former_consumers_make_no_report_dearer():
 
 
 def test_a_forgotten_visit_makes_no_consumer_seem_idle(monkeypatch):
-    monkeypatch.setattr(visits, "VISITS_MAX", 1)
+    monkeypatch.setattr(consumer_activity, "VISITS_MAX", 1)
     store = delivered(1)
     for name in ("ada", "bob"):
         store.wall_ms += 10

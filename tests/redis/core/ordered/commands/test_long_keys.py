@@ -1,6 +1,6 @@
 """Keys of more than 1,024 bytes work as all others, and leaders of 0.4.0 never see their length."""
 
-from cluster.core.values import KEY_BYTES_MAX
+from cluster.core.types import KEY_BYTES_MAX
 from cluster.redis.core.ordered.commands import layout
 from cluster.redis.core.ordered.commands.keys import NAMES_MIN, key_in
 from tests.redis.core.ordered.commands.run import Store

@@ -5,11 +5,11 @@ import random
 import pytest
 
 from cluster.core.reserved_keys import EVENT_LETTERS
-from cluster.core.values import NODE_ID_CHARS_MAX
+from cluster.core.types import NODE_ID_CHARS_MAX
 from cluster.redis.core.event_setting import is_on, setting_of, text_of
+from cluster.redis.core.ordered.chunking import PartJoiner, parts_of
 from cluster.redis.core.ordered.head import Head, HeadEvents, head_of
 from cluster.redis.core.ordered.packing import unpacked, unpacked_numbers
-from cluster.redis.core.ordered.parts import PartJoiner, parts_of
 from cluster.redis.core.ordered.transactions import EventsCommitted, KeyEvent, Relayed, WakePops
 
 

@@ -1,4 +1,0 @@
-"""Checkers for unnecessary evictions, errors and waits, which the safety checkers cannot see.
-
-Their input comes from `chaos.swarm.trials` and the failure matrix.
-"""

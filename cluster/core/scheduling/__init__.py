@@ -1,0 +1,1 @@
+"""Overload control logic: fair scheduling of clients, and their shares of a node's resources."""
