@@ -1,4 +1,4 @@
-"""The arguments of `connect` for encryption, identity and route, the same for all drivers."""
+"""The TLS, identity and routing arguments of `connect`, shared by all drivers."""
 
 import os
 from collections.abc import Callable
@@ -30,12 +30,12 @@ class ClientAccess:
     """How a client encrypts its connections, identifies itself and reaches owners.
 
     Attributes:
-        tls: encrypts connections and checks the certificates of nodes; made from the file of a
-            certificate authority or an `ssl.SSLContext`. None: connections are not encrypted.
-        token: identifies this client, or a function that returns the token for each connection;
-            None: the client is anonymous.
+        tls: encrypts connections and verifies node certificates. It is built from a CA file or an
+            `ssl.SSLContext`. If None, connections are not encrypted.
+        token: the client's token, or a function that returns it for each connection. If None, the
+            client sends no token.
         mutual_auth: whether nodes must prove that they know the token, too.
-        direct: whether it uses the direct path, see `ClientCore`.
+        direct: whether the client uses the direct path; see `ClientCore`.
     """
 
     tls: "Trust | None" = attrs.field(default=None, converter=_trust_in)
@@ -44,7 +44,7 @@ class ClientAccess:
     direct: bool | None = False
 
     def __attrs_post_init__(self) -> None:
-        """Check the token, without including it in an error."""
+        """Validate the token without revealing it in error messages."""
         if self.token is not None and not callable(self.token):
             from cluster.wire.credentials import check_given  # noqa: PLC0415 - as below
 
@@ -56,7 +56,7 @@ class ClientAccess:
 
     @property
     def is_opaque(self) -> bool:
-        """Whether its identity comes from a token function, or may come from a certificate."""
+        """Whether the identity comes from a token function or, possibly, an `SSLContext`."""
         return callable(self.token) or getattr(self.tls, "is_context", False)
 
     def credential(self, entropy: Callable[[int], bytes]) -> "Credential":

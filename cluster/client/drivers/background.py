@@ -1,7 +1,7 @@
-"""The background threads of a client without an event loop; they end with the client.
+"""Background threads for clients without an event loop. They stop when the client closes.
 
-They renew locks, release locks for which no node has answered, and reload stale values. Each runs
-only while it has work, apart from the one that watches idle connections.
+They renew locks, retry unanswered lock releases and reload stale values. Each thread runs only
+while it has work, except the one that watches idle connections.
 """
 
 import os
@@ -18,14 +18,14 @@ from cluster.client.drivers import host
 R = TypeVar("R")
 
 JOIN_S: Final = 1.0
-"""Seconds that closing or forking waits for threads of the client."""
+"""Seconds to wait for the client's threads when closing or forking."""
 
 CHECK_EVERY_S: Final = 1.0
-"""Longest pause in seconds between two checks of idle connections."""
+"""Maximum interval in seconds between checks of idle connections."""
 
 
 def result_of(method: Coroutine[Any, Any, R]) -> R:
-    """Run a method of a cache to its end in this thread, and return its result."""
+    """Run a cache method's coroutine to completion in this thread, and return its result."""
     try:
         method.send(None)
     except StopIteration as end:
@@ -47,26 +47,23 @@ class _Event:
         self._event = threading.Event()
 
     def is_set(self) -> bool:
-        """Whether it has happened."""
         return self._has_happened
 
     def set(self) -> None:
-        """Mark it as happened, and wake the waiting threads."""
         self._has_happened = True
         self._event.set()
 
     def wake(self) -> None:
-        """Wake the waiting callers, since the client is closed."""
+        """Wake the waiting callers without setting the event, because the client is closed."""
         self._event.set()
 
     async def wait(self, timeout_s: float) -> bool:
-        """Wait for the event; see `OneShotEvent.wait`."""
         self._background.will_wake(self)
         return self._background.has_ended or self._event.wait(timeout_s)
 
 
 class _Thread(threading.Thread):
-    """A background thread, which ends soon after the client."""
+    """A daemon thread that runs a coroutine function in a copy of the caller's context."""
 
     def __init__(
         self, function: Callable[..., Awaitable[None]], arguments: tuple[Any, ...]
@@ -85,20 +82,20 @@ class _Thread(threading.Thread):
 
 
 class Background:
-    """The background threads of one client, and the events for which threads wait."""
+    """A client's background threads, and the events that threads are waiting for."""
 
     def __init__(self) -> None:
-        self._lock = threading.RLock()  # a signal handler may call in between
+        self._lock = threading.RLock()  # reentrant because of signal handlers
         self._events: weakref.WeakSet[_Event] = weakref.WeakSet()
         self._threads: weakref.WeakSet[_Thread] = weakref.WeakSet()
         self.has_ended = False
 
     def new_event(self) -> _Event:
-        """Return an event that has not happened yet."""
+        """Return a new, unset event."""
         return _Event(self)
 
     def start_soon(self, function: Callable[..., Awaitable[None]], *arguments: Any) -> None:
-        """Run a function in a thread of its own; it must not raise an `Exception`."""
+        """Run a function in a new thread. The function must not raise an `Exception`."""
         thread = _Thread(function, arguments)
         try:
             thread.start()
@@ -108,12 +105,12 @@ class Background:
             self._threads.add(thread)
 
     def will_wake(self, event: _Event) -> None:
-        """Remember an event, to wake its waiting callers when the client is closed."""
+        """Register an event, so that closing the client wakes its waiters."""
         with self._lock:
             self._events.add(event)
 
     def end(self) -> None:
-        """Wake all waiting callers, and give the threads a moment to end."""
+        """Wake all waiting callers, and wait up to `JOIN_S` for the threads to exit."""
         self.has_ended = True
         with self._lock:
             events, threads = list(self._events), list(self._threads)
@@ -126,20 +123,21 @@ class Background:
 
 
 class _StopSignal:
-    """Tells one thread to end. That thread waits for it on a socket, not on a lock.
+    """A stop signal for one thread, which waits for it on a socket rather than a lock.
 
-    Since 3.13, Python keeps a table of the threads that wait on a lock. Programs such as uWSGI fork
-    without telling Python. Their child may crash or hang if that table has a thread of the parent.
+    Since 3.13, Python keeps a table of threads that wait on locks. Servers such as uWSGI fork
+    without running Python's fork hooks, and the child may crash or hang if that table still lists
+    one of the parent's threads.
     """
 
     def __init__(self) -> None:
         self._process: Final = os.getpid()
-        self._lock: Final = threading.RLock()  # a signal handler may call in between
+        self._lock: Final = threading.RLock()  # reentrant because of signal handlers
         self._ringer: socket.socket | None = None
         self.is_set = False
 
     def set(self) -> None:
-        """Let the thread end, and wake it if it waits."""
+        """Ask the thread to stop, and wake it."""
         self.is_set = True
         self.wake()
 
@@ -147,14 +145,14 @@ class _StopSignal:
         """End the thread's current pause, or else its next one."""
         if os.getpid() != self._process:  # the thread and its sockets belong to the parent
             return
-        with self._lock, suppress(BlockingIOError):  # it has enough wake-ups to read
+        with self._lock, suppress(BlockingIOError):  # a full buffer will wake it anyway
             if self._ringer is not None:
                 self._ringer.send(b"\0")
 
     def repeat_until_set(self, act: Callable[[], float], pause_s: float) -> None:
-        """Call a function after this pause, and again after each pause that it returns.
+        """Call `act` after `pause_s`, and again after each delay that it returns, until stopped.
 
-        It is not called at all if the process can open no further socket.
+        If the process cannot open more sockets, return without calling it.
         """
         try:
             bell, ringer = socket.socketpair()
@@ -180,28 +178,27 @@ class _StopSignal:
 
 
 class IdleWatch:
-    """A thread that checks the connections of a client while there are no calls.
+    """A thread that checks a client's connections between calls.
 
-    A cluster may move to other addresses while a program makes no calls, for instance in a rolling
-    update at night. Its nodes send the new addresses of the others, as long as one of them is
-    connected. The thread never waits on their sockets, and delays no caller. It does not run during
-    a fork: `pause` ends it before, and `resume` starts a new one.
+    A cluster may move to new addresses while the program is idle, for example in a nightly rolling
+    update. The client learns the new addresses as long as one node is connected. The thread never
+    blocks on the node sockets, so it does not delay callers. It must not run during a fork: `pause`
+    stops it beforehand, and `resume` starts a new one.
 
     Args:
-        look: handles events on the sockets, unless another thread does. Returns after how many
-            seconds it must be called again, which must be more than 0.
+        look: handles socket events, unless another thread is doing so. Returns the number of
+            seconds until the next call, which must be positive.
     """
 
     def __init__(self, look: Callable[[], float]) -> None:
         self._look: Final = look
-        self._lock: Final = threading.RLock()  # a signal handler may call in between
+        self._lock: Final = threading.RLock()  # reentrant because of signal handlers
         self._thread: threading.Thread | None = None
         self._is_over = _StopSignal()
-        """Set to end the thread."""
         self._is_paused = False
         self._has_ended = False
         self.is_running = False
-        """Whether the thread was started, and has not been told to end."""
+        """Whether the thread has been started and not yet asked to stop."""
 
     def start(self) -> None:
         """Start the thread, unless it is running."""
@@ -209,11 +206,11 @@ class IdleWatch:
             self._start()
 
     def _start(self) -> None:
-        """Start the thread, unless it runs or is not wanted now."""
+        """Start the thread, unless it is running, paused or ended. The caller holds the lock."""
         if self.is_running or self._is_paused or self._has_ended:
             return
         if self._thread is not None and self._thread.is_alive() and not self._is_over.is_set:
-            self.is_running = True  # a signal handler had raised while it was started
+            self.is_running = True  # a signal handler interrupted the previous start
             return
         self._is_over = is_over = _StopSignal()
         self._thread = thread = threading.Thread(
@@ -221,7 +218,7 @@ class IdleWatch:
         )
         try:
             thread.start()
-        except RuntimeError:  # none can be started: the next call checks the connections
+        except RuntimeError:  # threads are unavailable, so calls must check the connections
             self._is_paused = True
         else:
             self.is_running = True
@@ -231,7 +228,7 @@ class IdleWatch:
         self._is_over.wake()
 
     def pause(self) -> None:
-        """End the thread until `resume` is called."""
+        """Stop the thread until `resume` is called."""
         with self._lock:
             self._is_paused = True
             self.is_running = False
@@ -241,13 +238,13 @@ class IdleWatch:
             thread.join(JOIN_S)
 
     def resume(self) -> None:
-        """Start the thread again after a pause, if there was one before."""
+        """Restart the thread after a pause, if it had been started before."""
         self._is_paused = False
         if self._thread is not None:
             self.start()
 
     def end(self) -> None:
-        """End the thread for good."""
+        """Stop the thread permanently."""
         self._has_ended = True
         self.pause()
 
@@ -255,10 +252,10 @@ class IdleWatch:
         try:
             is_over.repeat_until_set(self._check, CHECK_EVERY_S)
         finally:
-            with self._lock:  # so that `_start` has ended
-                if is_over is self._is_over:  # else it was replaced
+            with self._lock:  # wait for `_start` to finish
+                if is_over is self._is_over:  # otherwise a new thread has replaced this one
                     self.is_running = False
 
     def _check(self) -> float:
-        """Check the connections; returns the seconds until the next check."""
+        """Check the connections, and return the seconds until the next check."""
         return min(self._look(), CHECK_EVERY_S)

@@ -1,8 +1,8 @@
-"""The interface that a driver provides to the methods of a cache.
+"""The interface between a driver and the cache methods.
 
-The methods are coroutines, and everything that they await comes from a driver. So the same methods
-work with trio, asyncio and threads. The driver for threads returns awaitables that are already
-complete, so that a method runs from start to end without suspending.
+The methods are coroutines that await only what a driver returns, so the same code works with trio,
+asyncio and threads. The thread driver blocks instead of suspending, so there a method runs from
+start to finish in one step.
 """
 
 import random
@@ -19,33 +19,33 @@ class OneShotEvent(Protocol):
     """An event that happens once; any number of callers may wait for it."""
 
     def is_set(self) -> bool:
-        """Whether it has happened."""
+        """Return whether the event is set."""
 
     def set(self) -> None:
-        """Mark it as happened, and wake the waiting callers."""
+        """Set the event and wake its waiters."""
 
     async def wait(self, timeout_s: float) -> bool:
-        """Wait for the event for up to `timeout_s` seconds; returns False after a timeout.
+        """Wait up to `timeout_s` seconds for the event, and return False on timeout.
 
-        Threads are also woken, with True, when the client is closed.
+        The thread driver also returns True when the client is closed.
         """
 
 
 class Block(Protocol):
-    """A block of the caller that another task can cancel where it waits."""
+    """A block of the caller's code that another task can cancel at an `await`."""
 
     def cancel(self) -> None:
-        """Cancel the block; a thread cannot be interrupted, and continues."""
+        """Cancel the block. This has no effect on threads, which cannot be interrupted."""
 
 
 class Driver(Protocol):
     """Runs a `ClientCore` for the callers of one cache.
 
     Attributes:
-        core: the machine; callers may read its plain attributes, but change nothing, except that a
-            node's own client may `seek` before it runs an operation.
-        rng: randomness that no copy of this process shares, as the tokens of locks need it.
-        now: seconds on the client's clock.
+        core: the state machine. Callers may read its plain attributes but must not change it,
+            except that a node's own client may call `seek` before it runs an operation.
+        rng: a random generator that no copy of this process shares, as lock tokens require.
+        now: returns the client's clock, in seconds.
     """
 
     @property
@@ -69,9 +69,9 @@ class Driver(Protocol):
         """
 
     def run(self, operation: BatchOperation, name: str = "") -> Awaitable[Any]:
-        """Start an operation; await the returned object until every key has its outcome.
+        """Start an operation, and return an awaitable that completes when all keys have outcomes.
 
-        With the `name` of a method it is a call in traces.
+        If a method `name` is given, the operation appears as a call in traces.
 
         Raises:
             Unavailable: the client is closed.
@@ -82,16 +82,16 @@ class Driver(Protocol):
         """Return the current counters and connection states."""
 
     def sleep(self, seconds: float) -> Awaitable[Any]:
-        """Wait for some seconds."""
+        """Sleep for the given number of seconds."""
 
     def new_event(self) -> OneShotEvent:
-        """Return an event that has not happened yet."""
+        """Return a new, unset event."""
 
     def new_block(self) -> AbstractContextManager[Block]:
-        """Return a context manager for a block of the caller that may have to be cancelled."""
+        """Return a context manager that makes a block of the caller's code cancellable."""
 
     def start_soon(self, function: Callable[..., Awaitable[None]], *arguments: Any) -> None:
-        """Start a task or thread, which ends with the client at the latest.
+        """Start a background task or thread, which stops when the client closes.
 
         It runs in a copy of the current context. The function must not raise an `Exception`.
         """

@@ -1,8 +1,8 @@
-"""The machine of a client with its connections, the same for all drivers.
+"""Connection handling for the client's state machine, shared by all drivers.
 
-`ClientConnections` opens websockets, does the handshake, and converts between frames and messages.
-A driver passes it the events of its sockets, and provides `Sockets` to dial, send and close.
-Nothing here blocks, and only one thread at a time may call it.
+`ClientConnections` opens websockets, performs the handshake, and converts between frames and
+messages. A driver passes it socket events, and provides `Sockets` to dial, send and close. Nothing
+here blocks, and only one thread at a time may call it.
 """
 
 import random
@@ -49,7 +49,7 @@ NEW_CLUSTER: Final = (
 )
 
 _Encoded: TypeAlias = tuple[Any, FrameHeader, float, int, list[bytes]]
-"""A message with its header, the time, its ticket and its frame."""
+"""A cached encoding: the message, its header, when it was encoded, its ticket and its frames."""
 
 
 def _warn_of_new_home(seed: str) -> None:
@@ -59,29 +59,29 @@ def _warn_of_new_home(seed: str) -> None:
 
 
 class Sockets(Protocol):
-    """The functions that a driver provides to a `ClientConnections`.
+    """The socket operations that a driver provides to `ClientConnections`.
 
-    They do not block, and do not call it back before they return.
+    They must not block, or call back into `ClientConnections` before they return.
     """
 
     def dial(self, address: str) -> WholeFrames | None:
-        """Start to connect; `ClientConnections` gets the result by `opened` or `lost`.
+        """Start connecting, and report the result later through `opened` or `lost`.
 
-        Returns None if the client has to speak the websocket protocol on the connection.
+        Return None for a raw byte stream, on which the client must run the websocket protocol.
         """
 
     def send(self, address: str, data: bytes | bytearray) -> bool:
-        """Send all of the data; False: send no more before `ClientConnections.writable`."""
+        """Send or buffer all data. False means to pause until `ClientConnections.writable`."""
 
     def hang_up(self, address: str) -> None:
-        """Close a connection once everything was sent, or stop dialling; no more events follow."""
+        """Close a connection after sending its data, or stop dialling. No more events follow."""
 
     def complete(self, operation: BatchOperation) -> None:
         """Wake the caller of a completed operation."""
 
 
 class _Channel:
-    """One connection, from before it is dialled until it ends."""
+    """The state of one connection, from dialling until it closes."""
 
     __slots__ = (
         "codec",
@@ -105,33 +105,33 @@ class _Channel:
         self.handshake: DiallerHandshake | None = None
         """None until the client has sent its `Hello`."""
         self.give_up_at = give_up_at
-        """When the attempt fails, unless the connection is open or the handshake complete."""
+        """The deadline of the current step: dialling, or the handshake."""
         self.tickets = SentTickets()
         """After the handshake, these include the tickets of earlier connections to the node."""
         self.has_shaken_hands = False
         self.compressor: FrameCompressor | None = None
-        """Compresses frames; None: one of the two sides does not support it."""
+        """The frame compressor, or None unless both sides support compression."""
         self.is_full = False
-        """Whether the socket accepts no more data for now."""
+        """Whether the socket's send buffer is full."""
 
 
 class ClientConnections:
-    """The session of one client with one cluster.
+    """One client's session with a cluster.
 
     Args:
         seeds: addresses to dial first.
-        codec: format of frames.
+        codec: the frame format.
         rng: randomness for jitter and masks.
-        now: returns the seconds on the client's clock.
+        now: returns the client's clock, in seconds.
         sockets: the driver's sockets.
         access: how the client encrypts connections and identifies itself.
         entropy: returns unpredictable bytes.
-        transport_name: the class of a plugged transport, for errors; empty without one.
-        options: further arguments of `ClientCore`.
+        transport_name: the class name of the transport plug-in, if any, for error messages.
+        options: further arguments for `ClientCore`.
 
     Attributes:
-        has_answered: whether a node has completed the handshake.
-        dialled_at: when an address was dialled last.
+        has_answered: whether any node has completed the handshake.
+        dialled_at: the time of the latest connection attempt.
     """
 
     def __init__(
@@ -155,32 +155,28 @@ class ClientConnections:
         self.has_answered = False
         self.dialled_at = -inf
         self.actions: Final = self.core.actions
-        """Tell when `tick` must be called at the latest."""
+        """The core's pending actions, including the time at which `tick` is due."""
         self._codec_name: CodecName = codec
         self._handshake_codec: Final = Codec(codec)
         self._codec = self._handshake_codec
-        """The codec that nodes with the same limits share, so that a message to several is encoded
-        once.
-        """
+        """Shared by nodes with the same limits, so that a common message is encoded once."""
         self._compressor: FrameCompressor | None = None
-        """The compressor that nodes with the same limits share, since each compressor takes a
-        megabyte.
-        """
+        """Shared by nodes with the same limits, because each compressor takes a megabyte."""
         self._rng = rng
         self._now: Final = now
         self._sockets: Final = sockets
         self._access: Final = access
         self._last: _Encoded | None = None
-        """The last message that was sent alone."""
+        """The last message that was sent in a frame of its own."""
         self._credential = access.credential(entropy)
         self._channels: dict[str, _Channel] = {}
         self._tickets: Final = OwnTickets()
         self._unrefused = set(seeds)
         """The seeds that have not refused the handshake."""
         self._give_up_at = inf
-        """The earliest time at which an attempt to connect fails."""
+        """The earliest deadline of any connection attempt."""
 
-    # ---------------------------------------------------------------- what callers want
+    # ---------------------------------------------------------------- startup and shutdown
 
     @property
     def is_refused(self) -> bool:
@@ -188,10 +184,10 @@ class ClientConnections:
         return not self._unrefused
 
     def is_decided(self, *, required: bool) -> bool:
-        """Whether to wait no longer for the first node; see `check_answered`.
+        """Return whether to stop waiting for the first node; see `check_answered`.
 
         Args:
-            required: whether to wait although no node can be reached.
+            required: whether to keep waiting even if no node is reachable.
         """
         return self.has_answered or self.is_refused or (not required and self.core.all_away)
 
@@ -199,7 +195,7 @@ class ClientConnections:
         """Check that a node has answered within the timeout.
 
         Raises:
-            Unavailable: none has; the message gives the reason for each address.
+            Unavailable: no node has answered. The message gives the reason for each address.
         """
         if self.has_answered:
             return
@@ -209,7 +205,7 @@ class ClientConnections:
 
     @property
     def is_opening(self) -> bool:
-        """Whether an attempt to connect is still under way."""
+        """Whether a connection attempt is in progress."""
         return any(not channel.has_shaken_hands for channel in self._channels.values())
 
     def close(self, reason: str) -> None:
@@ -228,7 +224,7 @@ class ClientConnections:
             self._hang_up(address, channel, CLOSE_NORMAL, reason="")
         self._channels = {}
 
-    # ---------------------------------------------------------------- what happens
+    # ---------------------------------------------------------------- events
 
     def opened(self, address: str) -> None:
         """Handle a new connection: start the websocket."""
@@ -244,8 +240,8 @@ class ClientConnections:
         """Handle received bytes.
 
         Returns:
-            Whether requests have waited for these bytes; call `send_held_back` to send them. Before
-            that, callers that were just answered may add further requests.
+            Whether requests were held back until this answer. If so, call `send_held_back`, ideally
+            after the callers that were just answered have had a chance to add more requests.
         """
         channel = self._channels[address]
         websocket, now, core = channel.websocket, self._now(), self.core
@@ -280,26 +276,26 @@ class ClientConnections:
         return has_waited
 
     def send_held_back(self, address: str) -> None:
-        """Send the requests that have waited for an answer of this node."""
+        """Send the requests that were held back until this node answered."""
         if address in self._channels:
             self.core.send_now(address)
             self.carry_out()
 
     def writable(self, address: str) -> None:
-        """Continue to send: the socket accepts data again."""
+        """Resume sending, because the socket accepts data again."""
         channel = self._channels[address]
         channel.is_full = False
         self._flush(address)
         self.carry_out()
 
     def lost(self, address: str, reason: str) -> None:
-        """Handle the end of a connection, or a failed attempt to connect."""
+        """Handle a closed connection or a failed connection attempt."""
         if self._channels.pop(address, None) is not None:
             self.core.disconnected(address, reason, self._now())
             self.carry_out()
 
     def tick(self) -> None:
-        """Do everything that is due by now."""
+        """Run the timers that are due."""
         now = self._now()
         if now >= self._give_up_at:
             self._end_late_attempts(now)
@@ -312,7 +308,7 @@ class ClientConnections:
             self.actions.wake_by(calls.due_at)
 
     def carry_out(self) -> None:
-        """Carry out the actions of the core; called after every event."""
+        """Perform the core's pending actions. Call this after every event."""
         actions, sockets = self.actions, self._sockets
         while actions.dirty:
             actions.dirty = False
@@ -334,10 +330,10 @@ class ClientConnections:
                 for address in flushes:
                     self._flush(address)
 
-    # ---------------------------------------------------------------- inside
+    # ---------------------------------------------------------------- internals
 
     def _report(self, now: float, *, is_last: bool = False) -> None:
-        """Tell a node about calls that have ended."""
+        """Report finished calls to a node."""
         found = self.core.reports(now, is_last=is_last)
         if found is None:
             return
@@ -362,10 +358,10 @@ class ClientConnections:
             self.core.progressed(address, self._now())
 
     def _greet(self, address: str, channel: _Channel, now: float) -> None:
-        """Send the `Hello`; with a new session id, if no other connection has the present one.
+        """Send the `Hello`, with a new session id unless another connection uses the current one.
 
-        This process may be one of several copies of the same memory. Nodes would answer the write
-        of one copy with the outcome of another's, if they had the same id.
+        This process may be one of several restored from the same memory snapshot. If they shared a
+        session id, nodes would answer one copy's write with the outcome of another's.
         """
         if all(each.handshake is None for each in self._channels.values()):
             self.core.renew_session(self._unique.getrandbits(SESSION_ID_BITS))
@@ -374,7 +370,7 @@ class ClientConnections:
         self._send(address, channel, channel.handshake.begin(now))
 
     def _give_up_by(self, when: float) -> None:
-        """Check at this time at the latest which attempts to connect have failed."""
+        """Schedule a check for timed-out connection attempts, no later than `when`."""
         self._give_up_at = min(self._give_up_at, when)
         self.actions.wake_by(when)
 
@@ -391,7 +387,7 @@ class ClientConnections:
         self._give_up_at = min((channel.give_up_at for channel in opening), default=inf)
 
     def _why_late(self, address: str, silence: str) -> str:
-        """Return an address with what the attempt waits for, and the plug-ins that take part."""
+        """Describe a stuck connection attempt: its address, transport plug-in and current step."""
         handshake = self._channels[address].handshake
         has_sent_token = handshake is not None and handshake.has_sent_token
         return f"{address}{self._way}: {TOKEN_UNCHECKED if has_sent_token else silence}"
@@ -439,7 +435,7 @@ class ClientConnections:
     def _framed(self, channel: _Channel, flush: Flush, now: float) -> list[bytes]:
         """Return the websocket frames for the messages of a flush.
 
-        Often several owners get the same message at the same moment: it is encoded once.
+        Several owners often get the same message at the same time, so the last encoding is reused.
         """
         messages, compressor = flush.messages, channel.compressor
         is_alone = len(messages) == 1 and compressor is None
@@ -459,12 +455,12 @@ class ClientConnections:
         return framed
 
     def _send(self, address: str, channel: _Channel, frame: bytes) -> None:
-        """Send a frame of the handshake."""
+        """Send a handshake frame."""
         if not self._sockets.send(address, channel.websocket.framed(frame)):
             channel.is_full = True
 
     def _send_control_frames(self, address: str, channel: _Channel) -> None:
-        """Send the websocket's own frames, such as pongs."""
+        """Send websocket control frames, such as pongs."""
         data, channel.websocket.outgoing = channel.websocket.outgoing, bytearray()
         if not self._sockets.send(address, data):
             channel.is_full = True

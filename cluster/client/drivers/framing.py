@@ -1,4 +1,4 @@
-"""Turns messages into frames, and frames into what a connection carries."""
+"""Encodes messages as frames, and adapts connections that carry whole frames."""
 
 from typing import Final
 
@@ -10,12 +10,12 @@ from cluster.wire.codec import Codec
 
 
 class WholeFrames:
-    """Takes the place of a `ClientWebSocket` if the connection itself carries whole frames.
+    """Replaces `ClientWebSocket` when the connection already carries whole frames.
 
     Attributes:
-        reason: why the client has closed the connection.
-        code: the close code for that reason.
-        on_sign: gets the signs of life of the connection.
+        reason: why the client closed the connection.
+        code: the corresponding close code.
+        on_sign: called when the connection shows activity.
     """
 
     __slots__ = ("code", "on_sign", "outgoing", "reason")
@@ -29,20 +29,20 @@ class WholeFrames:
         self.code, self.reason = CLOSE_NORMAL, ""
 
     def framed(self, message: bytes) -> bytes:
-        """A message as it crosses the wire: unchanged."""
+        """Return the message unchanged, since it needs no framing."""
         return message
 
     def receive(self, data: bytes) -> list[bytes]:
-        """Return the messages in what was received."""
+        """Return the received data as a single message."""
         return [data]
 
     def close(self, code: int, reason: str) -> None:
-        """Note why the client closes the connection."""
+        """Record why the client is closing the connection."""
         self.code, self.reason = code, reason
 
 
 def frames_of(core: ClientCore, flush: Flush, codec: Codec, now: float, ticket: int) -> list[bytes]:
-    """Encode messages as frames; nearly always that is one.
+    """Encode a flush as frames, usually just one.
 
     Messages that cannot be encoded are reported to the core.
     """

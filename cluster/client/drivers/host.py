@@ -1,6 +1,6 @@
-"""The clock, randomness and process id on this machine, for programs without trio.
+"""The system clock, randomness and process id, for programs without trio.
 
-With trio they come from `cluster.environment`, and in simulation from a seed.
+With trio, the clock and randomness come from `cluster.environment`, so that they can be simulated.
 """
 
 import mmap
@@ -22,9 +22,10 @@ _NO_FILE: Final = -1
 
 
 def new_clock() -> Callable[[], float]:
-    """Return a clock that never goes back, and counts while the machine sleeps, if there is one.
+    """Return a monotonic clock that, where possible, also counts time spent in system sleep.
 
-    The nodes do not sleep meanwhile: its leases expire there, and its connections are closed.
+    The nodes keep running while this machine sleeps, so its leases expire and its connections
+    close.
     """
     # On macOS, CLOCK_MONOTONIC includes sleep, although `time.monotonic` does not.
     name = "CLOCK_MONOTONIC" if sys.platform == "darwin" else "CLOCK_BOOTTIME"
@@ -37,11 +38,11 @@ def new_clock() -> Callable[[], float]:
 
 
 now: Final = new_clock()
-"""Seconds on that clock."""
+"""Return the client's clock, in seconds."""
 
 
 def _wiped_on_fork() -> memoryview | None:
-    """Return numbers that the kernel sets to 0 in each forked process; None if it cannot."""
+    """Return an integer array that the kernel zeroes in forked children, or None if unsupported."""
     if sys.platform != "linux":
         return None
     try:
@@ -53,11 +54,11 @@ def _wiped_on_fork() -> memoryview | None:
         page.madvise(_MADV_UNKNOWN)
     except OSError:
         return memoryview(page).cast("q")
-    return None  # an emulator that accepts any advice may follow none
+    return None  # an emulator that accepts invalid advice may also ignore valid advice
 
 
 def new_process_id() -> Callable[[], int]:
-    """Return a function like `os.getpid`, which saves the system call where that is possible."""
+    """Return a replacement for `os.getpid` that avoids the system call where possible."""
     known = _wiped_on_fork()
     if known is None:
         return os.getpid
@@ -71,23 +72,23 @@ def new_process_id() -> Callable[[], int]:
 
 
 process_id: Final = new_process_id()
-"""Returns the id of this process. Each call of a client compares it, since programs such as uWSGI
-fork without telling Python."""
+"""Return the process id. Every client call checks it, because servers such as uWSGI fork without
+running Python's fork hooks.
+"""
 
 entropy: Final = os.urandom
-"""Returns unpredictable bytes."""
 
 
 def new_random() -> random.Random:
-    """Return a random generator with a seed of its own."""
+    """Return an independently seeded random generator."""
     return random.Random(os.urandom(_SEED_BYTES))  # noqa: S311 - for jitter and masks
 
 
 class UniqueRandom(random.Random):
-    """A generator without state, for ids and tokens: copies of a process draw different numbers.
+    """A stateless generator for ids and tokens, so that copies of a process get different numbers.
 
     Args:
-        source: returns so many unpredictable bytes.
+        source: returns the given number of unpredictable bytes.
     """
 
     def __init__(self, source: Callable[[int], bytes]) -> None:
@@ -95,11 +96,11 @@ class UniqueRandom(random.Random):
         self._source: Final = source
 
     def getrandbits(self, bits: int, /) -> int:
-        """Return a number of so many random bits."""
+        """Return an integer with the given number of random bits."""
         size = bytes_for_bits(bits)
         surplus_bits = size * BITS_PER_BYTE - bits
         return int.from_bytes(self._source(size)) >> surplus_bits
 
     def random(self) -> float:
-        """Return a number from 0 to below 1."""
+        """Return a float in the range [0, 1)."""
         return self.getrandbits(_FLOAT_BITS) / (1 << _FLOAT_BITS)

@@ -1,18 +1,18 @@
-"""The pattern Leader/Followers for threads that share a client: which one sends, leads, runs next.
+"""The Leader/Followers pattern, which decides which of the threads sharing a client does the I/O.
 
-One calling thread, the *leader*, waits on the sockets for all. The others sleep on a lock each.
+One calling thread, the *leader*, polls the sockets for all. The others each sleep on a lock.
 
     no leader   the next caller becomes the leader
     gathering   the leader is about to send, so other callers only queue their operations
     polling     the leader waits on the sockets, so another caller sends its operation itself
 
-When answers arrive, their threads run one after the other, since Python runs only one thread at a
-time: each woken thread wakes the next. Many of them soon make another request. So the leader runs
-after them, and sends their new requests together: requests in one frame cost the nodes a fraction
-of the work. The leader gathers and polls in turn until it has its own answer. Then another waiting
-thread takes over, as it does if a signal handler keeps the leader busy for long.
+When answers arrive, their threads run one after another, since Python runs only one thread at a
+time: each woken thread wakes the next. Many of them soon make another request, so the leader runs
+last and sends the new requests together. Requests that share a frame are much cheaper for the
+nodes. The leader alternates between gathering and polling until its own answer arrives, and then
+another waiting thread takes over. That also happens if a signal handler stalls the leader.
 
-This module has no sockets and no clock, and never waits; `on_threads` does that.
+This module has no sockets or clock, and never blocks. Those parts are in `on_threads`.
 """
 
 import threading
@@ -26,9 +26,7 @@ from cluster.client.machine.operation import BatchOperation
 from cluster.errors import Timeout
 
 GATHERED_FROM: Final = 2
-"""With at least this many answers at a time, their threads may make further requests before the
-leader sends.
-"""
+"""The leader gathers before it sends if at least this many threads were answered at once."""
 
 _INTERRUPTED: Final = (
     "another thread was interrupted while it was using the shared connections; whether this took "
@@ -37,21 +35,21 @@ _INTERRUPTED: Final = (
 
 
 class CallingThread:
-    """The thread that waits for an operation, as the `waiter` of that operation."""
+    """A thread that is waiting for an operation, stored as the operation's `waiter`."""
 
     __slots__ = ("id", "is_stalled", "wakeup")
 
     def __init__(self) -> None:
         self.id = threading.get_ident()
         self.is_stalled = False
-        """Whether another thread had to take the lead from it, and it has not run since."""
+        """Whether this thread lost the lead because it stalled, and has not run since."""
         self.wakeup = threading.Lock()
-        """The thread sleeps on this lock until its operation is complete, or it has to lead."""
+        """The thread sleeps on this lock until its operation completes or it becomes leader."""
         self.wakeup.acquire()
 
 
 class WakeQueue(deque[CallingThread]):
-    """The threads that can continue, but were not woken yet. It needs no lock."""
+    """Threads that are ready to continue but have not been woken yet. The queue needs no lock."""
 
     __slots__ = ()
 
@@ -67,41 +65,40 @@ class WakeQueue(deque[CallingThread]):
             return
 
     def wake_all(self) -> None:
-        """Wake all threads, for when it is not certain that each one wakes the next."""
+        """Wake all threads. Use this when they cannot be relied on to wake each other."""
         while self:
             self.wake_next()
 
 
 class LeaderFollowers:
-    """The operations whose threads wait, and the leader among them.
+    """Tracks the operations that threads are waiting for, and which thread is the leader.
 
-    Any thread may call `enqueue` and read the attributes at any time. The other methods need the
-    driver's lock. If one of them is interrupted, `start_over` has to be the next.
+    Any thread may call `enqueue` and read the attributes at any time. The other methods require the
+    driver's lock. If one of them is interrupted, `start_over` must be called next.
 
-    No operation is left unsent, because of the order of two steps on each side. A caller enqueues
-    its operation and then reads `has_sender`. A sender clears `has_sender` and then reads the
-    queue. So at least one of the two notices the other.
+    No operation is left unsent. A caller enqueues its operation and then reads `has_sender`, while
+    a sender clears `has_sender` and then reads the queue, so at least one notices the other.
 
     Args:
-        runnable: gets the threads that can continue.
+        runnable: the queue for threads that are ready to continue.
     """
 
     def __init__(self, runnable: WakeQueue) -> None:
         self.leader: BatchOperation | None = None
-        """The operation of the leader; None: there is no leader."""
+        """The leader's operation, or None if there is no leader."""
         self.leader_thread = 0
-        """The id of the leader's thread; 0: there is no leader."""
+        """The leader's thread id, or 0 if there is no leader."""
         self.polls_until: float | None = None
-        """Until when the leader waits on the sockets; None: it gathers, or there is no leader."""
+        """When the leader's poll times out. None if it is gathering or there is no leader."""
         self.has_sender = False
         """Whether a thread is certain to send an operation that is enqueued now."""
         self._runnable: Final = runnable
         self._unsent: Final = deque[BatchOperation]()
-        """Operations that the machine does not have yet."""
+        """Operations that have not been submitted to the state machine yet."""
         self._submitted: Final[dict[BatchOperation, None]] = {}
-        """Operations that the machine has, in the order of their arrival."""
+        """Submitted operations, in order of arrival."""
         self.enqueue: Final = self._unsent.append
-        """Add a new operation in one atomic step. Without `has_sender`, its caller must send it."""
+        """Add an operation atomically. Unless `has_sender` is set, the caller must send it."""
 
     # ---------------------------------------------------------------- operations
 
@@ -115,7 +112,7 @@ class LeaderFollowers:
             self.has_sender = False
 
     def submit_all(self, submit: Callable[[BatchOperation], None]) -> None:
-        """Pass the enqueued operations to the machine."""
+        """Submit the enqueued operations to the state machine."""
         unsent = self._unsent
         while unsent:
             operation = unsent[0]
@@ -124,13 +121,13 @@ class LeaderFollowers:
             submit(operation)
 
     def complete(self, operation: BatchOperation) -> None:
-        """Let the thread of a completed operation continue. The leader notices that by itself."""
+        """Queue the operation's thread for waking, unless it is the leader, which checks itself."""
         self._submitted.pop(operation, None)
         if operation is not self.leader:
             self._runnable.append(operation.waiter)
 
     def withdraw(self, operation: BatchOperation) -> bool:
-        """Drop the operation of a thread that leaves; returns whether the machine still has it."""
+        """Drop an abandoned operation, and return whether the state machine still has it."""
         if operation in self._unsent:
             self._unsent.remove(operation)
         elif operation in self._submitted:
@@ -139,9 +136,9 @@ class LeaderFollowers:
         return False
 
     def start_over(self) -> None:
-        """Drop the leader and fail the submitted operations, since their machine is discarded.
+        """Drop the leader and fail the submitted operations, as their state machine is discarded.
 
-        Unsent operations stay for the next machine. This may be interrupted and called again.
+        Unsent operations are kept for the next one. If interrupted, this can safely be repeated.
         """
         self.drop_leader()
         if self._unsent and self._unsent[0] in self._submitted:  # `submit_all` was moving it
@@ -158,10 +155,10 @@ class LeaderFollowers:
     def lead(
         self, operation: BatchOperation, connections: ClientConnections, answered: int
     ) -> None:
-        """Make or keep the thread of an operation the leader, and decide how it waits next.
+        """Make the operation's thread the leader, and decide whether it gathers or polls next.
 
-        If enough threads were just `answered`, the leader gathers: it queues up behind them, to
-        send their next requests together. Otherwise it sends now, and then polls.
+        If enough threads were just `answered`, the leader gathers: it queues behind them so that it
+        can send their next requests together. Otherwise it sends now and then polls.
         """
         self.leader = operation
         self.leader_thread = operation.waiter.id
@@ -173,18 +170,18 @@ class LeaderFollowers:
             self.polls_until = connections.actions.wake_at
 
     def gather(self) -> None:
-        """Note that the leader has left the sockets: it or its successor sends what is enqueued."""
+        """Enter the gathering state, in which the leader or its successor will send the queue."""
         assert self.leader is not None, "else callers would rely on a sender that does not exist"
         self.has_sender = True
         self.polls_until = None
 
     def mark_leader_stalled(self) -> None:
-        """Keep the present leader, if there is one, from being chosen again before it has run."""
+        """Prevent the current leader, if any, from being chosen again until it has run."""
         if self.leader is not None:
             self.leader.waiter.is_stalled = True
 
     def drop_leader(self) -> bool:
-        """Leave the threads without a leader; returns whether any of them still waits."""
+        """Clear the leader, and return whether any operation is still pending."""
         self.has_sender = False
         self.leader = None
         self.leader_thread = 0
@@ -192,9 +189,9 @@ class LeaderFollowers:
         return bool(self._unsent or self._submitted)
 
     def choose_leader(self) -> None:
-        """Give the lead to the thread that called last, since it will probably wait longest.
+        """Make the most recent caller the leader, since it will probably wait the longest.
 
-        That thread is woken before all others. Stalled threads are passed over.
+        That thread is woken first. Stalled threads are skipped.
         """
         assert self.leader is None, "there is one leader at a time"
         unsent = self._unsent.copy()  # other threads may enqueue during the loop

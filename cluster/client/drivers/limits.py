@@ -1,4 +1,4 @@
-"""Limits that hold for every driver."""
+"""Limits shared by all drivers."""
 
 from typing import Final
 
@@ -6,9 +6,9 @@ DIAL_TIMEOUT_S: Final = 3.0
 HANDSHAKE_TIMEOUT_S: Final = 3.0
 
 ATTEMPT_S: Final = 0.5
-"""Seconds for connecting to each address of a host that has several, apart from the last."""
+"""Connection timeout in seconds for each of a host's addresses except the last."""
 
 FRAME_BYTES_MAX: Final = 64 * 1024 * 1024
-"""Largest frame that a client accepts; the limit of a node is in its `Welcome`."""
+"""The largest frame that a client accepts. Each node announces its own limit in `Welcome`."""
 
 SESSION_ID_BITS: Final = 64

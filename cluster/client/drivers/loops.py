@@ -1,6 +1,6 @@
-"""Finds out which event loop runs a program, and names the client for it.
+"""Detects the running event loop, so that errors can name the right client for it.
 
-This imports nothing: an event loop whose library is not imported cannot be running.
+Neither trio nor asyncio is imported here: a loop cannot be running unless its library is loaded.
 """
 
 import enum
@@ -35,12 +35,12 @@ def loop_here() -> LoopKind:
 
 
 def elsewhere(what: str) -> WrongContext:
-    """Make the error for a call that does not work in this kind of program."""
+    """Return the error for a call that does not work with the current kind of event loop."""
     return WrongContext(f"{what} does not work here, where {loop_here().value}")
 
 
 def already_open() -> WrongContext:
-    """Make the error for a second block of a connection that is still open."""
+    """Return the error for entering a `connect` block that is already open."""
     return WrongContext(
         "this `connect` is open already: connect once when the program starts, and let all tasks "
         "share the client"
@@ -54,9 +54,9 @@ class NotConnected:
         raise elsewhere("`with` for this `connect`")
 
     def __exit__(self, *_: object) -> None:
-        """Never called. Python requires it before it calls `__enter__`, which raises the error."""
+        """Never called. Without it, `with` would fail before `__enter__` raises a helpful error."""
 
-    if not TYPE_CHECKING:  # type checkers find these mistakes only without this method
+    if not TYPE_CHECKING:  # `__getattr__` would hide these mistakes from type checkers
 
         def __getattr__(self, name: str) -> NoReturn:
             raise AttributeError(
@@ -65,10 +65,10 @@ class NotConnected:
 
 
 class Connecting(NotConnected, Generic[C]):
-    """The return value of `connect`, to be used as an `async with` block.
+    """The return value of `connect`, for use with `async with`.
 
     Args:
-        new_block: makes the block that connects.
+        new_block: creates the context manager that connects.
     """
 
     def __init__(self, new_block: Callable[[], AbstractAsyncContextManager[C]]) -> None:

@@ -1,8 +1,8 @@
-"""The driver for programs on asyncio, and on compatible loops such as uvloop.
+"""The driver for asyncio and compatible loops such as uvloop.
 
-The event loop calls the driver when bytes arrive or a connection ends. Connections have no tasks,
-and all deadlines share one timer. A caller waits for a future. The client can be used only in the
-loop in which it was connected.
+The event loop calls the driver when bytes arrive or a connection closes. Open connections have no
+tasks, all deadlines share one timer, and each caller waits on a future. The client can be used only
+in the loop in which it was connected.
 """
 
 import asyncio
@@ -36,11 +36,13 @@ from cluster.wire.codec import CodecName
 _CLOSED: Final = "the client is closed"
 
 _PEER_CLOSED: Final[int] = getattr(select, "POLLRDHUP", 0)
-"""The event of a socket whose other side has closed. Without it, `poll` still reports a reset."""
+"""The poll event for a socket closed by its peer. Where it is missing, resets are still
+reported.
+"""
 
 
 class _Event:
-    """A `OneShotEvent` for tasks of asyncio."""
+    """A `OneShotEvent` for asyncio tasks."""
 
     __slots__ = ("_event", "is_set", "set")
 
@@ -50,7 +52,6 @@ class _Event:
         self.set: Final = event.set
 
     async def wait(self, timeout_s: float) -> bool:
-        """Wait for the event; see `OneShotEvent.wait`."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await self._event.wait()
@@ -58,7 +59,7 @@ class _Event:
 
 
 class _Block(AbstractContextManager["_Block"]):
-    """A block that can be cancelled where it waits, in the same way as `asyncio.timeout`."""
+    """A block that can be cancelled at an `await`, like one in `asyncio.timeout`."""
 
     def __init__(self) -> None:
         task = asyncio.current_task()
@@ -68,7 +69,6 @@ class _Block(AbstractContextManager["_Block"]):
         self._is_cancelled = self._is_over = False
 
     def cancel(self) -> None:
-        """Cancel the block."""
         if not self._is_cancelled and not self._is_over:
             self._is_cancelled = True
             self._task.cancel()
@@ -79,7 +79,7 @@ class _Block(AbstractContextManager["_Block"]):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> bool:
-        """Swallow the cancellation of this block, unless others have cancelled the task, too."""
+        """Suppress this block's cancellation, unless the task was also cancelled from outside."""
         self._is_over = True
         if not self._is_cancelled:
             return False
@@ -96,15 +96,14 @@ class _AsyncioConnection(asyncio.Protocol):
         self.address = address
         self.transport: asyncio.Transport | None = None
         self.attempt: asyncio.Task[None] | None = None
-        """The task that connects it."""
+        """The task that opens the connection."""
         self.is_full = False
         self.is_over = False
-        """Whether the client has closed it, or knows that it has ended."""
+        """Whether the connection has been closed by the client or reported as lost."""
         self._ending: Final = select.poll() if hasattr(select, "poll") else None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Handle a new connection."""
-        self.transport = cast("asyncio.Transport", transport)  # uvloop's class is no subclass
+        self.transport = cast("asyncio.Transport", transport)  # uvloop does not subclass it
         if self.is_over:
             self.transport.abort()
             return
@@ -118,15 +117,14 @@ class _AsyncioConnection(asyncio.Protocol):
     def write(self, data: bytes | bytearray) -> None:
         """Send data, unless the node has closed the connection.
 
-        If a write fails, the event loop drops all that it has not read yet. That may be the answers
-        of a node that has stopped, and its last message.
+        After a failed write, the event loop discards unread data, which may include the final
+        answers and the last message of a node that has shut down.
         """
         assert self.transport is not None, "the client was told that it is open"
         if self._ending is None or not self._ending.poll(0):
             self.transport.write(data)
 
     def data_received(self, data: bytes) -> None:
-        """Handle received bytes."""
         if self.is_over:
             return
         if self._connections.received(self.address, data):
@@ -139,18 +137,16 @@ class _AsyncioConnection(asyncio.Protocol):
         self._driver.set_timer()
 
     def pause_writing(self) -> None:
-        """Stop sending: the other side does not read fast enough."""
+        """Stop sending, because the node is not reading fast enough."""
         self.is_full = True
 
     def resume_writing(self) -> None:
-        """Continue to send."""
         self.is_full = False
         if not self.is_over:
             self._connections.writable(self.address)
             self._driver.set_timer()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Handle the end of the connection."""
         why = (
             "dropped by the other side or the network"
             if exc is None
@@ -159,18 +155,18 @@ class _AsyncioConnection(asyncio.Protocol):
         self.lose(f"connection to {self.address} ended: {why}")
 
     def lose(self, reason: str) -> None:
-        """Report to `ClientConnections` that there is no connection."""
+        """Report the connection as lost, at most once."""
         if not self.is_over:
             self.is_over = True
             self._driver.lose(self, reason)
 
 
 class AsyncioDriver:
-    """Runs a `ClientCore` in an event loop of asyncio; see `Driver`.
+    """Runs a `ClientCore` in an asyncio event loop; see `Driver`.
 
     Args:
         seeds: addresses to dial first.
-        codec: format of frames.
+        codec: the frame format.
         access: how the client encrypts connections and identifies itself.
     """
 
@@ -192,14 +188,14 @@ class AsyncioDriver:
         self._wakes_at = inf
         self._is_send_scheduled = False
         self._closed = ""
-        """Why the client is closed; empty: it is open."""
+        """The reason why the client is closed, or empty while it is open."""
         self._is_forked = False
         self._process: Final = host.process_id()
         self._news = asyncio.Event()
-        """Set after each event, for `start`."""
+        """Set after each event, so that `start` rechecks the connections."""
         _drivers.add(self)
 
-    # ---------------------------------------------------------------- what a cache asks for
+    # ---------------------------------------------------------------- Driver interface
 
     @property
     def is_closed(self) -> bool:
@@ -233,7 +229,7 @@ class AsyncioDriver:
             self._is_send_scheduled = True
             self._loop.call_soon(self._settle)  # sends the requests of other tasks, too
         elif self.core.actions.wake_at < self._wakes_at:
-            self.set_timer()  # it waits, and may have the earliest deadline
+            self.set_timer()  # the queued operation may have the earliest deadline
         if operation.done:
             self.core.calls.completed((operation,), self.now())
             return asyncio.sleep(0)
@@ -245,7 +241,7 @@ class AsyncioDriver:
         return self.core.statistics()
 
     def start_soon(self, function: Callable[..., Awaitable[None]], *arguments: Any) -> None:
-        """Start a task, which ends with the client at the latest; see `Driver.start_soon`."""
+        """Start a background task that stops when the client closes; see `Driver.start_soon`."""
         self._start(function, *arguments)
 
     async def finish(self, function: Callable[[], Awaitable[None]], limit_s: float) -> None:
@@ -262,13 +258,12 @@ class AsyncioDriver:
         if task.done() and not task.cancelled():  # closing the client cancels it
             task.result()
 
-    # ---------------------------------------------------------------- beginning and end
+    # ---------------------------------------------------------------- startup and shutdown
 
     async def start(self, timeout_s: float, *, required: bool) -> None:
-        """Start to connect; returns once a node has answered.
+        """Start connecting, and return once a node has answered.
 
-        If that is not `required`, this also returns when no node can be reached, or at the time
-        limit.
+        Unless `required` is true, also return if no node is reachable or the timeout expires.
 
         Raises:
             Unavailable: no node answered in time, or all refused the handshake.
@@ -286,7 +281,7 @@ class AsyncioDriver:
             connections.check_answered(timeout_s)
 
     async def close(self) -> None:
-        """Fail all operations in flight, accept no more, and end the background tasks."""
+        """Fail all operations in flight, reject new ones, and stop the background tasks."""
         self._notice_fork()
         if self._closed:
             return
@@ -307,7 +302,7 @@ class AsyncioDriver:
         await asyncio.sleep(0)  # transports close in the next turn of the loop
 
     def _notice_fork(self) -> None:
-        """Close after a fork that Python was not told of."""
+        """Close the client after a fork that bypassed Python's fork hooks."""
         if host.process_id() != self._process:
             self.forked()
 
@@ -324,7 +319,7 @@ class AsyncioDriver:
             if connection.transport is not None:
                 _detach_socket(connection.transport.get_extra_info("socket"))
 
-    # ---------------------------------------------------------------- time and callers
+    # ---------------------------------------------------------------- timers and callers
 
     def set_timer(self) -> None:
         """Set the timer for the next `ClientConnections.tick`; called after every event."""
@@ -379,7 +374,7 @@ class AsyncioDriver:
             "cluster.client.blocking"
         )
 
-    # ---------------------------------------------------------------- what the connections ask for
+    # ---------------------------------------------------------------- Sockets interface
 
     def dial(self, address: str) -> None:
         """Start to connect to a node."""
@@ -387,7 +382,7 @@ class AsyncioDriver:
         connection.attempt = self._start(self._connect, connection)
 
     def send(self, address: str, data: bytes | bytearray) -> bool:
-        """Send all of the data; False: the connection's buffer is full now."""
+        """Send or buffer all data, and return False if the send buffer is now full."""
         self._notice_fork()
         connection = self._by_address[address]
         connection.write(data)
@@ -414,7 +409,7 @@ class AsyncioDriver:
     # ---------------------------------------------------------------- connections
 
     def lose(self, connection: _AsyncioConnection, reason: str) -> None:
-        """Handle the end of a connection, or a failed attempt to connect."""
+        """Handle a closed connection or a failed connection attempt."""
         if self._by_address.get(connection.address) is connection:
             del self._by_address[connection.address]
         if not self._closed:
@@ -422,7 +417,7 @@ class AsyncioDriver:
             self.set_timer()
 
     async def _connect(self, connection: _AsyncioConnection) -> None:
-        """Try the addresses of a host one after the other; the client limits the time."""
+        """Try each of the host's addresses in turn. `ClientConnections` limits the total time."""
         reason = "it has no address"
         try:
             places = await self._places(connection.address)
@@ -460,7 +455,7 @@ class AsyncioDriver:
         return found
 
     async def _dial(self, family: socket.AddressFamily, place: Any) -> socket.socket:
-        # asyncio disables Nagle's algorithm only on sockets that name their protocol.
+        # asyncio disables Nagle's algorithm only if the socket's protocol is set explicitly.
         sock = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
         try:
             sock.setblocking(False)
@@ -492,10 +487,10 @@ def _why_connection_failed(error: Exception) -> str:
 
 
 def _detach_socket(sock: Any) -> None:
-    """Replace the file descriptor of an inherited connection by one for the null device.
+    """Point an inherited connection's file descriptor at the null device.
 
-    Closing it properly would go through the event loop, which shares its list of descriptors with
-    the loop of the parent.
+    A normal close would go through the event loop, whose selector is shared with the parent
+    process.
     """
     with contextlib.suppress(OSError), open(os.devnull, "rb") as nothing:  # noqa: PTH123
         os.dup2(nothing.fileno(), sock.fileno(), inheritable=False)

@@ -1,20 +1,19 @@
-"""The driver for programs without an event loop: the calling threads work on the sockets.
+"""The driver for programs without an event loop, in which the calling threads do the I/O.
 
-If several threads are calling, one of them, the leader, waits on the sockets for all, and the
-others follow. `leader_followers` decides which one runs; this module does the locking and waiting.
+If several threads are calling, one of them, the leader, polls the sockets for all. The module
+`leader_followers` decides which thread runs, and this one does the locking and waiting. One lock
+guards all state. Its holder wraps each state *change* in `_begin_change` and `_end_change`. No
+thread holds the lock while it waits for an answer.
 
-One lock guards all state. A thread that holds it puts each *change* of the state between
-`_begin_change` and `_end_change`. No thread holds it while it waits for an answer.
+Between calls, `IdleWatch` checks the sockets every second. After a pause, the next caller first
+handles pending events, because nodes may have closed their connections. Checks are more frequent
+while a probe is unanswered, because any delay in reading the answer inflates the node's measured
+distance.
 
-While there are no calls, `IdleWatch` checks the sockets every second. After a pause the next caller
-first handles the events since then: nodes may have closed their connections. While a probe is
-unanswered, the checks are more frequent, because the time until its answer is read counts as the
-node's distance.
-
-Ctrl-C, or any other exception of a signal handler, may be raised between any two steps. If it
-interrupts a change of the state, it is unknown how much of the change was done. The next caller
-finds a change that has never ended, and starts again with a new session. Callers whose requests
-were in flight get `Timeout`. That is why `_end_change` never stands in a `finally`.
+A signal handler may raise an exception, such as `KeyboardInterrupt`, between any two steps. If that
+interrupts a change, the state is unknown. The next caller finds the unfinished change and starts a
+new session, and requests in flight fail with `Timeout`. For this reason, `_end_change` is never
+called in a `finally` clause.
 """
 
 import enum
@@ -43,33 +42,34 @@ from cluster.errors import Unavailable, WrongContext
 from cluster.wire.codec import CodecName
 
 CHECK_AFTER_S: Final = 0.05
-"""Seconds since the last check of the sockets after which a caller checks them before it sends."""
+"""A caller checks the sockets before sending if the last check is older than this."""
 
 IDLE_PAUSE_MIN_S: Final = 0.02
-"""Shortest pause in seconds between checks of idle connections, unless a probe is unanswered."""
+"""Minimum interval between checks of idle connections, unless a probe is unanswered."""
 
 PROBE_PAUSE_MIN_S: Final = 0.002
 PROBE_PAUSE_SHARE: Final = SIMILAR_RATIO - 1
-"""Shortest pause while a probe is unanswered, and the pause as a share of the probe's age. Nodes at
-the same distance then still count as equally near."""
+"""The check interval while a probe is unanswered: a minimum, and a fraction of the probe's age. The
+fraction is small enough for equally distant nodes to still count as equally near.
+"""
 
 OTHER_NODES_WAIT_S: Final = 0.25
-"""Seconds that a client waits for connections to further nodes after the first has answered."""
+"""Seconds to wait for the remaining connections after the first node has answered."""
 
 THREAD_RUN_S: Final = 0.0002
 THREAD_SWITCH_S: Final = 0.005
-"""How many seconds a gathering leader waits for the answered threads: `THREAD_RUN_S` for each, plus
-`THREAD_SWITCH_S`, the time for which a Python thread may delay the others.
+"""A gathering leader waits `THREAD_RUN_S` per answered thread, plus `THREAD_SWITCH_S`, which is how
+long one Python thread may hold the GIL.
 """
 
 UNREACHABLE_WAIT_S: Final = 0.25
-"""Seconds after dialling for which a call waits for a node while none can be reached."""
+"""While no node is reachable, a call waits for up to this long after the latest dial."""
 
 WAKE_OVERDUE_S: Final = 1.0
-"""Seconds after its deadline at which a caller that was not woken continues by itself."""
+"""A caller that has not been woken this long after its deadline continues on its own."""
 
 STALLED_AFTER_S: Final = 0.25
-"""Seconds without any progress, although there is work, after which a leader counts as stalled."""
+"""A leader counts as stalled after this long without progress on pending work."""
 
 _CLOSED: Final = "the client is closed"
 _FORKED: Final = "this object belongs to the parent process: create it after the fork"
@@ -80,23 +80,23 @@ _NESTED: Final = (
 
 
 class _Ending(enum.Enum):
-    """Why a driver takes no more calls."""
+    """Why a driver no longer accepts calls."""
 
     CLOSED = enum.auto()
     HALF_CLOSED = enum.auto()
-    """`close` was interrupted, so sockets and threads may be left."""
+    """`close` was interrupted, so some sockets and threads may remain."""
     FORKED = enum.auto()
     """This is a forked process, and the session belongs to its parent."""
 
     def error(self) -> Exception:
-        """Return the error for a call that comes after this ending."""
+        """Return the error that later calls raise."""
         if self is _Ending.FORKED:
             return WrongContext(_FORKED)
         return Unavailable(f"{_CLOSED}: connect again")
 
 
 class _SharedSockets(PlainSockets):
-    """The `Sockets` of this driver: plain ones, whose completed operations go to their threads."""
+    """`PlainSockets` that pass completed operations to `LeaderFollowers`."""
 
     def __init__(self, access: ClientAccess, threads: LeaderFollowers) -> None:
         super().__init__(access.tls)
@@ -104,10 +104,10 @@ class _SharedSockets(PlainSockets):
 
 
 def _new_lock() -> tuple["threading.RLock", Callable[[], bool]]:
-    """Return a lock, and a function that tells whether the calling thread holds it.
+    """Return a lock, and a function that returns whether the calling thread holds it.
 
-    If it does, a signal handler or destructor is calling in the middle of another call. A flag of
-    our own would miss a signal right after the lock was taken; an `RLock` knows its owner.
+    If it does, a signal handler or destructor has interrupted another call. An `RLock` records its
+    owner atomically, whereas a separate flag would miss a signal right after the lock is acquired.
     """
     lock: Any = threading.RLock()
     return lock, lock._is_owned  # noqa: SLF001 - as in `threading.Condition`
@@ -122,9 +122,9 @@ def _new_session(
     members: Mapping[str, tuple[str, ...]],
     home: Home | None,
 ) -> tuple[PlainSockets, ClientConnections]:
-    """Make the sockets and connections of a session.
+    """Create the sockets and connections for a new session.
 
-    They are not dialled yet, since no thread would handle their events before the first call.
+    Nothing is dialled yet, because no thread would handle the events before the first call.
     """
     sockets = _SharedSockets(access, threads)
     connections = ClientConnections(
@@ -147,10 +147,10 @@ class ThreadsDriver:
 
     Args:
         seeds: addresses to dial first.
-        codec: format of frames.
+        codec: the frame format.
         access: how the client encrypts connections and identifies itself.
-        members: addresses of the nodes by id, as the parent process knew them.
-        home: the cluster of the parent process.
+        members: node addresses by node id, inherited from the parent process.
+        home: the cluster that the parent process was connected to.
     """
 
     def __init__(
@@ -167,31 +167,31 @@ class ThreadsDriver:
         self.new_event: Final = self._background.new_event
         self.start_soon: Final = self._background.start_soon
         self.watch: Final = IdleWatch(self._check_while_idle)
-        """Its thread checks idle connections while there are no calls."""
+        """The thread that checks the connections between calls."""
         self._process: Final = host.process_id()
         self._runnable: Final = WakeQueue()
 
         self._lock, self._holds_lock = _new_lock()
         # The lock guards the fields below.
         self._is_changing = False
-        """Whether a change has begun and not ended. If the lock is free, it was interrupted."""
+        """Whether a change is in progress. If set while the lock is free, it was interrupted."""
         self._ending: _Ending | None = None
         """None while the driver is open."""
         self._is_abandoned = False
-        """Whether the cache was garbage-collected during a change, so that closing has to wait."""
+        """Whether the cache was garbage-collected during a change, which defers closing."""
         self._threads: Final = LeaderFollowers(self._runnable)
         self._new_session: Final = partial(_new_session, seeds, codec, access, self._threads)
         self._sockets, self._connections = self._new_session(members=members, home=home)
         self._checked_at = self.now()
-        """When a thread last handled the events of the sockets, or took over to do so."""
+        """When a thread last handled socket events, or took over from a stalled leader."""
         self._watched_probe_at = -inf
-        """When the probe was sent for which `watch` was last woken. It needs no lock."""
+        """The send time of the last probe for which `watch` was woken. It needs no lock."""
 
-    # ---------------------------------------------------------------- what a cache asks for
+    # ---------------------------------------------------------------- Driver interface
 
     @property
     def core(self) -> ClientCore:
-        """The machine; callers may read its plain attributes."""
+        """The state machine. Callers may read its plain attributes."""
         return self._connections.core
 
     @property
@@ -204,7 +204,7 @@ class ThreadsDriver:
         return self.now() + timeout_s
 
     def run(self, operation: BatchOperation, name: str = "") -> Awaitable[None]:
-        """Run an operation; returns when every key has its outcome."""
+        """Run an operation, blocking until every key has an outcome."""
         if host.process_id() != self._process:  # a lock or an iterator from before a fork
             raise WrongContext(_FORKED)
         if self._holds_lock():
@@ -213,7 +213,7 @@ class ThreadsDriver:
         caller = CallingThread()
         operation.waiter = caller
         threads = self._threads
-        # If this thread leads already, a signal handler has interrupted its call.
+        # If this thread is already the leader, a signal handler has interrupted its call.
         is_nested = threads.leader_thread == caller.id
         try:
             threads.enqueue(operation)  # before the checks, so that a sender or `close` finds it
@@ -222,7 +222,7 @@ class ThreadsDriver:
             while True:
                 if threads.leader is operation:
                     self._lead(operation, caller)
-                else:  # even with its outcome, since this thread has to wake the next one
+                else:  # even if done, because this thread must wake the next one
                     self._follow(operation, caller)
                 if operation.done and threads.leader is not operation:
                     break
@@ -244,7 +244,7 @@ class ThreadsDriver:
 
     def catch_up(self) -> None:
         """Handle messages that nodes have sent while there were no calls."""
-        if self._holds_lock():  # a signal handler calls in the middle of a change
+        if self._holds_lock():  # called by a signal handler in the middle of a change
             return
         with self._lock:
             if self._ending is None:
@@ -252,7 +252,7 @@ class ThreadsDriver:
         self._watch_new_probe()
 
     def sleep(self, seconds: float) -> Awaitable[Any]:
-        """Wait for some seconds, or until the client is closed."""
+        """Sleep for the given number of seconds, or until the client is closed."""
         return self.new_event().wait(seconds) if seconds > 0 else _DONE
 
     def new_block(self) -> AbstractContextManager["_Uninterrupted"]:
@@ -260,10 +260,10 @@ class ThreadsDriver:
         return nullcontext(_Uninterrupted())
 
     def finish(self, function: Callable[[], Awaitable[None]], _limit_s: float) -> Awaitable[None]:
-        """Call a function; the deadlines of its operations limit the time."""
+        """Call the function directly. The deadlines of its operations already limit the time."""
         return function()
 
-    # ---------------------------------------------------------------- beginning and end
+    # ---------------------------------------------------------------- startup and shutdown
 
     def start(self, timeout_s: float) -> None:
         """Connect to the cluster.
@@ -289,9 +289,9 @@ class ThreadsDriver:
         self.watch.start()
 
     def close(self) -> None:
-        """Fail all operations in flight, accept no more, and end the background threads.
+        """Fail all operations in flight, reject new ones, and stop the background threads.
 
-        If this is interrupted, the next call does the rest, at the latest that of `abandon`.
+        If this is interrupted, the next call to `close` or `abandon` finishes the job.
         """
         if self._holds_lock():
             raise WrongContext(_NESTED)
@@ -303,14 +303,14 @@ class ThreadsDriver:
             raise
 
     def _close(self) -> None:
-        """Close, or finish an interrupted close; do nothing if it is closing or closed."""
+        """Close the driver or finish an interrupted close. Do nothing in any other state."""
         with self._lock:
             if self._ending is None:
                 self._end_session()
             elif self._ending is _Ending.HALF_CLOSED:
                 self._ending = _Ending.CLOSED
-                self._threads.submit_all(lambda _: None)  # the machine may be broken
-                self._threads.start_over()  # fails them with those that were in flight
+                self._threads.submit_all(lambda _: None)  # the state machine may be inconsistent
+                self._threads.start_over()  # fails both queued and in-flight operations
             else:
                 return
             self._sockets.wake_waiter()
@@ -320,7 +320,7 @@ class ThreadsDriver:
         self._background.end()
 
     def _end_session(self) -> None:
-        """Accept no more operations, fail those in flight, and hang up on the nodes."""
+        """Reject new operations, fail those in flight, and disconnect from the nodes."""
         self._begin_change()
         self._ending = _Ending.CLOSED
         self._threads.submit_all(self.core.submit)  # so that they fail with the others
@@ -329,8 +329,8 @@ class ThreadsDriver:
         self._end_change()
 
     def abandon(self) -> None:
-        """Close after the cache was garbage-collected, which may happen at any step."""
-        if self._holds_lock():  # in `_handle_idle_events`: a caller would keep the cache alive
+        """Close the driver after its cache was garbage-collected, which can happen at any time."""
+        if self._holds_lock():  # only in `_handle_idle_events`: callers keep the cache alive
             self._is_abandoned = True
         else:
             self.close()
@@ -341,10 +341,10 @@ class ThreadsDriver:
         self._ending = _Ending.FORKED
         self._sockets.close()
 
-    # ---------------------------------------------------------------- one thread at a time
+    # ---------------------------------------------------------------- state changes
 
     def _begin_change(self) -> None:
-        """Begin a change under the lock; after an interrupted change, in a new session.
+        """Begin a change under the lock. If the last one was interrupted, start a new session.
 
         Raises:
             Unavailable: the client is closed.
@@ -357,12 +357,11 @@ class ThreadsDriver:
         self._is_changing = True
 
     def _end_change(self, *, resigns: bool = False, wakes_next: bool = True) -> None:
-        """End a change, and see to it that waiting threads have a leader that knows of it.
+        """End a change, and make sure that waiting threads have a leader that is aware of it.
 
         Args:
-            resigns: whether this thread is the leader, and gives up the lead.
-            wakes_next: whether to wake the next thread that can continue; if not, a running one
-                will.
+            resigns: whether this thread is the leader and gives up the lead.
+            wakes_next: whether to wake the next runnable thread. If not, a running thread will.
         """
         threads = self._threads
         if resigns or threads.leader is None:
@@ -374,7 +373,7 @@ class ThreadsDriver:
             or self._connections.actions.wake_at < threads.polls_until
             or self._sockets.has_changed
         ):
-            self._sockets.wake_waiter()  # the leader would poll for too long, or the wrong sockets
+            self._sockets.wake_waiter()  # the leader's poll timeout or socket set is outdated
         self._is_changing = False
         if self._runnable and wakes_next:
             self._runnable.wake_next()
@@ -388,10 +387,10 @@ class ThreadsDriver:
         old = self.core
         self._sockets, self._connections = self._new_session(members=old.members, home=old.home)
 
-    # ---------------------------------------------------------------- events of the sockets
+    # ---------------------------------------------------------------- socket events
 
     def _handle_events(self, events: list[Any]) -> None:
-        """Handle events of the sockets, and timers that are due, within a change."""
+        """Handle socket events and due timers. A change must be in progress."""
         connections = self._connections
         self._sockets.handle(events, connections)
         now = self.now()
@@ -400,7 +399,7 @@ class ThreadsDriver:
             connections.tick()
 
     def _check_sockets(self) -> None:
-        """Handle pending events in a change of its own, unless there is a leader to do that."""
+        """Handle pending events in a new change, unless a leader is already handling them."""
         self._begin_change()
         if self._threads.leader is None:
             self._handle_events(self._sockets.wait(AT_ONCE))
@@ -415,13 +414,13 @@ class ThreadsDriver:
             self.watch.wake()
 
     def _check_while_idle(self) -> float:
-        """Handle events while there are no calls; returns the seconds until the next check."""
+        """Handle events between calls, and return the seconds until the next check."""
         pause_s = max(IDLE_PAUSE_MIN_S, self._handle_idle_events())
         probe_age_s = self.now() - self.core.awaited_probe_at
         return min(pause_s, max(PROBE_PAUSE_MIN_S, PROBE_PAUSE_SHARE * probe_age_s))
 
     def _handle_idle_events(self) -> float:
-        """Handle events unless a caller does; returns the seconds until more work is expected."""
+        """Handle events unless a caller is doing so, and return the seconds until the next work."""
         lock = self._lock  # `forked` may replace the field
         if self._threads.leader is not None or not lock.acquire(blocking=False):
             return inf
@@ -438,11 +437,11 @@ class ThreadsDriver:
                 self.close()
 
     def _wait_for_nodes(self, deadline: float) -> None:
-        """Wait a moment to find out whether an unreachable cluster is back.
+        """Wait briefly to find out whether an unreachable cluster is back.
 
-        If no thread can watch idle connections, as in uWSGI without `enable-threads`, no node is
-        dialled between calls. Without this wait, programs that rarely call would never notice that
-        the cluster is back.
+        Without a thread to watch idle connections, as in uWSGI without `enable-threads`, nodes are
+        not dialled between calls. A program that calls rarely would then never notice that the
+        cluster is back.
         """
         assert self._threads.leader is None, "a leader would wait on the same sockets"
         connections = self._connections
@@ -451,10 +450,10 @@ class ThreadsDriver:
         while connections.core.all_away and connections.is_opening and self.now() < until:
             self._handle_events(self._sockets.wait(min(until, connections.actions.wake_at)))
 
-    # ---------------------------------------------------------------- one thread waits for all
+    # ---------------------------------------------------------------- leading and following
 
     def _send_or_lead(self, operation: BatchOperation, caller: CallingThread) -> None:
-        """Get an enqueued operation sent: as the new leader, or beside a leader that polls."""
+        """Send an enqueued operation as the new leader, or directly if the leader is polling."""
         if not self.watch.is_running:
             self.watch.start()
         threads = self._threads
@@ -466,19 +465,19 @@ class ThreadsDriver:
                     self._handle_events(self._sockets.wait(AT_ONCE))
                 if self._connections.core.all_away:
                     self._wait_for_nodes(operation.deadline)
-            # A signal handler cannot wait for its own thread, so it takes the lead from that.
+            # A signal handler cannot wait for the call that it interrupted, so it takes the lead.
             if threads.leader is None or threads.leader_thread == caller.id:
                 self._take_lead(operation, answered=len(self._runnable))
             elif threads.polls_until is not None:
                 threads.send(self._connections)
-            # Threads that can continue wake each other, and the leader last. If two were awake at a
-            # time, the leader would send before the other one has made its next request.
+            # Runnable threads wake each other in turn, with the leader last. If two were awake at
+            # once, the leader could send before the other had made its next request.
             self._end_change(wakes_next=is_alone or threads.polls_until is not None)
 
     def _take_lead(self, operation: BatchOperation, *, answered: int) -> None:
-        """Make this thread the leader for the next wait, after so many threads were answered."""
+        """Make this thread the leader. `answered` is the number of threads just answered."""
         self._threads.lead(operation, self._connections, answered)
-        self._sockets.has_changed = False  # its next poll begins with the sockets as they are now
+        self._sockets.has_changed = False  # the next poll uses the current socket set
 
     def _lead(self, operation: BatchOperation, caller: CallingThread) -> None:
         """Poll and gather for all threads, until the operation is complete or the lead is lost."""
@@ -518,7 +517,7 @@ class ThreadsDriver:
             self._runnable.wake_all()
 
     def _follow(self, operation: BatchOperation, caller: CallingThread) -> None:
-        """Sleep until the operation is complete or this thread has to lead; then wake the next."""
+        """Sleep until the operation completes or this thread must lead, then wake the next one."""
         latest = operation.deadline + WAKE_OVERDUE_S
         while not caller.wakeup.acquire(
             timeout=min(max(0.0, latest - self.now()), STALLED_AFTER_S)
@@ -533,18 +532,18 @@ class ThreadsDriver:
         self._runnable.wake_next()
 
     def _is_leader_stalled(self) -> bool:
-        """Whether a thread that others wait for is stalled, for instance in a signal handler."""
+        """Whether the leader or a woken thread is stalled, for example in a signal handler."""
         now = self.now()
         if now < self._checked_at + STALLED_AFTER_S or self._ending is not None:
             return False
         if self._runnable or self._threads.polls_until is None:
-            return True  # waking and gathering take only moments
-        # A leader may poll for long, but only while there is nothing to do.
+            return True  # waking and gathering are normally quick
+        # A long poll is fine as long as there is nothing to do.
         is_tick_overdue = self._connections.actions.wake_at + STALLED_AFTER_S < now
         return is_tick_overdue or self._sockets.has_pending_events()
 
     def _take_over(self, operation: BatchOperation, caller: CallingThread) -> None:
-        """Do the work of a stalled thread: wake the others, and lead if the operation is open."""
+        """Replace a stalled thread: wake the others, and lead if the operation is pending."""
         self._begin_change()
         caller.is_stalled = False
         if not operation.done:
@@ -555,7 +554,7 @@ class ThreadsDriver:
         self._end_change()
 
     def _leave(self, operation: BatchOperation) -> None:
-        """Drop the operation of a caller that leaves by an exception, and pass its duties on."""
+        """Drop the operation of a caller that got an exception, and hand over its duties."""
         with self._lock:
             if self._ending is None:
                 self._begin_change()
@@ -563,11 +562,11 @@ class ThreadsDriver:
                     self.core.forget(operation)
                     self.core.calls.completed((operation,), self.now())
                 self._end_change(resigns=self._threads.leader is operation)
-            self._runnable.wake_all()  # this thread may have had to wake the next one
+            self._runnable.wake_all()  # this thread may have been due to wake the next one
 
 
 class _Uninterrupted:
-    """A `Block` that a thread runs, which cannot be cancelled."""
+    """A `Block` for threads, which cannot be cancelled."""
 
     def cancel(self) -> None:
         """Do nothing: the error is raised at the end of the block."""

@@ -1,11 +1,10 @@
-"""The driver for programs on trio.
+"""The driver for trio.
 
-One task sends the requests of all callers, in the turn of the event loop after them, so that
-requests of several tasks leave together; it also handles the timers that are due. Each connection
-has a task that reads it, and another one only while the other side accepts no more data. A waiting
-caller is a parked task: there is no nursery, scope or event per operation. Failed connections are
-passed to `ClientConnections` as events, and never raise out of a task. Ctrl-C does not interrupt
-these tasks, but the program's own.
+One task handles timers and sends all requests. It runs one scheduler turn after the callers, so
+that requests from several tasks are batched. Each connection has a reader task, and a writer task
+only while its send buffer is full. A waiting caller is simply a parked task, with no nursery,
+cancel scope or event per operation. Connection failures are passed to `ClientConnections` as events
+and never propagate out of a task. Ctrl-C interrupts the program's tasks rather than the driver's.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -32,30 +31,28 @@ from cluster.net.interface import Connection
 from cluster.wire.codec import CodecName
 
 DIRECT_RATE: Final = 0.5
-"""The share of clients that use the direct path, in simulations with buggify."""
+"""The fraction of clients that use the direct path in simulations with buggify."""
 
 BUGGIFY_CLOSE_RATE: Final = 0.01
-"""The share of frames after which a client closes the connection for no reason, with buggify."""
+"""With buggify, the probability that a client closes its connection after sending a frame."""
 
 
 class _TrioConnection(WholeFrames):
-    """A connection to an address, or the attempt to get one."""
+    """An open connection or a connection attempt."""
 
     __slots__ = ("connection", "scope", "unsent")
 
     def __init__(self) -> None:
         super().__init__()
         self.scope: Final = trio.CancelScope()
-        """The scope of the task that reads the connection; cancelled when the client closes the
-        connection.
-        """
+        """The reader task's scope, which is cancelled when the client closes the connection."""
         self.connection: Connection | None = None
         self.unsent: list[bytes] | None = None
-        """Frames to send once the connection accepts more; None: it accepts them at once."""
+        """Frames queued under backpressure, or None while frames can be sent immediately."""
 
 
 class _Event:
-    """A `OneShotEvent` for tasks."""
+    """A `OneShotEvent` for trio tasks."""
 
     __slots__ = ("_event", "is_set", "set")
 
@@ -65,7 +62,6 @@ class _Event:
         self.set: Final = event.set
 
     async def wait(self, timeout_s: float) -> bool:
-        """Wait for the event; see `OneShotEvent.wait`."""
         with trio.move_on_after(timeout_s):
             await self._event.wait()
         return self.is_set()
@@ -77,8 +73,8 @@ class TrioDriver:
     Args:
         seeds: addresses to dial first.
         environment: provides the clock, randomness and network.
-        nursery: runs the tasks of all connections; its owner cancels it at the end.
-        codec: format of frames.
+        nursery: runs the connection tasks. Its owner cancels it when the client closes.
+        codec: the frame format.
         access: how the client encrypts connections and identifies itself.
     """
 
@@ -108,20 +104,20 @@ class TrioDriver:
         self._nursery = nursery
         self._by_address: dict[str, _TrioConnection] = {}
         self._worker: trio.lowlevel.Task | None = None
-        """The task of `_work` while it has nothing to do; otherwise None."""
+        """The `_work` task while it is parked, and None otherwise."""
         self._sleep = trio.CancelScope()
-        """Ends when the client needs its next `tick`."""
+        """Expires when the next `tick` is due."""
         self._wakes_at = inf
         self._news = trio.Event()
-        """Set after each event, for `start`."""
+        """Set after each event, so that `start` rechecks the connections."""
         self._closed = ""
-        """Why the client is closed; empty: it is open."""
+        """The reason why the client is closed, or empty while it is open."""
         self._is_forked = False
         self._process = process_id()
         self._run = trio.lowlevel.current_trio_token()
         notify_after_fork(self)
 
-    # ---------------------------------------------------------------- what a cache asks for
+    # ---------------------------------------------------------------- Driver interface
 
     @property
     def is_closed(self) -> bool:
@@ -137,14 +133,14 @@ class TrioDriver:
         self._notice_fork()
         try:
             return self.now() + timeout_s
-        except RuntimeError:  # trio's own text does not name the client or a solution
+        except RuntimeError:  # trio's message mentions neither the client nor a remedy
             raise elsewhere("a client that was connected in trio") from None
 
     def run(self, operation: BatchOperation, name: str = "") -> Awaitable[Any]:
         """Start an operation; await the returned object until every key has its outcome.
 
-        If the caller is cancelled, its operation is dropped. This is not a coroutine itself, which
-        saves one level for each caller that is woken.
+        If the caller is cancelled, its operation is dropped. This method is not a coroutine, which
+        saves one stack frame each time a caller resumes.
 
         Raises:
             Unavailable: the client is closed.
@@ -174,12 +170,12 @@ class TrioDriver:
         return trio.lowlevel.wait_task_rescheduled(abort)  # noqa: ASYNC105 - as above
 
     def follow(self, absent: frozenset[str], boots: Mapping[str, int]) -> None:
-        """Give a node's own client that node's view of the members; see `ClientCore.follow`."""
+        """Pass a node's membership view to its own client; see `ClientCore.follow`."""
         self.core.follow(absent, boots, self.now())
         self._wake()
 
     def start_soon(self, function: Callable[..., Awaitable[None]], *arguments: Any) -> None:
-        """Start a task, which ends with the client at the latest; see `Driver.start_soon`."""
+        """Start a background task that stops when the client closes; see `Driver.start_soon`."""
         self._nursery.start_soon(_without_interrupt, function, *arguments)
 
     async def finish(self, function: Callable[[], Awaitable[None]], limit_s: float) -> None:
@@ -187,13 +183,12 @@ class TrioDriver:
         with trio.move_on_after(limit_s, shield=True):
             await function()
 
-    # ---------------------------------------------------------------- beginning and end
+    # ---------------------------------------------------------------- startup and shutdown
 
     async def start(self, timeout_s: float, *, required: bool) -> None:
-        """Start to connect; returns once a node has answered.
+        """Start connecting, and return once a node has answered.
 
-        If that is not `required`, this also returns when no node can be reached, or at the time
-        limit.
+        Unless `required` is true, also return if no node is reachable or the timeout expires.
 
         Raises:
             Unavailable: no node answered in time, or all refused the handshake. The message gives
@@ -208,7 +203,7 @@ class TrioDriver:
             self._connections.check_answered(timeout_s)
 
     def close(self) -> None:
-        """Fail all operations in flight, and accept no more."""
+        """Fail all operations in flight, and reject new ones."""
         self._notice_fork()
         self._closed = self._closed or (
             "the client is closed: its block `async with connect(...)` has ended"
@@ -216,7 +211,7 @@ class TrioDriver:
         self._connections.close("the client is closed")
 
     def _notice_fork(self) -> None:
-        """Close after a fork that Python was not told of."""
+        """Close the client after a fork that bypassed Python's fork hooks."""
         if process_id() != self._process:
             self._process = process_id()
             notify_late()
@@ -236,11 +231,11 @@ class TrioDriver:
             self.core.calls.pending.clear()
             self._connections.close("this process was forked")
 
-    # ---------------------------------------------------------------- time and callers
+    # ---------------------------------------------------------------- timers and callers
 
     @trio.lowlevel.enable_ki_protection
     async def _work(self) -> None:
-        """Carry out the requests of callers, and timers that are due."""
+        """Send the callers' requests and run due timers."""
         while not self._closed:
             with trio.CancelScope() as self._sleep:
                 self._wakes_at = inf
@@ -252,7 +247,7 @@ class TrioDriver:
                     await trio.lowlevel.wait_task_rescheduled(self._stop_waiting)
 
     def _wake(self) -> None:
-        """Have `_work` tick; from another thread, this is left to its next turn."""
+        """Wake `_work`. From another thread, do nothing and rely on its next run."""
         is_here = trio.lowlevel.in_trio_run() and trio.lowlevel.current_trio_token() is self._run
         if is_here and self._worker is not None and not self._closed:
             trio.lowlevel.reschedule(self._worker)
@@ -263,14 +258,14 @@ class TrioDriver:
         return trio.lowlevel.Abort.SUCCEEDED
 
     def _set_timer(self) -> None:
-        """Have `_work` wake when the client needs it; called after every event."""
+        """Schedule the next wake-up of `_work`. Call this after every event."""
         wake_at = self._connections.actions.wake_at
         if wake_at < self._wakes_at:
             self._wakes_at = wake_at
             self._sleep.deadline = trio.current_time() + (wake_at - self.now())
         self._news.set()
 
-    # ---------------------------------------------------------------- what the connections ask for
+    # ---------------------------------------------------------------- Sockets interface
 
     def dial(self, address: str) -> WholeFrames:
         """Start to connect to a node."""
@@ -279,7 +274,7 @@ class TrioDriver:
         return state
 
     def send(self, address: str, data: bytes | bytearray) -> bool:
-        """Send one frame to a node; False: send no more until the connection is writable."""
+        """Send one frame to a node. False means to pause until the connection is writable."""
         state, frame, environment = self._by_address[address], bytes(data), self._environment
         if environment.is_buggified and environment.buggify(
             "client_closes_after_frame", BUGGIFY_CLOSE_RATE
@@ -330,7 +325,7 @@ class TrioDriver:
             self._set_timer()
 
     async def _read(self, address: str, state: _TrioConnection, connection: Connection) -> None:
-        """Pass on what arrives, until the connection ends or the client has closed it."""
+        """Pass received frames to `ClientConnections` until either side closes the connection."""
         connections = self._connections
         connection.watch(state.on_sign)
         connections.opened(address)
@@ -348,7 +343,7 @@ class TrioDriver:
     async def _send_rest(
         self, address: str, state: _TrioConnection, connection: Connection
     ) -> None:
-        """Send what the connection has not accepted at once; its reader notices if it ends."""
+        """Send the queued frames. If the connection is lost, its reader task reports that."""
         with suppress(ConnectionLost):
             await connection.flush()
             while state.unsent:
@@ -361,18 +356,18 @@ class TrioDriver:
 
 @trio.lowlevel.enable_ki_protection
 async def _without_interrupt(function: Callable[..., Awaitable[None]], *arguments: Any) -> None:
-    """Call a function so that Ctrl-C does not interrupt it."""
+    """Call a function with protection from `KeyboardInterrupt`."""
     await function(*arguments)
 
 
 def _buggified_options(environment: Environment) -> dict[str, Any]:
-    """Return arguments of `ClientCore` that buggify a client for as long as it runs."""
+    """Return `ClientCore` arguments that buggify a client for its whole lifetime."""
     options = {}
     if environment.buggify("client_never_bundles"):
         options["bundle"] = False
     if environment.buggify("client_prefers_no_owner"):
         options["prefer_owners"] = False
-    if environment.is_buggified:  # use both ways there, and not only the faster one
+    if environment.is_buggified:  # test both paths, not only the faster one
         options["direct"] = environment.buggify("client_asks_owners", DIRECT_RATE)
     return options
 

@@ -1,7 +1,7 @@
-"""Non-blocking sockets for the driver of threads, in which the callers do all the work.
+"""Non-blocking sockets for the thread driver.
 
-`PlainSockets` provides what `ClientConnections` needs from its driver. Only `wait` blocks;
-one thread at a time may call it, while others send.
+`PlainSockets` provides what `ClientConnections` needs from its driver. Only `wait` blocks. One
+thread at a time may call it, and others may send meanwhile.
 """
 
 import contextlib
@@ -29,14 +29,14 @@ if TYPE_CHECKING:
     from cluster.net.tls.trust import Trust
 
 RECEIVE_BYTES: Final = 120 * 1024
-"""Size of a read. Buffers from 128 KiB on cost a system call each."""
+"""The read size. Allocating a buffer of 128 KiB or more would cost an extra system call."""
 _UNDER_WAY: Final = (0, errno.EINPROGRESS, errno.EWOULDBLOCK)
 _WAITS_MAX_S: Final = 60.0
 _GONE: Final = "dropped by the other side or the network"
 
 
 class _SocketConnection:
-    """A connection to an address, or the attempt to get one."""
+    """An open connection or a connection attempt."""
 
     __slots__ = ("address", "is_up", "next_at", "places", "reason", "session", "sock", "unsent")
 
@@ -44,19 +44,19 @@ class _SocketConnection:
         self.address = address
         self.sock: socket.socket | None = None
         self.session: TlsSession | None = None
-        """The TLS session; None: the connection is not encrypted, or does not exist yet."""
+        """The TLS session, or None if the connection is unencrypted or not open yet."""
         self.is_up = False
         self.places: list[SocketAddress] = []
-        """Further addresses of the host."""
+        """The host's addresses that have not been tried yet."""
         self.next_at = inf
-        """When the next of these addresses is tried."""
+        """When to try the next address."""
         self.reason = ""
-        """Why connecting has failed; empty: it has not."""
+        """The reason why connecting failed, or empty if it has not failed."""
         self.unsent = bytearray()
 
 
 class _Polled(NamedTuple):
-    """What a wait is for. It holds while `changes` equals that count of `PlainSockets`."""
+    """A cached poll set. It is valid while `changes` matches the counter in `PlainSockets`."""
 
     changes: int
     poll: "select.poll | SelectPoll"
@@ -68,7 +68,7 @@ class PlainSockets:
     """The sockets of one client.
 
     Args:
-        trust: encrypts connections; None: they are not encrypted.
+        trust: the TLS settings, or None for unencrypted connections.
 
     Attributes:
         has_changed: whether the set of events to wait for has changed.
@@ -79,16 +79,16 @@ class PlainSockets:
         self._trust: Final = trust
         self._by_address: dict[str, _SocketConnection] = {}
         self._changes = 0
-        """How often the set of events to wait for has changed."""
+        """A counter of changes to the poll set."""
         self._polled: _Polled | None = None
-        """What the last wait was for."""
+        """The poll set of the last `wait`."""
         self._found: deque[tuple[_SocketConnection, LookupResult]] = deque()
-        """Results of lookups, which other threads add."""
+        """DNS lookup results, which other threads may append."""
         self._bell, self._ringer = socket.socketpair()
         self._bell.setblocking(False)
         self._ringer.setblocking(False)
 
-    # ---------------------------------------------------------------- what the connections ask for
+    # ---------------------------------------------------------------- Sockets interface
 
     def dial(self, address: str) -> None:
         """Start to connect; see `Sockets.dial`."""
@@ -97,7 +97,7 @@ class PlainSockets:
         find(*parse_address(address), then=partial(self._note, connection))
 
     def send(self, address: str, data: bytes | bytearray, *, is_sealed: bool = False) -> bool:
-        """Send data, and keep what the kernel does not accept yet; see `Sockets.send`."""
+        """Send data, and buffer what the kernel does not accept yet; see `Sockets.send`."""
         connection = self._by_address[address]
         assert connection.sock is not None, "it is connected"
         if connection.session is not None and not is_sealed:
@@ -110,7 +110,7 @@ class PlainSockets:
         except BlockingIOError:
             sent = 0
         except OSError:
-            return True  # the next read gets the reason
+            return True  # the next read reports the error
         if sent < len(data):
             connection.unsent += memoryview(data)[sent:]
             self._change()
@@ -132,14 +132,14 @@ class PlainSockets:
         self.has_changed = True
         self._changes += 1
 
-    # ---------------------------------------------------------------- what happens
+    # ---------------------------------------------------------------- events
 
     def wait(self, until: float) -> list[tuple[_SocketConnection, int]]:
-        """Wait for events on the sockets, a `wake_waiter` or the time limit; returns the events."""
+        """Block until a socket event, `wake_waiter` or the deadline, and return the events."""
         bell = self._bell.fileno()
         if bell < 0:  # closed by another thread
             return []
-        polled, self._polled = self._polled, None  # a signal handler may wait meanwhile, too
+        polled, self._polled = self._polled, None  # a signal handler may call `wait` too
         if polled is None or polled.changes != self._changes:
             polled = self._to_poll()
             polled.poll.register(bell, READABLE)
@@ -181,13 +181,13 @@ class PlainSockets:
 
     def wake_waiter(self) -> None:
         """Make the `wait` of another thread return."""
-        with contextlib.suppress(OSError):  # rung often enough, or closed meanwhile
+        with contextlib.suppress(OSError):  # the buffer is full, or the socket was closed
             self._ringer.send(b"!")
 
     def handle(
         self, happened: list[tuple[_SocketConnection, int]], connections: "ClientConnections"
     ) -> None:
-        """Handle the events of a wait, and pass them to `ClientConnections`."""
+        """Handle the events that `wait` returned, and pass them to `ClientConnections`."""
         if self._found:
             self._handle_lookups()
         for connection, what in happened:
@@ -207,7 +207,7 @@ class PlainSockets:
             self._continue_attempts(connections)
 
     def _continue_attempts(self, connections: "ClientConnections") -> None:
-        """Try the next addresses that are due, and report the attempts that have failed."""
+        """Move slow connection attempts to their next address, and report failed ones."""
         now = host.now()
         for connection in list(self._by_address.values()):
             if connection.next_at <= now:
@@ -220,7 +220,7 @@ class PlainSockets:
                 )
 
     def close(self) -> None:
-        """Close all sockets."""
+        """Close all sockets, including the pair that `wake_waiter` uses."""
         for connection in self._by_address.values():
             if connection.sock is not None:
                 connection.sock.close()
@@ -228,10 +228,9 @@ class PlainSockets:
         self._bell.close()
         self._ringer.close()
 
-    # ---------------------------------------------------------------- inside
+    # ---------------------------------------------------------------- internals
 
     def _handle_lookups(self) -> None:
-        """Handle the results of lookups."""
         while self._found:
             connection, found = self._found.popleft()
             if isinstance(found, OSError):
@@ -242,7 +241,7 @@ class PlainSockets:
                 self._try_next(connection)
 
     def _note(self, connection: _SocketConnection, found: LookupResult) -> None:
-        """Note the result of a lookup, perhaps from another thread."""
+        """Queue the result of a DNS lookup. This may be called from another thread."""
         self._found.append((connection, found))
         self.wake_waiter()
 
@@ -273,7 +272,7 @@ class PlainSockets:
         self._changes += 1
 
     def _connected(self, connection: _SocketConnection, connections: "ClientConnections") -> None:
-        """Handle the end of an attempt to connect."""
+        """Handle a connection attempt that has succeeded or failed."""
         assert connection.sock is not None, "it was polled"
         failure = connection.sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         if failure:
@@ -299,7 +298,7 @@ class PlainSockets:
         try:
             sent = connection.sock.send(connection.unsent)
         except OSError:
-            return  # the next read gets the reason
+            return  # the next read reports the error
         del connection.unsent[:sent]
         if not connection.unsent:
             self._changes += 1

@@ -10,20 +10,20 @@ if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver
 
 ANSWER_S: Final = 0.25
-"""Seconds that one member may take to tell its clock. A later answer would be too inexact."""
+"""The timeout for one member's clock reading. A slower answer would be too imprecise."""
 
 CHECK_S: Final = 0.5
-"""Seconds that a caller waits for the time at most."""
+"""The maximum number of seconds that a caller spends on a time check."""
 
 
 async def check_time(driver: "Driver", deadline: float | None = None) -> None:
-    """Bring the time of the nodes up to date, after an answer whose expiry is to be judged.
+    """Refresh the estimate of the nodes' time before using it to check an expiry.
 
-    As a rule nothing has to be asked. If too few nodes answer, the time stays as it was known.
+    Usually no request is needed. If too few nodes answer, the old estimate is kept.
 
     Args:
-        driver: asks the nodes.
-        deadline: that of the caller, if it has one.
+        driver: sends the requests.
+        deadline: the caller's deadline, if any.
     """
     time = driver.core.time
     if not time.is_in_doubt():
@@ -44,7 +44,7 @@ async def check_time(driver: "Driver", deadline: float | None = None) -> None:
 
 
 async def _ask_members(driver: "Driver", until: float) -> None:
-    """Ask one member after the other, until their clocks suffice."""
+    """Ask the members in turn until there are enough clock readings."""
     time = driver.core.time
     members = time.whom_to_ask()
     offsets_ms: list[float] = []
@@ -63,7 +63,7 @@ async def _ask_members(driver: "Driver", until: float) -> None:
 async def _clock_of(
     driver: "Driver", member: NodeId, until: float, *, is_connected: bool
 ) -> int | None:
-    """Return the clock of a member's machine; None if it does not tell it in time.
+    """Return a member's wall clock in milliseconds, or None if it does not answer in time.
 
     A member without a connection is asked through another node.
     """

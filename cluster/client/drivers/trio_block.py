@@ -1,4 +1,4 @@
-"""Runs the driver of a client on trio, with its tasks, for the length of a block."""
+"""Runs the trio driver and its tasks for the duration of an `async with` block."""
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -29,7 +29,7 @@ async def opened(
     required: bool,
     transport_name: str = "",
 ) -> AsyncIterator[TrioDriver]:
-    """Run a driver that is connected to the cluster; for arguments and errors see `connect`."""
+    """Yield a driver that is connected to the cluster. See `connect` for arguments and errors."""
     failure: BaseException | None = None
     async with trio.open_nursery() as nursery:
         driver = TrioDriver(
@@ -46,14 +46,14 @@ async def opened(
         except BaseException as error:  # noqa: BLE001 - raised below, without the nursery's group
             failure = error
         driver.close()
-        nursery.cancel_scope.shield = True  # a cancellation from outside is in `failure`
+        nursery.cancel_scope.shield = True  # any outer cancellation is already in `failure`
         nursery.cancel_scope.cancel("the client is closed")
     if failure is not None:
         raise failure
 
 
 def real_environment(trust: "Trust | None", streams: StreamTransport | None = None) -> Environment:
-    """Return the real environment, with websockets; simulations do not need it."""
+    """Return the real environment. Websockets are imported late, as simulations do not use them."""
     from cluster.net.websocket.transport import WebSocketTransport  # noqa: PLC0415 - see above
 
     limits = ConnectionLimits(frame_bytes_max=FRAME_BYTES_MAX)
