@@ -1,1 +1,1 @@
-"""The methods of `Cache`, the same for all runtimes: get, set, add, lock, load and others."""
+"""The methods of `Cache`, such as get, set, add and lock, shared by all runtimes."""

@@ -1,4 +1,4 @@
-"""Checks of the arguments of `connect`, which are the same for all clients."""
+"""Validates the arguments of `connect` for all clients."""
 
 import os
 from collections.abc import Callable
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 TIMEOUT_S_DEFAULT: Final = 2.0
 PREFIX_BYTES_MAX: Final = 512
-"""Longest prefix of a client: half of the longest key."""
+"""The maximum length of a client's key prefix, which is half the maximum key length."""
 URL_VARIABLE: Final = "HYPERCACHE_URL"
 
 
@@ -44,13 +44,13 @@ def locate(
     direct: bool | None,
     mutual_auth: bool,
 ) -> "tuple[tuple[str, ...], ClientAccess]":
-    """Return the addresses of the seeds, and how to reach them.
+    """Return the seed addresses and the access settings.
 
-    The seeds are addresses or a URL; without any, the URL is that of `URL_VARIABLE`. `token` and
-    `tls` replace what a URL says.
+    The seeds are either addresses or a URL. If there are none, the URL is read from `URL_VARIABLE`.
+    The `token` and `tls` arguments override the URL.
 
     Raises:
-        ConfigError: there is no seed, or a seed, the token or `tls` cannot be used.
+        ConfigError: there is no seed, or a seed, the token or `tls` is invalid.
     """
     from cluster.client.drivers.access import ClientAccess  # noqa: PLC0415 - on connecting
 
@@ -60,7 +60,7 @@ def locate(
                 f"a seed must be a string like '127.0.0.1:7946', not a {type(seed).__name__}: "
                 "pass each one as a separate argument, connect(*seeds)"
             )
-    text = ",".join(seeds)  # also mends a URL that a framework has split at its commas
+    text = ",".join(seeds)  # also rejoins a URL that a framework has split at its commas
     if seeds and "://" not in text and "@" not in text:
         addresses = tuple(_address(each.strip()) for each in text.split(","))
     else:
@@ -82,10 +82,10 @@ def _address(seed: str) -> str:
 
 
 def _url(given: str) -> "ClusterUrl":
-    """Parse the given URL, or else that of the environment."""
+    """Parse the given URL or, if it is empty, the one in the environment."""
     from cluster.parsing.url import cluster_url  # noqa: PLC0415 - others do without
 
-    # A file of variables keeps the quotes.
+    # Some env file loaders keep the quotes.
     text = given or os.environ.get(URL_VARIABLE, "").strip().strip("\"'")
     if not text:
         raise ConfigError(
@@ -98,11 +98,11 @@ def _url(given: str) -> "ClusterUrl":
 
 
 def _tls_of(url: "ClusterUrl") -> "str | ssl.SSLContext | None":
-    """Return the `tls` that a URL stands for."""
+    """Return the `tls` argument that corresponds to a URL."""
     if not url.is_encrypted:
         return None
     if url.tls_ca and not url.tls_cert:
-        return url.tls_ca  # so that it is read again when it changes
+        return url.tls_ca  # a path, so that the file is reloaded when it changes
     from cluster.net.tls.files import TlsFiles, dialling_context  # noqa: PLC0415 - as above
 
     return dialling_context(TlsFiles(url.tls_cert, url.tls_key, url.tls_ca), "tls_ca")
@@ -110,7 +110,7 @@ def _tls_of(url: "ClusterUrl") -> "str | ssl.SSLContext | None":
 
 @attrs.frozen
 class CacheSettings:
-    """The checked arguments of `connect` that the methods of a cache go by."""
+    """The validated `connect` arguments that cache methods use."""
 
     consistency: Consistency
     timeout_s: float
@@ -129,11 +129,11 @@ def check_arguments(
     prefix: Key,
     read_consistency: ConsistencyOrName | None,
 ) -> CacheSettings:
-    """Check the other arguments of `connect`.
+    """Validate the `connect` arguments that `locate` does not handle.
 
     Raises:
-        ConfigError: `codec`, `serializer` or `prefix` cannot be used; `near` is given with a
-            consistency at which no read uses it.
+        ConfigError: `codec`, `serializer` or `prefix` is invalid, or `near` is combined with a read
+            consistency other than QUORUM or ALL.
         InvalidValue: a level, `timeout` or `near` is invalid.
     """
     level, timeout_s = check_level(consistency), check_timeout(timeout)
@@ -171,7 +171,7 @@ def near_identity(
     *,
     has_transport: bool = False,
 ) -> bytes:
-    """Return what the clients of one shared near cache have in common; empty without sharing.
+    """Return the identity that clients need to share a near cache, or b"" if it is not shared.
 
     Raises:
         ConfigError: the credentials or transports cannot be compared, and the cache has no name.
@@ -197,9 +197,9 @@ def near_cache(
     rest_every: int,
     catch_up: Callable[[], None] | None = None,
 ) -> "AnyNearCache | None":
-    """Make the near cache of a client; None if it is to have none.
+    """Create a client's near cache, or return None if it has none.
 
-    For the other arguments see `NearCache`.
+    See `NearCache` for the arguments.
     """
     if settings.near is None:
         return None

@@ -36,7 +36,7 @@ from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue
 T = TypeVar("T")
 
 _ANYTHING: Final = object()
-"""Marks an argument that was not given, since None is a value."""
+"""Marks an omitted argument, since None is a valid value."""
 
 
 class AtomicCache(DataCache):
@@ -50,7 +50,7 @@ class AtomicCache(DataCache):
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - part of the interface; no scope per call
     ) -> Stamp | None:
-        """Store a value if the key is absent; returns its stamp, or None if the key exists.
+        """Store a value if the key is absent. Return its stamp, or None if the key exists.
 
         Values of up to 128 bytes may be locks, so they are protected from eviction, up to 10 % of a
         node's memory.
@@ -58,13 +58,13 @@ class AtomicCache(DataCache):
         Args:
             key: `str` or `bytes`.
             value: `bytes`, `str`, or anything that msgpack or the serializer can encode.
-            ttl: seconds until the value expires; None: it never expires.
+            ttl: seconds until the value expires, or None for no expiry.
             timeout: seconds to wait for the nodes.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
-            InvalidValue: the value or the ttl is not allowed.
-            ValueTooLarge: the value is larger than the nodes allow.
+            InvalidValue: the value or `ttl` is invalid.
+            ValueTooLarge: the value exceeds the nodes' size limit.
         """
         if ttl is OMITTED:
             ttl = None
@@ -89,23 +89,20 @@ class AtomicCache(DataCache):
         Args:
             key: `str` or `bytes`.
             value: `bytes`, `str`, or anything that msgpack or the serializer can encode.
-            ttl: seconds until the new value expires; None: it never expires, even if the old value
-                did.
-            expected: the stamp that the key must have, from `get_entry`, `set` or another
-                operation.
-            expected_value: the value that the key must have. It is compared in encoded form, so a
-                dict must have the same order. Without `expected` and `expected_value`, any existing
-                value is replaced.
-            timeout: seconds.
+            ttl: seconds until the new value expires. None removes any expiry.
+            expected: the stamp that the key must have, for example from `get_entry` or `set`.
+            expected_value: the value that the key must have. Encoded values are compared, so dict
+                order matters. Without `expected` or `expected_value`, any existing value is
+                replaced.
+            timeout: seconds to wait for the nodes.
 
         Returns:
-            The new stamp; None if the key is absent or has another stamp or value.
+            The new stamp, or None if the key is absent or does not match.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
-            InvalidValue: an argument is not allowed, or both `expected` and `expected_value` are
-                given.
-            ValueTooLarge: the value is larger than the nodes allow.
+            InvalidValue: an argument is invalid, or both `expected` and `expected_value` are given.
+            ValueTooLarge: the value exceeds the nodes' size limit.
         """
         condition = b"" if expected is None else has_stamp(expected)
         if expected_value is not _ANYTHING:
@@ -140,14 +137,14 @@ class AtomicCache(DataCache):
         Args:
             key: `str` or `bytes`.
             amount: a signed 64-bit integer.
-            ttl: seconds until a new key expires; None: never. An existing key keeps its expiry.
-            timeout: seconds.
+            ttl: seconds until a new key expires, if given. An existing key keeps its expiry.
+            timeout: seconds to wait for the nodes.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
-            InvalidValue: the amount is not a 64-bit integer, or the ttl is invalid.
-            WrongValue: the value is not an integer, was stored with a serializer, or the sum has
-                more than 64 bits.
+            InvalidValue: the amount is not a 64-bit integer, or `ttl` is invalid.
+            WrongValue: the value is not an integer or was stored with a serializer, or the sum
+                overflows 64 bits.
         """
         body = body_of_amount(amount)
         _, record = await self._decide(
@@ -186,17 +183,16 @@ class AtomicCache(DataCache):
         Args:
             key: `str` or `bytes`.
             function: a synchronous function from the current value (None if absent) to the new one.
-            ttl: seconds until the new value expires; None: it never expires, even if the old value
-                did.
-            timeout: seconds to keep retrying; also the timeout for each request.
+            ttl: seconds until the new value expires. None removes any expiry.
+            timeout: seconds to keep retrying, and the timeout for each request.
             keep_ttl: whether an existing key keeps its expiry, so that `ttl` applies only to new
                 keys.
 
         Raises:
-            Contended: other clients changed the key at every attempt. Nothing was written.
+            Contended: other clients changed the key during every attempt. Nothing was written.
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
-            InvalidValue: the value or the ttl is not allowed.
-            ValueTooLarge: the new value is larger than the nodes allow.
+            InvalidValue: the value or `ttl` is invalid.
+            ValueTooLarge: the new value exceeds the nodes' size limit.
         """
         waiting = Waiting(self._driver, self._timeout_s if timeout is None else timeout)
         kind_if_present = AtomicKind.UPDATE if keep_ttl else AtomicKind.REPLACE
@@ -244,13 +240,13 @@ class AtomicCache(DataCache):
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> dict[K, Stamp]:
-        """Store several values, each if its key is absent; returns the stamps of the stored ones.
+        """Store each value whose key is absent, and return the stamps of those stored.
 
         Raises:
-            InvalidKey: one of the keys is not valid, or is given twice; nothing was written.
-            InvalidValue: a value or the ttl is not allowed; nothing was written.
-            BatchError: for some keys it is unknown whether they were stored, or a value is larger
-                than the nodes allow. The other values are stored where the key was absent.
+            InvalidKey: a key is invalid or duplicated. Nothing was written.
+            InvalidValue: a value or `ttl` is invalid. Nothing was written.
+            BatchError: some keys failed or have unknown outcomes, or a value is too large. The
+                other keys were processed normally.
         """
         keys = self._distinct(pairs_of_batch("add_many", items))
         bodies = self._values.encode_all(items.values())
@@ -265,12 +261,12 @@ class AtomicCache(DataCache):
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> dict[K, int]:
-        """Increment several integers, each atomically on its own, and return the results.
+        """Increment several integers, each in its own atomic step, and return the results.
 
         Raises:
-            InvalidKey: one of the keys is not valid, or is given twice; nothing was added.
-            InvalidValue: an amount or the ttl is not allowed; nothing was added.
-            BatchError: some amounts were not added, or it is unknown whether they were.
+            InvalidKey: a key is invalid or duplicated. Nothing was changed.
+            InvalidValue: an amount or `ttl` is invalid. Nothing was changed.
+            BatchError: some increments failed or have unknown outcomes.
         """
         keys = self._distinct(pairs_of_batch("incr_many", amounts))
         bodies = [body_of_amount(amount) for amount in amounts.values()]
@@ -289,7 +285,7 @@ class AtomicCache(DataCache):
         ttl: Duration | None,
         timeout_s: Duration | None,
     ) -> tuple[dict[K, tuple[bytes, bytes | None]], dict[K, ClusterError]]:
-        """Run one atomic operation on each of several keys; returns outcomes and errors by key."""
+        """Run an atomic operation on each key, and return the outcomes and errors by key."""
         level, deadline = self._level_and_deadline(Consistency.LINEARIZABLE, timeout_s)
         operation = AtomicOperation(level, deadline, keys, kind, bodies, [], ttl_to_ms(ttl))
         outcomes = dict(
@@ -303,7 +299,7 @@ class AtomicCache(DataCache):
         return amount_of(record)
 
     def _distinct(self, items: Mapping[K, Any]) -> list[bytes]:
-        """Encode keys, and refuse duplicates: an atomic operation runs once per key."""
+        """Encode keys and reject duplicates, because an atomic operation runs once per key."""
         encoded = self._encode_keys(items)
         if len(set(encoded)) != len(encoded):
             raise InvalidKey("a key appears twice, as str and as bytes: give it once")

@@ -1,8 +1,8 @@
 """The `Cache` class that programs use.
 
-Its methods are grouped by subject, in classes that inherit from each other: `calls` (shared code),
-`data` (get, set, delete, touch, expire), `atomic` (add, replace, incr, update). This module adds
-the methods that build on those: locks, loading, watching, listing, and questions about the cluster.
+Its methods are grouped by subject in a chain of base classes: `calls` (shared code), `data` (get,
+set, delete, touch, expire) and `atomic` (add, replace, incr, update). This module adds the methods
+that build on those: locks, loading, watching, listing and control requests.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -49,13 +49,13 @@ WATCH_EVERY_S: Final = 1.0
 LOCK_TTL_S: Final = 10.0
 
 WAIT_S: Final = 30.0
-"""Seconds that callers wait for a lock or for another loader, unless they give a `timeout`.
+"""The default `timeout` for waiting for a lock or for another caller's loader.
 
-It is longer than the default leases, which end by themselves if their holder has ended.
+It exceeds the default lease TTLs, so that a dead holder's lease expires in time.
 """
 
 RELAY_PAUSE_S: Final = 0.2
-"""Seconds between attempts to relay a question to a member that is down."""
+"""Seconds between attempts to relay a control request to a member that is down."""
 
 
 class Cache(AtomicCache):
@@ -85,14 +85,14 @@ class Cache(AtomicCache):
         return first
 
     def __reduce__(self) -> NoReturn:
-        """Refuse to be pickled, for instance as an argument for another process."""
+        """Prevent pickling, for example as an argument for another process."""
         raise TypeError("a client cannot be sent to another process: connect in each process")
 
     def __contains__(self, key: Key) -> NoReturn:
-        """Refuse `key in cache`, which cannot wait for the nodes."""
+        """Reject `key in cache`, because `in` cannot be awaited."""
         raise TypeError("`in` cannot be awaited: write `await cache.exists(key)`")
 
-    # ---------------------------------------------------------------- one at a time
+    # ---------------------------------------------------------------- locks, loading, watching
 
     def lock(
         self, name: Key, ttl: Duration = LOCK_TTL_S, *, timeout: Duration = WAIT_S
@@ -110,15 +110,15 @@ class Cache(AtomicCache):
         `<name>:lock`, and the next waiter as `<name>:lock:next:lock`.
 
         Args:
-            name: any key; a value stored under the same key is not affected.
-            ttl: seconds until a dead holder's lock expires; at least 1.
+            name: any key. A value stored under the same key is not affected.
+            ttl: seconds until a dead holder's lock expires, at least 1.
             timeout: seconds to wait for the lock.
 
         Raises:
-            Contended: other clients held the lock for all of `timeout`.
+            Contended: other clients held the lock until the timeout.
             LockLost: the lock was lost before the block ended.
             InvalidKey: the name is not a valid key.
-            InvalidValue: `ttl` or `timeout` is not allowed.
+            InvalidValue: `ttl` or `timeout` is invalid.
         """
         key = encode_key(name) + LOCK_SUFFIX
         new_waiting = partial(Waiting, self._driver, check_timeout(timeout))
@@ -141,7 +141,7 @@ class Cache(AtomicCache):
         timeout: Duration = WAIT_S,  # noqa: ASYNC109 - part of the interface
         strict: bool = False,
     ) -> T:
-        """Return the value of a key; if it has none, call `loader` and store what it returns.
+        """Return a key's value, or call `loader` and store its result if the key is missing.
 
         The value is stored only if the key was not written or deleted while the loader ran, and
         only if later callers would read an equal value of the same type.
@@ -155,9 +155,8 @@ class Cache(AtomicCache):
 
         Args:
             key: `str` or `bytes`.
-            loader: an async function without arguments. It has no time limit other than its
-                caller's.
-            ttl: seconds for which the value is fresh; None: it never expires.
+            loader: an async function without arguments. `timeout` does not limit it.
+            ttl: seconds for which the value is fresh, or None for no expiry.
             stale: seconds after `ttl` during which the old value is served while it is refreshed in
                 the background. The caller that triggers the refresh waits up to a second, then also
                 gets the old value. Use the same `stale` for all callers of a key.
@@ -166,9 +165,9 @@ class Cache(AtomicCache):
             strict: whether to raise cluster errors instead of falling back to the loader.
 
         Raises:
-            Contended: other callers were loading the value for all of `timeout`.
+            Contended: other callers were still loading the value at the timeout.
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
-            InvalidValue: `loader`, `ttl`, `stale` or `timeout` is not allowed.
+            InvalidValue: `loader`, `ttl`, `stale` or `timeout` is invalid.
         """
         chosen_ttl = None if ttl is OMITTED else ttl
         wanted = Loading(key, loader, chosen_ttl, stale, strict, check_timeout(timeout))
@@ -178,7 +177,7 @@ class Cache(AtomicCache):
         return value
 
     def _lease(self, key: bytes, ttl_s: float) -> Lease:
-        encode_key(key, self._prefix)  # raises now if it is too long
+        encode_key(key, self._prefix)  # fail early if the key is too long
         return Lease(self._decide, self._driver, key, ttl_s, self._timeout_s)
 
     def watch(
@@ -192,7 +191,7 @@ class Cache(AtomicCache):
         Args:
             key: `str` or `bytes`.
             every: polling interval in seconds, in case no change is reported.
-            timeout: seconds that each step waits for a new state; None: no limit.
+            timeout: seconds to wait for each new state, or None for no limit.
 
         Raises:
             Timeout: no new state arrived within `timeout`. The iterator remains usable.
@@ -240,14 +239,14 @@ class Cache(AtomicCache):
         Previously deleted keys never appear, and concurrently changed keys may or may not.
 
         Args:
-            prefix: a literal key prefix; a `str` ending in `*` is rejected. Pass `bytes` to receive
+            prefix: a literal key prefix. A `str` ending in `*` is rejected. Pass `bytes` to receive
                 keys as bytes.
             match: a pattern for the whole key, with `*`, `?` (one byte), `[a-z]` and `[!a-z]`.
                 Unlike in Redis, `^` and the backslash are ordinary characters.
             timeout: seconds for each request.
 
         Raises:
-            InvalidKey: `prefix` or `match` is not allowed; or `prefix` is a `str`, and a key is not
+            InvalidKey: `prefix` or `match` is invalid, or `prefix` is a `str` and a key is not
                 UTF-8.
             Unavailable: too few nodes responded to guarantee a complete listing.
         """
@@ -260,12 +259,12 @@ class Cache(AtomicCache):
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> None:
-        """Delete all keys with a prefix, including locks; `""` matches all of this client's keys.
+        """Delete all keys with a prefix, including locks. `""` matches all this client's keys.
 
         This is not atomic, so concurrent writes may survive. `timeout` applies to each request.
 
         Raises:
-            InvalidKey: `prefix` is not allowed.
+            InvalidKey: `prefix` is invalid.
             Forbidden: the client lacks the `read` or `write` scope.
             Unavailable: the reachable keys were deleted, but others may remain.
         """
@@ -313,16 +312,16 @@ class Cache(AtomicCache):
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
         **arguments: str | float | bool,
     ) -> Any:
-        """Send a control request to a node; intended for tools.
+        """Send a control request to a node. This is intended for tools.
 
         Args:
             topic: `status`, `members`, `ring`, `stats`, ...
-            node: id or address of the node to ask; None: any node.
-            timeout: seconds.
+            node: the node's id or address, or None for any node.
+            timeout: seconds to wait for the answer.
             arguments: the topic's arguments.
 
         Raises:
-            InvalidValue: the node does not know the topic or refuses an argument.
+            InvalidValue: the topic is unknown or an argument is invalid.
         """
         _, deadline = self._level_and_deadline(None, timeout)
         while True:

@@ -1,7 +1,7 @@
-"""The code that all methods of a cache share: defaults, deadlines, and running an operation.
+"""Code shared by all cache methods: defaults, deadlines and running operations.
 
-This class and its subclasses turn arguments into operations, and outcomes into results or errors.
-The driver and the core do everything in between.
+`Calls` and its subclasses turn arguments into operations, and outcomes into results or errors. The
+driver and the core do everything in between.
 """
 
 from collections.abc import Iterable
@@ -45,7 +45,7 @@ _VERBS: Final = {kind: kind.verb for kind in AtomicKind}
 
 
 class Calls:
-    """Runs the operations of callers with the defaults of one cache."""
+    """Runs operations with one cache's defaults."""
 
     def __init__(
         self, driver: "Driver", settings: "CacheSettings", near: "AnyNearCache | None"
@@ -54,14 +54,14 @@ class Calls:
         self._driver = driver
         self._near = near
         self._runner: AnyNearCache | Driver = near or driver
-        """Runs operations. A near cache passes them to the driver, and sees their outcomes."""
+        """Runs operations. A near cache forwards them to the driver and observes the outcomes."""
         self._consistency = settings.consistency
         self._read_consistency = settings.read_consistency
         self._timeout_s = settings.timeout_s
         self._values = ValueCodec(settings.serializer)
 
     def _encode_keys(self, keys: Iterable[Key]) -> list[bytes]:
-        """Return keys as the nodes know them."""
+        """Encode keys as bytes, with the client's prefix."""
         if self._prefix:
             return [encode_key(key, self._prefix) for key in keys]
         return encode_keys(keys)
@@ -95,21 +95,21 @@ class Calls:
         return ReadOperation(level, self._driver.deadline(wait_s), keys)
 
     async def _read_value(self, key: Key, timeout_s: float | None) -> bytes | None:
-        """Return the record of a key at QUORUM; None if it has no value."""
+        """Read a key's record at QUORUM, or return None if it has no value."""
         (record,) = await self._read_values([key], timeout_s)
         return record
 
     async def _read_values(
         self, keys: Iterable[Key], timeout_s: float | None
     ) -> list[bytes | None]:
-        """Like `_read_value`, for several different keys in one operation."""
+        """Like `_read_value`, but read several distinct keys in one operation."""
         records = await self._read_records(keys, timeout_s)
         return [each if has_value(each) else None for each in records]
 
     async def _read_records(
         self, keys: Iterable[Key], timeout_s: float | None
     ) -> list[bytes | None]:
-        """Like `_read_values`, but also returns records without a value, such as claims."""
+        """Like `_read_values`, but also return records without a value, such as claims."""
         encoded = [encode_key(key, self._prefix) for key in keys]
         reading = self._read_operation(encoded, Consistency.QUORUM, timeout_s)
         await self._runner.run(reading, "get_entry")
@@ -118,7 +118,7 @@ class Calls:
     async def _run_unique(
         self, encoded: list[bytes], operation: BatchOperation, name: str
     ) -> list[Any]:
-        """Run an operation with each key once; returns an outcome for each key of the caller."""
+        """Run an operation on deduplicated keys, and return an outcome per item of `encoded`."""
         if not encoded:
             await self._driver.sleep(0)
             return []
@@ -133,7 +133,7 @@ class Calls:
     def _without_too_large(
         self, operation: BatchOperation
     ) -> tuple[BatchOperation, dict[bytes, Any]]:
-        """Remove values that are too large for the nodes; returns an error for each, too."""
+        """Return the operation without its oversized values, and an error for each of them."""
         if not isinstance(operation, WriteOperation | AtomicOperation):
             return operation, {}
         limit = self._driver.core.value_bytes_max + ENCODING_BYTES
@@ -158,8 +158,8 @@ class Calls:
         """Run one atomic operation on one key.
 
         Returns:
-            The new stamp, which is empty if nothing was written, and a record of the key or None;
-            see `AtomicOperation`.
+            The new stamp, which is empty if nothing was written, and the key's record or None. See
+            `AtomicOperation`.
         """
         level, deadline = self._level_and_deadline(Consistency.LINEARIZABLE, timeout)
         bodies = [body] if body else []
@@ -178,7 +178,7 @@ class Calls:
         return self._within_limit(self._values.encode(value))
 
     def _within_limit(self, body: bytes) -> bytes:
-        """Return a body, unless it is too large for the nodes."""
+        """Return the body, or raise `ValueTooLarge` if it exceeds the nodes' limit."""
         if len(body) - ENCODING_BYTES > self._driver.core.value_bytes_max:
             raise self._too_large(body)
         return body
@@ -191,17 +191,17 @@ class Calls:
 
 
 class _TooLargeInBatch(BatchError, ValueTooLarge):
-    """Some values of a batch are too large; programs can catch either base class."""
+    """Some values in a batch are too large; programs can catch either base class."""
 
 
 def one_call(driver: "Driver", name: str) -> WholeCall:
-    """Return a block whose operations are one call in traces."""
+    """Return a context manager that groups its operations into one call in traces."""
     started = driver.deadline(timeout_s=0.0)  # unlike `now`, this raises `WrongContext`
     return WholeCall(Call(name, started), driver.now, driver.core.calls.end)
 
 
 def cluster_time_s(driver: "Driver") -> float:
-    """Return the time of the nodes in seconds since the epoch, after `check_time`."""
+    """Return the nodes' estimated Unix time in seconds. Call `check_time` first."""
     return driver.core.time.wall_ms(driver.now()) / MS_PER_S
 
 
@@ -214,9 +214,9 @@ def single(outcomes: list[Any]) -> Any:
 
 
 def stamps_of(method: str, keys: list[K], outcomes: list[Any]) -> dict[K, Stamp]:
-    """Return the stamp of every key; raise `BatchError` if a key failed.
+    """Return each key's stamp, or raise `BatchError` if any key failed.
 
-    Nearly always the keys of one request share one stamp, so few `Stamp` objects are made.
+    The keys of one request usually have the same stamp, so they share one `Stamp` object.
     """
     distinct = set(outcomes)
     shared = {outcome: Stamp(outcome) for outcome in distinct if type(outcome) is bytes}
@@ -231,7 +231,7 @@ def stamps_of(method: str, keys: list[K], outcomes: list[Any]) -> dict[K, Stamp]
 def all_or_raise(
     method: str, results: dict[K, Any], errors: dict[K, ClusterError], asked: int
 ) -> dict[K, Any]:
-    """Return the results of a batch; raise `BatchError` if a key failed."""
+    """Return the results of a batch, or raise `BatchError` if any key failed."""
     if errors:
         first = next(iter(errors.values()))
         has_too_large = any(isinstance(error, ValueTooLarge) for error in errors.values())

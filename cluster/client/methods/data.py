@@ -33,10 +33,10 @@ from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, has_value, stam
 from cluster.errors import ClusterError, InvalidValue
 
 TTL_S_MIN: Final = 0.001
-"""The least that `ttl` returns for a key that exists, so that the result counts as true."""
+"""The minimum that `ttl` returns for an existing key, so that the result is truthy."""
 
 LONG_TIMEOUT_S: Final = 30.0
-"""A write with such a timeout and no TTL was probably written with Django's `timeout` in mind."""
+"""A write with this long a timeout and no TTL probably confuses it with Django's `timeout`."""
 
 
 def _warn(what: str) -> None:
@@ -53,7 +53,7 @@ def _warn_of_tested_delete() -> None:
 
 
 _TombstoneStamp: Final = Stamp
-"""The class name in pickles of what `delete` returned in 0.8.0."""
+"""An alias for loading pickles from 0.8.0, in which `delete` returned this class."""
 
 
 class DataCache(Calls):
@@ -94,9 +94,9 @@ class DataCache(Calls):
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> Entry | None:
-        """Return a key's value with its stamp, expiry and how it was read; None if it has no value.
+        """Return a key's value, stamp, expiry and read details, or None if it is absent.
 
-        This always asks the nodes, even if the near cache has the value.
+        This always queries the nodes, bypassing the near cache.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
@@ -127,7 +127,7 @@ class DataCache(Calls):
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> bool:
-        """Whether a key has a value. This asks the nodes for the value, but does not decode it.
+        """Return whether a key exists. This fetches the value but does not decode it.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
@@ -175,15 +175,14 @@ class DataCache(Calls):
         Args:
             key: `str` or `bytes`.
             value: `bytes`, `str`, or anything that msgpack or the serializer can encode.
-            ttl: seconds until the value expires; None: it never expires.
-            consistency: how many replicas must have stored the value before this returns; None: as
-                given to `connect`.
+            ttl: seconds until the value expires, or None for no expiry.
+            consistency: how many replicas to wait for. Defaults to the client's level.
             timeout: seconds to wait for the nodes.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
-            InvalidValue: the value or the ttl is not allowed.
-            ValueTooLarge: the value is larger than the nodes allow.
+            InvalidValue: the value or `ttl` is invalid.
+            ValueTooLarge: the value exceeds the nodes' size limit.
         """
         if timeout is not None and ttl is OMITTED:
             self._warn_if_meant_as_ttl(timeout)
@@ -228,14 +227,14 @@ class DataCache(Calls):
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> Stamp | None:
-        """Delete a key, whether or not it exists, and return the stamp of the tombstone.
+        """Delete a key, whether or not it exists, and return the tombstone's stamp.
 
-        With `expected` this is an atomic operation: the key is deleted only if it exists and still
-        has this stamp. Otherwise this returns None. Such a call takes no `consistency`.
+        With `expected`, atomically delete the key only if it exists and still has that stamp, and
+        return None otherwise.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
-            InvalidValue: `expected` is not a stamp, or `consistency` is given as well.
+            InvalidValue: `expected` is not a stamp, or is combined with `consistency`.
         """
         if expected is None:
             level, deadline = self._level_and_deadline(consistency, timeout)
@@ -256,13 +255,13 @@ class DataCache(Calls):
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> bool:
-        """Extend a key's TTL to at least `ttl` seconds; return False if it is absent.
+        """Extend a key's TTL to at least `ttl` seconds. Return False if it is absent.
 
         This never shortens a TTL, adds one to a persistent key, or overwrites a newer value.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
-            InvalidValue: the ttl is not allowed.
+            InvalidValue: `ttl` is invalid.
         """
         if ttl is None:
             raise InvalidValue(
@@ -281,21 +280,20 @@ class DataCache(Calls):
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> bool:
-        """Set a key to expire `ttl` seconds from now; False if it is absent.
+        """Set a key to expire `ttl` seconds from now. Return False if it is absent.
 
-        The key may expire earlier or later than before. This never overwrites a newer value. The
-        key gets a new stamp, as by a write.
+        This can shorten or extend the TTL, and gives the key a new stamp. It never overwrites a
+        newer value.
 
         Args:
             key: `str` or `bytes`.
-            ttl: seconds until the key expires; None: it never expires.
-            consistency: how many replicas must have stored the new expiry before this returns;
-                None: as given to `connect`.
-            timeout: seconds.
+            ttl: seconds until the key expires, or None for no expiry.
+            consistency: how many replicas to wait for. Defaults to the client's level.
+            timeout: seconds to wait for the nodes.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
-            InvalidValue: the ttl is not allowed.
+            InvalidValue: `ttl` is invalid.
         """
         level, deadline = self._level_and_deadline(consistency, timeout)
         operation = ExpireOperation(
@@ -316,7 +314,7 @@ class DataCache(Calls):
         """Return the values of several keys in the order given, omitting missing keys.
 
         Raises:
-            InvalidKey: one of the keys is not valid, or `keys` is a single key; nothing was read.
+            InvalidKey: a key is invalid, or `keys` is a single key. Nothing was read.
             BatchError: some keys could not be read.
         """
         asked = keys_of_batch("get_many", keys)
@@ -334,7 +332,7 @@ class DataCache(Calls):
         consistency: ConsistencyOrName | None,
         timeout_s: Duration | None,
     ) -> tuple[dict[K, Any], dict[K, ClusterError]]:
-        """Ask the nodes for several keys; returns the values and the errors."""
+        """Read several keys from the nodes, and return the values and the errors."""
         operation = self._read_operation(list(dict.fromkeys(encoded)), consistency, timeout_s)
         outcomes = await self._run_unique(encoded, operation, "get_many")
         found: dict[K, Any] = {}
@@ -344,7 +342,7 @@ class DataCache(Calls):
             if type(record) is not bytes:
                 if record is not None:
                     errors[key] = record
-            elif record[FLAGS_AT] & ENCODING_MASK:  # `has_value`, without the call
+            elif record[FLAGS_AT] & ENCODING_MASK:  # `has_value`, inlined for speed
                 try:
                     found[key] = decode(record)
                 except InvalidValue as error:
@@ -358,7 +356,7 @@ class DataCache(Calls):
         consistency: ConsistencyOrName | None,
         timeout_s: Duration | None,
     ) -> tuple[dict[K, Any], dict[K, ClusterError]]:
-        """Read several keys, and ask the nodes only for those that the near cache does not have."""
+        """Read several keys, querying the nodes only for those missing from the near cache."""
         near = self._near_for(consistency, timeout_s)
         if near is None:
             return await self._read_many(asked, encoded, consistency, timeout_s)
@@ -367,9 +365,9 @@ class DataCache(Calls):
         cached = list(map(near.get, encoded))
         missed_keys = {key for key, value in zip(encoded, cached, strict=True) if value is MISSED}
         missed_positions = [at for at, key in enumerate(encoded) if key in missed_keys]
-        for at in missed_positions:  # "a" and b"a" are one key, and have one answer
+        for at in missed_positions:  # "a" and b"a" are the same key, so they must agree
             cached[at] = MISSED
-        if missed_positions or not cached:  # an empty batch, too, lets other tasks run
+        if missed_positions or not cached:  # even an empty batch must yield to other tasks
             found, errors = await self._read_many(
                 [asked[at] for at in missed_positions],
                 [encoded[at] for at in missed_positions],
@@ -399,10 +397,9 @@ class DataCache(Calls):
         both receive its stamp.
 
         Raises:
-            InvalidKey: one of the keys is not valid; nothing was written.
-            InvalidValue: a value or the ttl is not allowed; nothing was written.
-            BatchError: some keys could not be written, for instance because a value is larger than
-                the nodes allow.
+            InvalidKey: a key is invalid. Nothing was written.
+            InvalidValue: a value or `ttl` is invalid. Nothing was written.
+            BatchError: some keys could not be written, for example because a value is too large.
         """
         if timeout is not None and ttl is OMITTED:
             self._warn_if_meant_as_ttl(timeout)
@@ -423,11 +420,10 @@ class DataCache(Calls):
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> dict[K, Stamp]:
-        """Delete several keys, whether or not they exist; returns the stamps of the tombstones.
+        """Delete several keys, whether or not they exist, and return the tombstones' stamps.
 
         Raises:
-            InvalidKey: one of the keys is not valid, or `keys` is a single key; nothing was
-                deleted.
+            InvalidKey: a key is invalid, or `keys` is a single key. Nothing was deleted.
             BatchError: some keys could not be deleted.
         """
         asked = keys_of_batch("delete_many", keys)

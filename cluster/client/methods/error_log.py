@@ -1,8 +1,8 @@
-"""Warnings in the program's log about errors that the cache handles without raising them.
+"""Logs warnings about errors that the cache handles without raising them.
 
-Readers of the log may not be allowed to read the cache. So no line has a key or a value, and for an
-error of the cluster a line has its class instead of its message. While the cluster is unreachable
-every call may fail. So equal lines are counted, and logged more and more rarely
+People who read the log may not be allowed to read the cache, so lines never contain keys or values,
+and a cluster error is logged by its class rather than its message. Since every call may fail during
+an outage, repeated lines are counted and logged at growing intervals
 (`core.telemetry.log_throttle`).
 """
 
@@ -18,12 +18,12 @@ _lines = LogThrottle()
 
 
 def warn(what: str, error: BaseException | None = None) -> None:
-    """Log a warning, unless the same one was logged shortly before.
+    """Log a warning, unless the same one was logged recently.
 
     Args:
-        what: what happened, without keys, values or anything else that differs from call to call.
-        error: the cause. A `ClusterError` is logged by its class, any other with its traceback;
-            None: no cause is logged.
+        what: what happened, without keys, values or anything else that varies between calls.
+        error: the cause, if any. A `ClusterError` is logged by its class, and any other exception
+            with its traceback.
     """
     if isinstance(error, ClusterError):
         what = f"{what}: {kind_of(error)}"

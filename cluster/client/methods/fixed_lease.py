@@ -4,11 +4,11 @@ Invariant: while the client is open, an attempt that does not return True leaves
 
 Example: a caller wants a lock without an expiry. `Lease` adds it for five seconds, but the request
 that removes this expiry gets no answer, and neither do its retries. The caller gets the error. A
-task of the client then deletes the lock as soon as the nodes answer, however long that takes.
+background task then deletes the lock as soon as the nodes answer, however long that takes.
 
-The value has a random part that identifies the acquisition, and a digest of the caller's token.
-Any process that knows the token can release or extend the lock. Callers may reuse a token, because
-a late request names the random part, too.
+The value holds a random acquisition id and a digest of the caller's token. Any process that knows
+the token can release or extend the lock. Tokens may be reused: a delayed request cannot affect a
+later acquisition, because it is conditional on the acquisition id too.
 """
 
 import hashlib
@@ -32,14 +32,15 @@ from cluster.errors import Unavailable
 T = TypeVar("T")
 
 ATTEMPTS: Final = 4
-"""How often a request is tried. By then, the client avoids a node that has failed."""
+"""The minimum number of attempts per request. By the last, the client avoids a failed node."""
 
 RETRY_S_MAX: Final = 30.0
-"""A caller that is willing to wait for the lock keeps trying, but at most for this long."""
+"""The maximum time for which a caller that is waiting for the lock retries after errors."""
 
 RELEASE_WAIT_S: Final = 10.0
-"""Seconds for which a caller tries to release a lock, even while no node can be reached. Its
-process may exit afterwards, which ends the task that would continue."""
+"""Seconds for which a caller tries to release a lock, even while no node is reachable. The
+background task alone is not enough, because the process may exit right afterwards.
+"""
 
 _DIGEST_BYTES: Final = 16
 _HEAD: Final = bytes((rec.BYTES,)) + rec.FIXED_LEASE_PREFIX
@@ -50,9 +51,9 @@ class FixedLease(Lease):
 
     Args:
         calls: runs its operations.
-        key: of the lock.
-        ttl_s: seconds until it expires; `inf`: never.
-        body: its value.
+        key: the lock's key.
+        ttl_s: seconds until it expires, or `inf` for no expiry.
+        body: the lock's value.
     """
 
     def __init__(self, calls: Calls, key: bytes, ttl_s: float, body: bytes) -> None:
@@ -69,14 +70,14 @@ class FixedLease(Lease):
 
     @staticmethod
     async def read(calls: Calls, key: bytes) -> bytes | None:
-        """Return the record of a lock, whoever holds it; None if it is free."""
+        """Return a lock's record, whoever holds it, or None if it is free."""
         return await _retried(calls, partial(calls._read_value, key, None))
 
     @classmethod
     async def find(
         cls, calls: Calls, key: bytes, token: bytes, *, to_release: bool = False
     ) -> Self | None:
-        """Return the lock if it is held with this token, by whichever process."""
+        """Return the lock if any process holds it with this token, and None otherwise."""
         retried = _persisted if to_release else _retried
         record = await retried(calls, partial(calls._read_value, key, None))
         body = b"" if record is None else rec.body_of(record)
@@ -88,7 +89,7 @@ class FixedLease(Lease):
         return lease
 
     async def acquire(self, wait_s: float, sleep_s: float) -> bool:
-        """Try to take the lock every `sleep_s` seconds for `wait_s`; return whether it is held.
+        """Try to take the lock every `sleep_s` for up to `wait_s`. Return whether it is held.
 
         Raises:
             ClusterError: the nodes did not answer, even after retries.
@@ -105,10 +106,10 @@ class FixedLease(Lease):
         return True
 
     async def release(self) -> bool:
-        """Delete the lock; return False if it had expired or was deleted.
+        """Delete the lock. Return False if it had already expired or been deleted.
 
         Raises:
-            ClusterError: the nodes did not answer. A task of the client keeps trying.
+            ClusterError: the nodes did not answer. A background task keeps trying.
         """
         try:
             if not self._is_released:
@@ -118,18 +119,18 @@ class FixedLease(Lease):
         return not self.lost
 
     def release_soon(self) -> None:
-        """Leave the release to a task of the client, unless it is done or under way."""
+        """Release the lock in the background, unless a release is finished or in progress."""
         if not (self._is_released or self._has_begun_release):
             self._may_be_released = True  # the caller may try again, and find it gone
             self._release_later()
 
     @property
     def is_abandoned(self) -> bool:
-        """Whether the release was left to a task of the client."""
+        """Whether the release was left to a background task."""
         return self._has_begun_release
 
     async def extend(self, seconds: float, *, is_added: bool) -> bool:
-        """Add to or replace the TTL of a lock from `find`; False if it is gone or has no TTL."""
+        """Add to or replace the TTL of a `find` result. Return False if it is gone or has none."""
         if self._expiry_ms == rec.NO_EXPIRY:
             return False
         if is_added:
@@ -150,7 +151,7 @@ class FixedLease(Lease):
     def _release_deadline(self) -> float:
         return (
             inf if self._last_stamp else super()._release_deadline()
-        )  # otherwise it is unconfirmed
+        )  # without a stamp, the lease is unconfirmed and expires soon
 
     async def _delete_later(self) -> None:
         await super()._delete_later()
@@ -178,7 +179,7 @@ async def _retried(calls: Calls, step: Callable[[], Awaitable[T]], wait_s: float
 
 
 async def _persisted(calls: Calls, step: Callable[[], Awaitable[T]]) -> T:
-    """Like `_retried`, but for `RELEASE_WAIT_S`, whether or not a node can be reached."""
+    """Like `_retried`, but keep trying for `RELEASE_WAIT_S` even if no node is reachable."""
     driver = calls._driver
     until = driver.deadline(RELEASE_WAIT_S)
     while True:

@@ -1,22 +1,22 @@
-"""A lease: a key that one client holds, and that expires if its holder ends.
+"""A lease: a key that one client holds, and that expires if its holder dies.
 
-A client takes a lease by adding the key if it is absent, with a time to live. The value is a random
-number that only this client knows, and that is needed to renew or release the lease. So each step
-can be repeated if its outcome is unknown: a client that finds its own number has the lease (Gray
-and Cheriton, "Leases", SOSP 1989).
+A client takes a lease by adding the key, with a TTL, if it is absent. The value is a random number
+that identifies the holder and is needed to renew or release the lease. Each step can therefore be
+retried after an unknown outcome: a client that finds its own number holds the lease (Gray and
+Cheriton, "Leases", SOSP 1989).
 
-The holder counts the time on its own clock, from before it sent the request, and subtracts the
-largest difference between the clocks of nodes. So it stops using a lease before the lease expires
-at any node. This does not help if the process is paused and resumes late. For that the stamp of the
-lease serves as a fencing token (see `lock`).
+The holder measures the TTL on its own clock, starting before it sends the request, and subtracts
+the maximum clock offset between nodes. It thus stops using a lease before the lease expires on any
+node. This does not protect a process that is paused and resumes late. For that case, the lease's
+stamp serves as a fencing token (see `lock`).
 
-A request that has timed out can still take effect later, even after the release. So a long lease
-is first added with a short time to live, and then *confirmed* by a renewal. Each renewal names the
-stamp that it replaces. A late request therefore fails, or leaves a lease that soon expires.
+A request that timed out can still take effect later, even after the release. A long lease is
+therefore first added with a short TTL, and then *confirmed* by a renewal. Each renewal names the
+stamp that it replaces, so a late request either fails or leaves a lease that soon expires.
 
-A holder renews and releases its lease on the condition that its stamp is unchanged. So it learns
-without a further request that a waiter has marked the lease (see `lock_line`). If a waiter is still
-there at the end, the holder leaves a *reservation* for it: a short lease that no client holds.
+Since renewals and releases are conditional on the stamp, the holder learns without an extra request
+that a waiter has marked the lease (see `lock_line`). If a waiter is still there at the release, the
+holder leaves a *reservation* for it: a short lease that no client holds.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -36,46 +36,46 @@ if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver, OneShotEvent
 
 LEASE_S_MIN: Final = 1.0
-"""Shortest lease in seconds; shorter ones would expire while they are renewed."""
+"""The minimum lease TTL. A shorter lease would expire during its renewal."""
 
 CLOCKS_APART_S: Final = 0.5
-"""Largest difference of the nodes' wall clocks in seconds, by the default `--clock-offset-max`."""
+"""The maximum offset between the nodes' wall clocks, with the default `--clock-offset-max`."""
 
 UNCONFIRMED_S_MAX: Final = 10.0
 PROVISIONAL_S: Final = 5.0
-"""A lease that is longer than the first of these is added for the second, and then confirmed."""
+"""A lease longer than `UNCONFIRMED_S_MAX` is added for `PROVISIONAL_S` and then confirmed."""
 
 RENEWALS: Final = 3
-"""How often a lease is renewed within its time to live, if every attempt succeeds."""
+"""The number of renewals per TTL, if every attempt succeeds."""
 
 RENEWAL_ANSWER_S: Final = 1.1
-"""A renewal waits for its answer for half of the time that is left, so that another node can be
-asked. But it waits at least this long: by then the client avoids a silent node."""
+"""The minimum timeout of a renewal, after which the client avoids a silent node. Otherwise the
+timeout is half of the remaining lease, which leaves time to try another node.
+"""
 
 RELEASE_SHARE: Final = 0.1
-"""Part of the time to live that a holder waits at most for the confirmation of a release."""
+"""The maximum fraction of the TTL for which a holder waits for a release to be acknowledged."""
 
 RELEASE_ANSWER_S: Final = 0.25
-"""Seconds that the first attempt to release waits for an answer; each further one waits twice as
-long.
-
-A node that has exited meanwhile never answers, and another one answers at once.
+"""The timeout of the first release attempt, which doubles with each retry. It is short because a
+node that has just exited never answers, whereas another node would answer at once.
 """
 
 RELEASE_LATENCIES: Final = 4
-"""The first attempt waits at least this many times as long as the last answer took, so that slow
-nodes do not get each release several times."""
+"""The timeout of a release is at least this multiple of the last latency, so that slow nodes do not
+receive each release several times.
+"""
 
 RESERVATION_S: Final = 1.0
-"""Time to live of a reservation; the first waiter looks at the lease at least twice in it."""
+"""The TTL of a reservation. The first waiter polls the lease at least twice in this time."""
 
 RELEASE_S_MAX: Final = 60.0
-"""Seconds for which a task of the client keeps trying to release a lease. This limits the number of
-such tasks in an outage.
+"""Seconds for which a background task keeps trying to release a lease. This limits the number of
+such tasks during an outage.
 """
 
 CALL_S_MIN: Final = 0.001
-"""Timeout in seconds of an operation on a lease that is about to expire: 0 is not allowed."""
+"""The minimum timeout of an operation, for a lease that is about to expire. Zero is invalid."""
 
 _NO_BODY: Final = b""
 
@@ -87,11 +87,11 @@ _OVER: Final = "it expired because this client stalled"
 
 Decide: TypeAlias = Callable[..., Awaitable[tuple[bytes, bytes | None]]]
 HasWaiter: TypeAlias = Callable[[float], Awaitable[bool]]
-"""Tells within some seconds whether a caller waits for the lease."""
+"""Returns whether another caller is waiting for the lease. The argument is a timeout."""
 
 
 def is_reservation(record: bytes | None) -> bool:
-    """Whether a record keeps a released lease for its first waiter."""
+    """Return whether a record reserves a released lease for its first waiter."""
     return record is not None and body_of(record) == _RESERVED
 
 
@@ -101,25 +101,24 @@ async def _wait(event: "OneShotEvent | None", limit_s: float) -> None:
 
 
 class Lease:
-    """One attempt of one client to hold a lease.
+    """One client's attempt to hold a lease.
 
     Args:
         decide: runs an atomic operation, as `Calls` does.
-        driver: provides the clock and the randomness.
-        key: of the lease.
+        driver: provides the clock and randomness.
+        key: the lease's key.
         ttl_s: seconds until the lease expires if it is not renewed.
-        call_timeout_s: time limit of one operation in seconds.
-        body: the value of a `FixedLease`, which has no limits on its time to live.
+        call_timeout_s: the timeout of each operation.
+        body: the value, given only by `FixedLease`. It also disables the check of `ttl_s`.
 
     Attributes:
-        key: of the lease.
-        token: the stamp with which the lease was taken; None before that.
-        other: the record of the client that held the lease at the last attempt to take it; None:
-            no other client did.
-        lost: why the lease ended before it was released; empty: it did not.
+        key: the lease's key.
+        token: the stamp with which the lease was taken, or None until then.
+        other: the record of the other holder that the last attempt found, if any.
+        lost: why the lease ended before it was released, or empty if it did not.
 
     Raises:
-        InvalidValue: the time to live is not allowed.
+        InvalidValue: the TTL is invalid.
     """
 
     def __init__(
@@ -145,31 +144,32 @@ class Lease:
         self._call_timeout_s = call_timeout_s
         self._body = body or lease_body(
             driver.rng.getrandbits(LEASE_OWNER_BITS) or 1
-        )  # 0: reserved
+        )  # 0 denotes a reservation
         self._ends_at = -inf
         """Until when this client may use the lease, on the client's clock."""
         self._last_stamp = b""
-        """The last stamp that this client has seen the lease with; empty: there was none."""
+        """The lease's last known stamp, or empty if this client has not seen one."""
         self._may_be_marked = False
         self._has_waiter: HasWaiter | None = None
-        """None if the release is to leave no reservation."""
+        """If None, the release does not leave a reservation."""
         self._release_answer_s = RELEASE_ANSWER_S
         self._has_failed = False
-        """Whether the last operation has failed. A task of the client then needs retry budget."""
+        """Whether the last operation failed. A background release then spends retry budget."""
         self._latency_s = 0.0
-        """How long the last answer took; after a failure, how long it was awaited."""
+        """How long the last operation took to succeed or fail."""
         self._may_be_renewed = False
         """Whether the last attempts to renew the lease may have succeeded without an answer."""
         self._in_doubt = False
         """Whether an attempt to take the lease may have succeeded without an answer."""
         self._taking_until = -inf
-        """The deadline of such an attempt, if the caller left during it. The release waits for
-        it. If the attempt succeeds even later, its lease expires unconfirmed."""
+        """The deadline of such an attempt, if the caller was interrupted during it. The release
+        waits until then. If the attempt succeeds even later, its lease expires unconfirmed.
+        """
         self._is_over = False
-        """Whether the holder does not need the lease any more."""
+        """Whether the holder no longer needs the lease."""
         self._is_released = False
         self._has_begun_release = False
-        """Whether the release was started; a task of the client may still be working on it."""
+        """Whether the release has started. A background task may still be working on it."""
         self._may_be_released = False
         """Whether an attempt to release the lease may have succeeded without an answer."""
 
@@ -194,14 +194,14 @@ class Lease:
         return self._now() + self._ttl_s / RENEWALS < self._ends_at
 
     async def try_take(self, *, is_reserved: bool = False) -> bool:
-        """Take the lease if it is free; returns whether this client has it now.
+        """Take the lease if it is free, and return whether this client now holds it.
 
         Args:
-            is_reserved: take the lease if it is reserved, and not if it is free.
+            is_reserved: take the lease only if it is reserved, rather than only if it is free.
 
         Raises:
-            ClusterError: the outcome is unknown, came too late, or no node could be reached. Try
-                again, or give up with `leave`. Its effect includes that of earlier attempts.
+            ClusterError: the outcome is unknown or came too late, or no node was reachable. Try
+                again, or give up with `leave`. The error's `effect` also covers earlier attempts.
         """
         try:
             return await self._attempt(_RESERVED if is_reserved else b"")
@@ -211,10 +211,10 @@ class Lease:
             raise
 
     async def _attempt(self, replaced: bytes) -> bool:
-        """Try once to take the lease; returns whether it is held.
+        """Try once to take the lease, and return whether it is held.
 
         Args:
-            replaced: the condition on which it replaces another value; empty: the key is absent.
+            replaced: the value to replace. If empty, the key must be absent.
         """
         asked_at = self._now()
         was_in_doubt, self._in_doubt = self._in_doubt, True
@@ -257,11 +257,11 @@ class Lease:
         return True
 
     def assume_marked(self) -> None:
-        """Go on as if a waiter had marked the lease. This saves the request that would find out."""
+        """Assume that a waiter has marked the lease, which saves the request to find out."""
         self._may_be_marked = True
 
     async def leave(self) -> None:
-        """Release the lease unless that was done, so that no client waits for an unused lease.
+        """Release the lease if necessary, so that no client waits for an unused lease.
 
         This is needed if an attempt to take or renew the lease succeeded without an answer, or if a
         signal handler raised just before or after the block that holds the lease.
@@ -272,7 +272,7 @@ class Lease:
         elif self.token is None:
             return
         elif self.lost:
-            # An unanswered renewal may have kept the lease at the nodes.
+            # An unanswered renewal may have kept the lease alive on the nodes.
             if self._may_be_renewed and not self._has_begun_release:
                 self._ends_at = self._now() + self._ttl_s
                 self._release_later()
@@ -285,8 +285,8 @@ class Lease:
         """Renew the lease while a block runs, and release it afterwards.
 
         Args:
-            on_loss: called if the lease ends before the block does; `lost` then says why.
-            has_waiter: asked at the release, if the lease was marked.
+            on_loss: called if the lease ends before the block does. `lost` then gives the reason.
+            has_waiter: called during the release if the lease was marked.
         """
         self._has_waiter = has_waiter
         over = self._driver.new_event()
@@ -300,7 +300,7 @@ class Lease:
                 if not self.lost:
                     await self._release()
         finally:
-            over.set()  # Ctrl-C in a thread may have come just before the first call
+            over.set()  # in case Ctrl-C interrupted the thread just before the first `set`
 
     @contextmanager
     def renewed_for(self, limit_s: float, take_after_s: float | None = None) -> Iterator[None]:
@@ -325,16 +325,16 @@ class Lease:
             over.set()
 
     async def _take_late(self, over: "OneShotEvent", delay_s: float, until: float) -> bool:
-        """Keep trying to take the lease while a block runs; return whether it is held."""
+        """Keep trying to take the lease while a block runs, and return whether it is held."""
         while self.token is None and not await over.wait(delay_s) and self._now() <= until:
             delay_s = PAUSE_MAX_S
-            with suppress(ClusterError):  # then others may run their blocks, too
+            with suppress(ClusterError):  # without the lease, others may run their blocks too
                 if await self.try_take() and over.is_set():  # `leave` may have come too early
                     await self._delete(self._call_timeout_s)
         return self.is_held
 
     async def _renew_until(self, over: "OneShotEvent", until: float) -> str:
-        """Renew the lease regularly; returns why it is lost, or an empty text if it is not."""
+        """Renew the lease periodically. Return why it was lost, or "" if it was not."""
         lost = ""
         while not lost and not await over.wait(self._ttl_s / RENEWALS) and self._now() <= until:
             lost = await self._renew_in_time(over)
@@ -351,7 +351,7 @@ class Lease:
                 on_loss()
 
     async def _renew_in_time(self, over: "OneShotEvent") -> str:
-        """Renew the lease; returns why it is lost, or an empty text if it is not."""
+        """Renew the lease, with retries. Return why it was lost, or "" if it was not."""
         delays = AttemptDelays(self._driver.rng)
         why = "this client stalled"
         while self._now() < self._ends_at:
@@ -364,13 +364,13 @@ class Lease:
             else:
                 return "" if renewed else _DELETED
             left_s = max(0.0, self._ends_at - self._now())
-            # A long pause leaves time for one more attempt.
+            # Shorten a long pause to leave time for one more attempt.
             if await over.wait(min(delay_s, max(left_s / 2, PAUSE_MAX_S), left_s)):
                 return ""
         return f"it could not be renewed in time: {why}"
 
     async def _renew(self, limit_s: float = inf) -> bool:
-        """Try once to renew the lease; returns False if this client no longer has it."""
+        """Try once to renew the lease. Return False if this client no longer holds it."""
         asked_at = self._now()
         was_in_doubt = self._may_be_renewed
         self._may_be_renewed = True
@@ -389,10 +389,10 @@ class Lease:
     async def _write_if_unchanged(
         self, kind: AtomicKind, body: bytes, limit_s: float
     ) -> bytes | None:
-        """Replace or delete the lease, if it is as this client has last seen it.
+        """Replace or delete the lease if its stamp is unchanged.
 
         Returns:
-            The new stamp; empty bytes if the lease is gone; None if it has another stamp now.
+            The new stamp, empty bytes if the lease is gone, or None if its stamp has changed.
         """
         condition = has_stamp(self._last_stamp)
         stamp, record = await self._ask(kind, body=body, condition=condition, limit_s=limit_s)
@@ -404,21 +404,21 @@ class Lease:
         return stamp
 
     async def _if_held(self, kind: AtomicKind, body: bytes, limit_s: float) -> bytes:
-        """Replace or delete the lease; returns the new stamp, or empty bytes if it is gone."""
+        """Replace or delete the lease. Return the new stamp, or empty bytes if it is gone."""
         stamp, _ = await self._ask(kind, body=body, condition=self._body, limit_s=limit_s)
         return stamp
 
     async def _release(self) -> None:
-        """Delete the lease if this client still has it.
+        """Delete the lease if this client still holds it.
 
-        The holder waits only a moment for the answer. If there is none by then, a task of the
-        client keeps trying. If no node can be reached at all, the lease expires.
+        The holder waits only briefly for the answer, and then a background task keeps trying. If no
+        node is reachable, the lease expires.
         """
         if self._now() >= self._ends_at:
             self.lost = _OVER
-            return  # it has expired
+            return
         limit_s = min(self._ttl_s * RELEASE_SHARE, self._call_timeout_s)
-        if self._latency_s >= limit_s / 2:  # with so short a deadline, nodes would refuse it
+        if self._latency_s >= limit_s / 2:  # nodes would reject such a short deadline
             ended = self._release_later()
             await self._driver.finish(partial(_wait, ended, limit_s), limit_s)
             return
@@ -429,7 +429,7 @@ class Lease:
             self._release_later()
 
     def _release_later(self) -> "OneShotEvent | None":
-        """Leave the release to a task of the client, unless it is done; returns the task's end."""
+        """Start a background release if needed, and return an event that signals its end."""
         self._has_begun_release = True
         if self._is_released or self._driver.is_closed:
             return None
@@ -441,7 +441,7 @@ class Lease:
 
         try:
             self._driver.start_soon(release)
-        except RuntimeError:  # no thread can be started, or the client is closing: it expires
+        except RuntimeError:  # out of threads, or the client is closing: let the lease expire
             return None
         return ended
 
@@ -450,11 +450,11 @@ class Lease:
             await self._delete(limit_s)
 
     def _release_deadline(self) -> float:
-        """Return when a task of the client stops trying to release the lease."""
+        """Return when the background task stops trying to release the lease."""
         return min(self._ends_at, self._now() + RELEASE_S_MAX)
 
     async def _delete_later(self) -> None:
-        """Keep trying to delete the lease until it expires; its holder does not wait for this."""
+        """Keep trying to delete the lease in the background until the release deadline."""
         until = self._release_deadline()
         if self._in_doubt:
             await self._driver.sleep(max(0.0, self._taking_until - self._now()))
@@ -466,19 +466,19 @@ class Lease:
                 await self._delete(min(left_s, RELEASE_S_MAX))
             except PASSING:  # the time is up, or no node can be reached for now
                 await self._driver.sleep(PAUSE_MAX_S)
-            except ClusterError:  # its holder got the same error
+            except ClusterError:  # a permanent error, so retrying is useless
                 return
 
     async def _delete(self, limit_s: float) -> None:
-        """Delete the lease if this client still has it; retry while the outcome is unknown.
+        """Delete the lease if this client still holds it, and retry after temporary errors.
 
         Raises:
-            ClusterError: the outcome is still unknown at the time limit, or no node can be reached.
+            ClusterError: the outcome is still unknown at the time limit, or no node is reachable.
         """
         waiting = Waiting(self._driver, limit_s)
         while True:
             answer_s = max(self._release_answer_s, RELEASE_LATENCIES * self._latency_s)
-            # Also for the client's task, if this attempt is cancelled.
+            # Back off in advance, for the background task too if this attempt is cancelled.
             self._release_answer_s = min(2 * answer_s, self._call_timeout_s)
             try:
                 stamp = await self._delete_or_reserve(answer_s, waiting)
@@ -496,7 +496,7 @@ class Lease:
                 raise why
 
     async def _delete_or_reserve(self, answer_s: float, waiting: Waiting) -> bytes:
-        """Delete the lease, or leave a reservation; returns as `_if_held`."""
+        """Delete the lease or leave a reservation. The result is that of `_if_held`."""
         stamp = None
         # While an attempt to take the lease is in doubt, its stamp may be unknown.
         if self._last_stamp and not (self._may_be_marked or self._in_doubt):
@@ -509,9 +509,9 @@ class Lease:
         return stamp
 
     async def _reserve(self, answer_s: float, waiting: Waiting) -> bytes | None:
-        """Replace the lease by a reservation; returns as `_if_held`, or None to have it deleted.
+        """Replace the lease with a reservation like `_if_held`, or return None to delete it.
 
-        This is tried only once: it can fail where a delete works, as on a disk that is behind.
+        This is tried only once, because it can fail where a delete works, as with a lagging disk.
         """
         has_waiter = self._has_waiter
         self._has_waiter = None
@@ -522,7 +522,7 @@ class Lease:
             return await self._if_held(AtomicKind.REPLACE, _RESERVED, min(answer_s, waiting.left_s))
         except PASSING:
             raise
-        except ClusterError:  # a full node, for one, still deletes
+        except ClusterError:  # a full node, for example, still accepts deletes
             return None
 
     def _end_of(self, asked_at: float) -> float:
@@ -538,7 +538,7 @@ class Lease:
         ttl_s: float | None = None,
         limit_s: float = inf,
     ) -> tuple[bytes, bytes | None]:
-        """Run an operation on the lease, and note its latency and whether it has failed."""
+        """Run an operation on the lease, and record its latency and whether it failed."""
         timeout_s = min(self._call_timeout_s, limit_s)
         if self.token is not None:
             timeout_s = min(timeout_s, self._ends_at - self._now())

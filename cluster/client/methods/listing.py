@@ -1,8 +1,8 @@
-"""Lists and deletes the keys that begin with a prefix, for `Cache.keys` and `Cache.clear`.
+"""Lists and deletes keys by prefix, for `Cache.keys` and `Cache.clear`.
 
-The pages come from `control.key_listing`. Here the owners are asked one after the other, which
-needs no tasks, and so works for threads, too. The time that this takes grows with the number of
-keys in the cluster; other operations do not become slower.
+The pages come from `control.key_listing`. Owners are queried sequentially, which needs no tasks and
+therefore works for threads too. The duration grows with the number of keys in the cluster, but
+other operations are not slowed down.
 """
 
 import re
@@ -40,23 +40,23 @@ if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver
 
 CHECKED_AT_ONCE: Final = 16
-"""Keys that are read together to see whether they exist; their values may be large."""
+"""The number of keys per existence check. It is small because the check fetches the values."""
 
 
 class KeyIterator(AsyncIterator[Any]):
-    """Some keys of a client, without its prefix. A call that fails or is cancelled loses none.
+    """Yields matching keys without the client's prefix. Failed or cancelled steps lose no keys.
 
     Args:
         driver: reads keys, and provides the clock.
-        control: asks a node, as `Cache.control` does.
-        timeout_s: seconds for each request, and for repeating a page that has failed.
-        front: the prefix of the client.
-        prefix: of the wanted keys, behind `front`.
-        match: a glob that they match; empty for all.
-        with_claims: whether keys that are being loaded count, too; for `delete`.
+        control: sends a control request, as `Cache.control` does.
+        timeout_s: the timeout for each request, and for retrying a failed page.
+        front: the client's prefix.
+        prefix: the prefix to list, which follows `front`.
+        match: a glob that keys must match, or empty for all keys.
+        with_claims: whether to include keys that are being loaded, as `delete` requires.
 
     Raises:
-        InvalidKey: `prefix` or `match` is not allowed.
+        InvalidKey: `prefix` or `match` is invalid.
     """
 
     def __init__(
@@ -93,9 +93,9 @@ class KeyIterator(AsyncIterator[Any]):
         self.full_prefix = front + encode_prefix(prefix)
         self._listing = KeyListing(asking, poll, self.full_prefix, glob, with_claims=with_claims)
         self._cursor: str | None = ""
-        """Where the next page begins; empty: at the start; None: the last page was read."""
+        """Where the next page begins. Empty at the start, and None after the last page."""
         self._ahead: dict[bytes, tuple[Place, bool]] = {}
-        """Keys that further pages may list again: up to which place, and whether they are found."""
+        """Keys that later pages may repeat, with their last possible place and whether found."""
         self._found = deque[bytes]()
 
     async def __anext__(self) -> Key:
@@ -110,10 +110,11 @@ class KeyIterator(AsyncIterator[Any]):
             raise InvalidKey('a key is not UTF-8: ask for bytes, as in keys(b"")') from None
 
     async def _turn_page(self, cursor: str) -> None:
-        """Find the keys of the next page.
+        """Fetch the next page of keys.
 
-        A key that enough owners list exists. Any other one may have been deleted, so it is read,
-        but only when no further page can list it: the other owners may just not have reached it.
+        A key exists if enough owners list it. Otherwise it may have been deleted, so it is read.
+        That read is deferred while later pages can still list the key, because the other owners may
+        simply not have reached it yet.
         """
         page = await self._with_retries(partial(self._listing.page, cursor))
         ahead, found = dict(self._ahead), list[bytes]()
@@ -150,7 +151,7 @@ class KeyIterator(AsyncIterator[Any]):
         return existing
 
     async def _with_retries(self, step: Callable[[], Awaitable[Any]]) -> Any:
-        """Repeat a step that fails, so that a short fault does not end a long listing."""
+        """Retry a failed step, so that a brief fault does not abort a long listing."""
         waiting = Waiting(self._driver, self._timeout_s)
         while True:
             try:
@@ -159,16 +160,16 @@ class KeyIterator(AsyncIterator[Any]):
                 await waiting.pause(error)
 
     def _without_prefix(self, keys: list[bytes]) -> list[bytes]:
-        """Remove the client's prefix from keys. The prefix alone is no key of the client."""
+        """Strip the client's prefix from keys, and drop a key that is only the prefix."""
         return [key[len(self._front) :] for key in keys if key != self._front]
 
     async def delete(self, delete_many: Callable[[list[bytes]], Awaitable[Any]]) -> None:
-        """Delete the keys instead of returning them, also those that only one owner lists.
+        """Delete the keys instead of returning them, including those that only one owner lists.
 
-        The `effect` of an error is that of all deletes so far.
+        An error's `effect` covers all deletes so far.
 
         Raises:
-            Unavailable: keys may be left. Those that can be reached are deleted.
+            Unavailable: the reachable keys were deleted, but others may remain.
         """
         effect = Effect.NONE
 
@@ -189,7 +190,7 @@ class KeyIterator(AsyncIterator[Any]):
             raise
 
     async def _delete_pages(self, delete_many: Callable[[list[bytes]], Awaitable[None]]) -> None:
-        """Delete the keys of all pages as far as possible, and then raise the first failure."""
+        """Delete as many keys as possible, and then raise the first failure, if any."""
         failure = ""
         while self._cursor is not None:
             keys: list[bytes] = []
@@ -208,26 +209,26 @@ class KeyIterator(AsyncIterator[Any]):
                         raise each from None
                 failure = failure or str(error)
                 if len(error.errors) == len(keys):
-                    break  # nothing could be deleted: each further page would only take its time
+                    break  # nothing could be deleted, so further pages would only waste time
         if failure:
             raise Unavailable(f"keys may be left, clear again later: {failure}")
 
 
 def _effect_of(error: ClusterError) -> Effect:
-    """Return the effect of a failed batch; it has none if every key was refused."""
+    """Return the effect of a failed batch, which is NONE if every key was rejected."""
     if isinstance(error, BatchError) and not error.results:
         return Effect(max(each.effect for each in error.errors.values()))
     return error.effect
 
 
 class InTurn:
-    """A `Poll` that asks one owner after the other.
+    """A `Poll` that queries owners sequentially.
 
-    Owners that are away or have failed before are asked only if they are needed, since each may
-    take a whole timeout.
+    Owners that are unreachable or have failed before are queried only if needed, since each may
+    take a full timeout.
 
     Args:
-        away: returns the nodes that are known not to answer.
+        away: returns the nodes that are known to be unresponsive.
     """
 
     def __init__(self, away: Callable[[], set[str]] = set) -> None:
@@ -237,7 +238,7 @@ class InTurn:
     async def __call__(
         self, owners: Sequence[str], spared: int, ask: AskOwner
     ) -> tuple[list[str], dict[str, ClusterError]]:
-        """Return the owners that have answered, and why others that were asked have not.
+        """Return the owners that answered, and the errors of those that failed.
 
         `spared` is the number of owners whose answers may be missing.
         """
@@ -256,7 +257,7 @@ class InTurn:
 
 
 def _away(driver: "Driver") -> set[str]:
-    """Return the nodes that cannot be reached, have just hung up, or are silent."""
+    """Return the nodes that are unreachable, have just disconnected, or are silent."""
     links = driver.statistics().links
     dead = {link.address for link in links if link.silent or link.reason not in ("", FIRST_DIAL)}
     return {node for node, addresses in driver.core.members.items() if dead.issuperset(addresses)}

@@ -1,19 +1,19 @@
-"""Locks that one client of the cluster holds at a time, with fencing tokens.
+"""Cluster-wide locks with fencing tokens.
 
     async with cache.lock("invoices", ttl=10) as lock:
         ledger.append(invoice, token=lock.token)
 
-A lock is a lease (`lease`): the client renews it until the block ends, and it expires if the
-client ends. So a lock never outlives its holder for long, but it does not prove exclusive access,
-either: a process that was paused for longer than the time to live still believes that it holds the
-lock, until it looks at a clock.
+A lock is a lease (`lease`): the client renews it until the block ends, and it expires if the client
+dies. A lock therefore never outlives its holder for long, but it does not prove exclusive access: a
+process that was paused for longer than the TTL still believes that it holds the lock until it
+checks the clock.
 
-The protected resource has to help. Each holder gets a higher token than all holders before it, so
-the resource remembers the highest token that it has seen and refuses lower ones (Kleppmann, "How to
-do distributed locking", 2016). The reports of Jepsen on etcd 3.4.3 and Hazelcast 3.8.3 show what
+The protected resource has to cooperate. Each holder gets a higher token than all earlier holders,
+so the resource can remember the highest token that it has seen and reject lower ones (Kleppmann,
+"How to do distributed locking", 2016). Jepsen's reports on etcd 3.4.3 and Hazelcast 3.8.3 show what
 happens without such tokens.
 
-Callers that find the lock taken get it in turn (`lock_line`).
+Callers that find the lock taken wait in a queue (`lock_line`).
 """
 
 from collections.abc import AsyncIterator, Callable
@@ -64,7 +64,7 @@ class LockBlock(AbstractAsyncContextManager[Lock], AsyncContextDecorator):
     """The `async with` block of a lock, which can be entered once.
 
     Args:
-        hold: makes the block itself, see `hold`.
+        hold: creates the underlying context manager; see `hold`.
     """
 
     def __init__(self, hold: Callable[[], AbstractAsyncContextManager[Lock]]) -> None:
@@ -73,7 +73,7 @@ class LockBlock(AbstractAsyncContextManager[Lock], AsyncContextDecorator):
         self._is_entered = False
 
     def begin(self) -> AbstractAsyncContextManager[Lock]:
-        """Return the block itself, to enter it.
+        """Mark the block as entered, and return the underlying context manager.
 
         Raises:
             WrongContext: it was entered before, perhaps by another thread that still holds it.
@@ -133,7 +133,7 @@ async def hold(
 
 
 async def _take(lease: Lease, line: LockLine, waiting: Waiting) -> None:
-    """Try to take a lock until it is held; `waiting` raises the last obstacle once time is up."""
+    """Keep trying to take a lock. At the timeout, `waiting` raises the last error."""
     while True:
         try:
             if await line.try_take(lease, waiting):

@@ -1,24 +1,25 @@
-"""The line of callers that wait for a lock: the one that has waited longest is next.
+"""The queue (*line*) of callers waiting for a lock, in which the longest waiter goes next.
 
-Nodes know nothing of it, and a lock without waiters costs nothing more. Exclusion and tokens rest
-on the lease alone, so a failure here can only change the order.
+The nodes know nothing about it, and it costs nothing for a lock without waiters. Mutual exclusion
+and tokens depend only on the lease, so a failure here can only change the order.
 
-1. A waiter draws a number from the time at which it first found the lock taken.
-2. A second key holds the number of the *first* waiter, for `PLACE_S` unless it is renewed. Each
-   attempt of a waiter asks for that place, and the lowest number gets it. Only the first waiter
-   goes on to the lock.
-3. The first waiter marks the holder's lease: it writes it again, with the same value and expiry.
-4. The holder notices the new stamp. It does not delete its lease then, but replaces it by a
+1. A waiter derives a number from the time at which it first found the lock taken.
+2. A second key, the *first place*, holds the first waiter's number for `PLACE_S` unless renewed.
+   Waiters compete for that key in each attempt, and the lowest number wins. Only the first waiter
+   tries to take the lock.
+3. The first waiter *marks* the holder's lease by rewriting it with the same value and expiry.
+4. The holder notices the new stamp. Instead of deleting its lease, it replaces it with a
    reservation, which only the first waiter takes over (see `lease`).
 
-The lock is unused from its release until the first waiter's next attempt, and a line ends only if
-that gap is short beside the blocks. So the first waiter's pauses are a part of the time since it
-has marked the holder: the gap grows with the block, and the number of attempts with its logarithm.
+The lock is idle from its release until the first waiter's next attempt, and the queue drains only
+if that gap is short compared with the hold time. The first waiter therefore pauses for a fraction
+of the time since its mark: the gap is proportional to the hold time, and the number of attempts
+grows only logarithmically.
 
-After wall clocks were set back, the nodes' hybrid clock stands still. A waiter that sees this marks
-the lease even if it is not the first. The lease's new stamp gives later waiters higher numbers.
-The first place does not expire then, so waiters also time it with their own clocks. Nor does a
-reservation, so a caller then takes a reserved lock rather than give up.
+After wall clocks are set back, the nodes' hybrid clock stalls. A waiter that sees this marks the
+lease even if it is not first, so that the new stamp gives later waiters higher numbers. The first
+place does not expire then, so waiters also time it with their own clocks. Nor does a reservation,
+so a caller takes a reserved lock rather than give up.
 
 Clients up to release 0.3.0 ignore both the place and the mark, and wait for a reservation to end.
 """
@@ -43,61 +44,63 @@ if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver
 
 PLACE_SUFFIX: Final = b":next:lock"
-"""Added to a lock's key to make that of its first place. Exports leave it out like a lock."""
+"""Appended to a lock's key to form the key of its first place. Exports skip it, as they do
+locks.
+"""
 
 PATIENCE_S: Final = 0.1
 """Seconds that a caller waits before it joins the line. Most waits are over by then."""
 
 STANDS_STILL_MS: Final = 50
-"""The nodes' clock stands still if it has advanced by less than this during `PATIENCE_S`."""
+"""The nodes' clock counts as stalled if it advances by less than this during `PATIENCE_S`."""
 
 PLACE_S: Final = 2.0
-"""Time to live of the first place: so long a waiter that has crashed can hold up the others."""
+"""The TTL of the first place, which limits how long a crashed waiter can block the others."""
 
 PAUSE_MIN_S: Final = 0.001
 PAUSE_SHARE_ALONE: Final = 1 / 2
 PAUSE_SHARE_IN_LINE: Final = 1 / 8
-"""The first waiter pauses for such a part of the time since its mark: the smaller one if it has met
-other waiters. The lock is then unused for about a sixteenth of each block."""
+"""The first waiter's pause as a fraction of the time since its mark. If it has met other waiters,
+it uses the smaller one, and the lock is idle for about a sixteenth of each hold time.
+"""
 
 ANSWER_S: Final = 1.0
-"""Time limit of an operation on the line; with a later answer, the place could be over."""
+"""The timeout of an operation on the line. With a slower answer, the place might have expired."""
 
 VACATE_S: Final = 0.25
 """Seconds for which a caller that gives up tries to free its place."""
 
 _DROPPED_BITS: Final = 6
 _TIE_BITS: Final = 12
-"""A number is a reading of the nodes' hybrid clock without its lowest bits, followed by random
-ones."""
+"""A waiter's number is a hybrid clock reading without its lowest bits, followed by random bits."""
 
 ReadValue: TypeAlias = Callable[[bytes, float], Awaitable[bytes | None]]
 
 
 class _Place(enum.Enum):
-    """Where a waiter stands."""
+    """A waiter's position in the line."""
 
     UNKNOWN = enum.auto()
-    """It has not joined the line, or the line does not work. It takes the lock if that is free."""
+    """It has not joined the line, or the line is unavailable. It takes the lock if that is free."""
     BEHIND = enum.auto()
     FIRST = enum.auto()
 
 
 def place_key(lock_key: bytes, bytes_max: int) -> bytes:
-    """Return the key of a lock's first place; a digest replaces the end of one that is too long."""
+    """Return the key of a lock's first place. A long key is shortened with a digest."""
     room = bytes_max - len(PLACE_SUFFIX)
     if len(lock_key) <= room:
         return lock_key + PLACE_SUFFIX
     digest = xxhash.xxh3_64_hexdigest(lock_key).encode()
-    text = lock_key[: room - len(digest)].decode(errors="ignore")  # no half of a character
+    text = lock_key[: room - len(digest)].decode(errors="ignore")  # avoid splitting a character
     return text.encode() + digest + PLACE_SUFFIX
 
 
 def waiter_number(clock: int, held: bytes, tie: int) -> bytes:
-    """Return the number of a waiter that has found the lease `held` at this reading of the clock.
+    """Return the number of a waiter that found the lease `held` at the given hybrid clock.
 
-    The hybrid clock may stand still after wall clocks were set back, and the stamp of a lease does
-    between its writes. Their mean rises whenever one of them does.
+    The hybrid clock may stall after wall clocks are set back, and the lease's stamp is constant
+    between writes. Their mean rises whenever either of them does.
     """
     reading = (clock + hlc_of(held)) // 2
     since = reading >> _DROPPED_BITS
@@ -105,13 +108,13 @@ def waiter_number(clock: int, held: bytes, tie: int) -> bytes:
 
 
 class LockLine:
-    """One caller's part in the line of a lock.
+    """One caller's state in a lock's line.
 
     Args:
         decide: runs an atomic operation, as `Calls` does.
-        read: returns the record of a key within some seconds; None if it has no value.
-        driver: provides the clock and the randomness.
-        key: of the first place.
+        read: takes a key and a timeout, and returns the record, or None if it has no value.
+        driver: provides the clock and randomness.
+        key: the key of the first place.
     """
 
     def __init__(self, decide: Decide, read: ReadValue, driver: "Driver", key: bytes) -> None:
@@ -120,7 +123,7 @@ class LockLine:
         self._driver = driver
         self._key = key
         self._number = b""
-        """The value of this waiter's place; empty until it has found the lock taken."""
+        """This waiter's number, or empty until it has found the lock taken."""
         self._drawn_at_clock = 0
         """The reading of the nodes' clock from which the number was drawn."""
         self._place = _Place.UNKNOWN
@@ -129,7 +132,7 @@ class LockLine:
         self._seen_place_at = inf
         """The record of another waiter's first place, and when this waiter first saw it."""
         self.has_met_others = False
-        """Whether this waiter has stood behind another one. More are then likely to follow it."""
+        """Whether this waiter has queued behind another. If so, more are likely to follow."""
         self._may_be_first = False
         """Whether the first place may hold this waiter's number."""
         self._marked = b""
@@ -137,20 +140,20 @@ class LockLine:
         self._marked_at = -inf
 
     async def has_waiter(self, limit_s: float) -> bool:
-        """Whether a waiter is likely to follow this caller, or has the first place.
+        """Return whether a waiter holds the first place, or is likely to follow this caller.
 
         Raises:
-            ClusterError: no answer came within the time limit.
+            ClusterError: no answer arrived within the timeout.
         """
         return self.has_met_others or await self._read(self._key, limit_s) is not None
 
     async def try_take(self, lease: Lease, waiting: Waiting) -> bool:
-        """Take the lock if it is this caller's turn; returns whether it has the lock now.
+        """Take the lock if it is this caller's turn, and return whether it is now held.
 
         Raises:
-            ClusterError: as `Lease.try_take`.
+            ClusterError: see `Lease.try_take`.
         """
-        # A waiter, too, looks at the lock if it may have it already, and before it gives up.
+        # A queued waiter also tries the lock if it may already hold it, and before giving up.
         if self._place is _Place.UNKNOWN or lease.is_in_doubt or not waiting.left_s:
             if await lease.try_take():
                 return True
@@ -169,7 +172,7 @@ class LockLine:
         return False
 
     def next_pause_s(self) -> float | None:
-        """Return the seconds until the first waiter's next attempt; None for other callers."""
+        """Return the seconds until the first waiter's next attempt, or None for other callers."""
         if self._place is not _Place.FIRST:
             return None
         share = PAUSE_SHARE_IN_LINE if self.has_met_others else PAUSE_SHARE_ALONE
@@ -177,7 +180,7 @@ class LockLine:
         return min(PAUSE_MIN_S + share * since_mark_s, PAUSE_MAX_S)
 
     def leave_soon(self) -> None:
-        """Free the first place in a task of the client, so that the block need not wait."""
+        """Free the first place in the background, so that the block need not wait."""
         if self._may_be_first:
             self._may_be_first = False
             with suppress(RuntimeError):  # no thread can be started: the place expires
@@ -207,10 +210,10 @@ class LockLine:
         self._joins_at = self._driver.now() + PATIENCE_S
 
     async def _advance(self) -> None:
-        """Take or renew the first place, unless an earlier waiter has it.
+        """Take or renew the first place, unless an earlier waiter holds it.
 
         Raises:
-            Overloaded: this is no time for further requests.
+            Overloaded: the nodes are overloaded, so the caller must back off.
         """
         expected = self._number if self._place is _Place.FIRST else b""
         self._place = _Place.UNKNOWN
@@ -220,7 +223,7 @@ class LockLine:
                 is_written, other = await self._write_place(body_of(other))
         except Overloaded:
             raise
-        except ClusterError:  # the lock has other owners, and its own attempt shows its errors
+        except ClusterError:  # the lock's key has other owners, so it may still be available
             return
         if is_written:
             self._place = _Place.FIRST
@@ -229,17 +232,17 @@ class LockLine:
             self.has_met_others = True
 
     def _may_take_over(self, place: bytes) -> bool:
-        """Whether a later waiter has this place, or it has not been renewed for `PLACE_S`."""
+        """Return whether the place is held by a later waiter, or was not renewed for `PLACE_S`."""
         now = self._driver.now()
         if place != self._seen_place:
             self._seen_place, self._seen_place_at = place, now
         return body_of(place) >= self._number or now >= self._seen_place_at + PLACE_S
 
     async def _write_place(self, expected: bytes) -> tuple[bool, bytes | None]:
-        """Write this waiter's number if the place holds `expected`; empty: if it is free.
+        """Write this waiter's number if the place holds `expected`, or is free if that is empty.
 
         Returns:
-            Whether it was written, and otherwise the record that the place has.
+            Whether it was written and, if not, the place's current record.
         """
         self._may_be_first = True
         stamp, other = await self._decide(
@@ -254,7 +257,7 @@ class LockLine:
         return bool(stamp), None if stamp else other
 
     async def _take_turn(self, lease: Lease) -> bool:
-        """Take the lock if it is reserved or free; returns as `try_take`."""
+        """Take the lock if it is reserved or free, and return whether it is now held."""
         if await lease.try_take(is_reserved=True):
             return True
         return lease.other is None and await lease.try_take()
@@ -263,10 +266,10 @@ class LockLine:
         return held is not None and is_lease(held) and body_of(held) != self._marked
 
     async def _mark(self, lease: Lease) -> None:
-        """Let the holder know that the lock is wanted.
+        """Mark the lease, so that its holder knows that someone is waiting.
 
         Raises:
-            Overloaded: this is no time for further requests.
+            Overloaded: the nodes are overloaded, so the caller must back off.
         """
         assert lease.other is not None, "another client has the lock"
         body = body_of(lease.other)

@@ -1,4 +1,4 @@
-"""Pauses between attempts that other clients or failures can spoil, until a time limit."""
+"""Backoff between attempts that fail because of contention or temporary errors."""
 
 import random
 from typing import TYPE_CHECKING, Final
@@ -26,8 +26,9 @@ PAUSE_MAX_S: Final = 0.5
 
 OVERLOADED_FIRST_S: Final = 0.25
 OVERLOADED_MAX_S: Final = 4.0
-"""Limits of the pauses after `Overloaded`. The client has tried other nodes by then, as far as its
-retry budget allows; quick further attempts would get around that budget."""
+"""Backoff limits after `Overloaded`. The client has already tried other nodes as far as its retry
+budget allows, and quick retries here would bypass that budget.
+"""
 
 PASSING: Final = (
     ClockSkew,
@@ -38,11 +39,11 @@ PASSING: Final = (
     Timeout,
     Unavailable,
 )
-"""Temporary errors: an operation that may safely run twice can be tried again."""
+"""Temporary errors, after which an idempotent operation can be retried."""
 
 
 class AttemptDelays:
-    """The delays after failed attempts, which grow and are jittered."""
+    """Growing, jittered delays after failed attempts."""
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
@@ -59,14 +60,15 @@ class AttemptDelays:
 
 
 class Waiting:
-    """The pauses of one caller between its attempts, until a time limit.
+    """One caller's backoff between attempts, up to a deadline.
 
     Args:
-        driver: provides the clock and the randomness.
+        driver: provides the clock and randomness.
         timeout_s: seconds during which further attempts may be made.
 
     Raises:
-        InvalidValue: the timeout is not allowed. WrongContext: trio does not run here.
+        InvalidValue: the timeout is invalid.
+        WrongContext: the client is used outside its event loop.
     """
 
     def __init__(self, driver: "Driver", timeout_s: Duration) -> None:
@@ -77,18 +79,18 @@ class Waiting:
 
     @property
     def left_s(self) -> float:
-        """Seconds until the time limit; never negative."""
+        """Seconds until the deadline, or 0 if it has passed."""
         return max(0.0, self._deadline - self._now())
 
     async def pause(self, why: ClusterError, delay_s: float | None = None) -> None:
-        """Wait before the next attempt; once the time limit has passed, raise the last error.
+        """Wait before the next attempt, or raise the last error if the deadline has passed.
 
-        The last pause ends at the time limit, so that one more attempt follows. `Unavailable` is
-        raised at once while no node can be reached, and once the client is closed.
+        The last pause ends at the deadline, so that one more attempt follows. `Unavailable` is
+        raised immediately if no node is reachable or the client is closed.
 
         Args:
             why: the error of the last attempt.
-            delay_s: seconds to wait; None: longer after each attempt, see `AttemptDelays`.
+            delay_s: seconds to wait. By default, `AttemptDelays` decides.
         """
         left_s = self.left_s
         is_cut_off = self._driver.is_closed or self._core.all_away

@@ -1,7 +1,7 @@
 """Follows the state of one key, for `Cache.watch`.
 
-Each state comes from a read at QUORUM that began after the one before had ended, so none is older
-than an earlier one. Invalidations (`machine.near_feed`) only bring the next read forward.
+Each state comes from a QUORUM read that began after the previous read ended, so states never go
+backwards. Invalidations (`machine.near_feed`) only make the next read happen sooner.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -24,27 +24,27 @@ from cluster.core.storage.record import has_value
 from cluster.errors import ClusterError, Timeout
 
 PAUSE_S: Final = 0.025
-"""Least seconds between two reads, and how often a thread looks for invalidations."""
+"""The minimum interval between reads, and the interval at which threads poll for invalidations."""
 
 
 @attrs.define(eq=False, repr=False)
 class KeyWatch(AsyncIterator[Entry | None]):
-    """The states of a key. It has no task, and a step that fails or is cancelled loses nothing."""
+    """Iterates over a key's states without a task. A failed or cancelled step loses nothing."""
 
     _driver: Driver
     _near: AnyNearCache | None
     _key: bytes
     _read: Callable[[float, bytes], Awaitable[ReadOperation]]
-    """Reads the key, until a deadline at the latest; also takes `ReadOperation.known`."""
+    """Reads the key. The arguments are a deadline and `ReadOperation.known`."""
     _entry_of: Callable[[ReadOperation], Entry | None]
     _on_failure: Callable[[ClusterError], None]
     _every_s: float
     _timeout_s: float
     _watched: WatchedKey | None = None
     _shown: bytes | None = None
-    """The version of the last state; empty: the key was absent; None: there was no state yet."""
+    """The version last yielded: empty if the key was absent, and None before the first."""
     _known: bytes = b""
-    """The record of the last read if it had a value, which nodes then do not send again."""
+    """The last record read, if it had a value. Nodes do not resend it while it is unchanged."""
     _marker: bytes = b""
     """The last record without a value."""
     _read_began_at: float = -inf
@@ -52,7 +52,7 @@ class KeyWatch(AsyncIterator[Entry | None]):
     _retry_s: float = PAUSE_S
 
     async def __anext__(self) -> Entry | None:
-        """Read the key whenever that is due, until its state differs from the last one shown."""
+        """Keep reading the key until its state differs from the last one yielded."""
         driver = self._driver
         deadline = driver.deadline(self._timeout_s)
         while True:
@@ -73,14 +73,14 @@ class KeyWatch(AsyncIterator[Entry | None]):
                 continue
             await check_time(driver, deadline)
             self._known = record if has_value(record) else b""
-            # An owner may tell of a write before a majority has it.
+            # An owner may report a write before a majority has it.
             self._plan(is_behind=watched.stamp > (record or b""))
             if (version := self._version_of(record)) != self._shown:
                 self._shown = version
                 return self._entry_of(reading) if version else None
 
     def _follow(self) -> WatchedKey:
-        """Have the feed of the present session tell of changes from now on."""
+        """Subscribe to the key's changes in the current session's feed."""
         core = self._driver.core
         feed = Feed()
         if self._near is not None:
@@ -94,12 +94,12 @@ class KeyWatch(AsyncIterator[Entry | None]):
         return watched
 
     def _plan(self, *, is_behind: bool) -> None:
-        """Set the time of the next read, with growing pauses while reads are in vain."""
+        """Schedule the next read, with backoff while reads fail or lag behind an invalidation."""
         self._retry_s = min(2 * self._retry_s, self._every_s) if is_behind else PAUSE_S
         self._due_at = self._read_began_at + (self._retry_s if is_behind else self._every_s)
 
     def _version_of(self, record: bytes | None) -> bytes:
-        """Return the version to show, empty if the key is absent; and plan a read at its expiry."""
+        """Return the version to yield, or b"" if absent. Also schedule a read at its expiry."""
         if not has_value(record):
             self._marker = record or self._marker
             return b""
@@ -117,7 +117,7 @@ class KeyWatch(AsyncIterator[Entry | None]):
         driver = self._driver
         event = self._watched.event
         until = min(self._due_at, deadline)
-        catch_up = getattr(driver, "catch_up", None)  # without calls, no thread reads the sockets
+        catch_up = getattr(driver, "catch_up", None)  # between calls, no thread polls the sockets
         await driver.sleep(max(0.0, min(self._read_began_at + PAUSE_S, deadline) - driver.now()))
         while not (event.is_set() or driver.is_closed) and (left_s := until - driver.now()) > 0:
             if catch_up is None:

@@ -1,7 +1,6 @@
-"""The context of a caller, for its loader in the background.
+"""Captures a caller's context, so that its loader can run in the background.
 
-Programs keep the tenant, the user or the language of a request in context variables, and their
-loaders read them.
+Loaders often read a request's tenant, user or language from context variables.
 """
 
 import sys
@@ -30,7 +29,7 @@ class CallerContext:
 
 
 def _django_setters() -> list[Callable[[], None]]:
-    """Return functions that activate Django's present language, time zone and URL settings.
+    """Return functions that activate Django's current language, time zone and URL settings.
 
     Django keeps these in context variables, but hides them from other threads.
     """
@@ -46,6 +45,6 @@ def _django_setters() -> list[Callable[[], None]]:
         partial(urls.set_urlconf, urls.get_urlconf()),
         partial(urls.set_script_prefix, urls.get_script_prefix()),
     ]
-    with suppress(TypeError, LookupError):  # no zone is active, and TIME_ZONE names none
+    with suppress(TypeError, LookupError):  # no zone is active and TIME_ZONE is unusable
         setters.append(partial(timezone.activate, timezone.get_current_timezone()))
     return setters

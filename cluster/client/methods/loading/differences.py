@@ -1,7 +1,7 @@
-"""Compares the result of a loader with the copy that a later caller would read.
+"""Compares a loader's result with the copy that a later caller would read.
 
-Equality is not enough: a member of a `(str, Enum)` equals its text, and 1.0 equals 1. Nor is it
-necessary: NaN, and most objects that pickle can store, do not equal their copies.
+Equality is not sufficient: a member of a `(str, Enum)` equals its string, and 1.0 equals 1. Nor is
+it necessary: NaN and most picklable objects do not equal their copies.
 """
 
 import dataclasses
@@ -18,25 +18,25 @@ from cluster.client.typed_values import name_of_type
 _Pairs: TypeAlias = Iterable[tuple[Any, Any]]
 
 _PICKLE_PROTOCOL: Final = 4
-"""Later protocols wrap buffers in objects without a state."""
+"""Later protocols wrap buffers in objects whose state cannot be inspected."""
 
 _SCALARS: Final = frozenset((str, bytes, int, float, bool))
 
 
 def difference(value: Any, copy: Any) -> str:
-    """Say how a copy differs from a value, without showing either; empty if it does not."""
+    """Describe how a copy differs from a value, revealing neither. Return "" if it does not."""
     try:
         return _first_difference(value, copy)
-    except Exception as error:  # from the program's own classes
+    except Exception as error:  # raised by the program's own classes
         if is_of_signal_handler(error):
             raise
         return f"it cannot be compared with its copy ({type(error).__name__})"
 
 
 def _first_difference(value: Any, copy: Any) -> str:
-    """Say where a copy differs from its value; empty: nowhere. The search is depth first."""
+    """Search depth first for a difference and describe it, or return "" if there is none."""
     pending = [iter([(value, copy)])]
-    compared: dict[tuple[int, int], object] = {}  # holds the objects, so that their ids stay theirs
+    compared: dict[tuple[int, int], object] = {}  # keeps objects alive, so ids are not reused
     while pending:
         for one, other in pending[-1]:
             if one is other:
@@ -60,7 +60,7 @@ def _first_difference(value: Any, copy: Any) -> str:
 
 
 def _parts(one: Any, other: Any) -> _Pairs | None:
-    """Pair the parts of two objects of one type; None if the objects differ in any case."""
+    """Pair up the parts of two objects of one type, or return None if they clearly differ."""
     if type(one) in _SCALARS:
         return () if repr(one) == repr(other) else None
     if isinstance(one, list | tuple | dict | set | frozenset):
@@ -73,7 +73,7 @@ def _parts(one: Any, other: Any) -> _Pairs | None:
 
 
 def _is_stand_in(one: Any, other: Any) -> bool:
-    """Whether two classes count as one type of value, as the UUIDs of asyncpg and Python do."""
+    """Return whether two classes count as the same type, like asyncpg's and Python's UUID."""
     name = name_of_type(one)
     return name is not None and name == name_of_type(other)
 
@@ -93,7 +93,7 @@ def _items(one: Any, other: Any) -> _Pairs:
         return zip(one, other, strict=True)
     copied_keys = {key: key for key in other}
     has_equal_keys = all(key in copied_keys for key in one)
-    if not has_equal_keys and not isinstance(one, dict):  # nothing tells which copy is whose
+    if not has_equal_keys and not isinstance(one, dict):  # the items cannot be paired up
         return [(Counter(map(type, one)), Counter(map(type, other)))]
     keys = [copied_keys[key] for key in one] if has_equal_keys else list(other)
     pairs = list(zip(one, keys, strict=True))
@@ -108,8 +108,8 @@ def _zone_of(time: dt.datetime | dt.time) -> object:
 
 
 def zone_name_of(time: dt.datetime | dt.time) -> str:
-    """Return a zone name such as CEST; empty if there is none, or it only spells the offset."""
-    if time.tzinfo is None or type(time.tzinfo).tzname is dt.tzinfo.tzname:  # that one raises
+    """Return a zone name such as CEST, or "" if there is none or it is merely the offset."""
+    if time.tzinfo is None or type(time.tzinfo).tzname is dt.tzinfo.tzname:  # would raise
         return ""
     name = time.tzname() or ""
     return name if name.removeprefix("UTC").strip("+-:.0123456789") else ""
@@ -119,10 +119,10 @@ def _are_equal(one: Any, other: Any) -> bool:
     try:
         return bool(one == other)
     except (TypeError, ValueError, ArithmeticError, AttributeError, RuntimeError):
-        return False  # as with arrays; their state decides
+        return False  # for example arrays, which are then compared by state
 
 
 def _state_of(value: Any) -> list[Any]:
-    """Return the parts from which pickle and `copy` would make an object again."""
+    """Return the parts from which pickle and `copy` would rebuild an object."""
     parts = value.__reduce_ex__(_PICKLE_PROTOCOL)
     return [list(part) if isinstance(part, Iterator) else part for part in parts]

@@ -1,18 +1,19 @@
 """Invalidation groups: deleting one key invalidates values whose keys the deleter cannot know.
 
 A group key holds a random token. **A member's value is used only if the member's key was deleted
-after the current token was drawn.** That delete also stops earlier loaders from storing (`misses`).
-So once the group key is deleted, evicted or expired, no older value of a member is used again.
-A new claim counts as a delete, since it proves that the key had neither a value nor a loader.
+after the current token was created.** That delete also stops earlier loaders from storing
+(`misses`). So once the group key is deleted, evicted or expired, no older member value is used
+again. A new claim counts as a delete, since it proves that the key had neither a value nor a
+loader.
 
 For example, a caller of `price(7.0)` finds no group key. It claims that key, deletes `price(7.0)`,
 and stores a token that names this first member. A caller of `price(Decimal(7))` finds that token.
 It deletes its own key, and records that under a membership key derived from the token. Then
 `price.invalidate(7)` deletes the group key, and the next callers start over with a new token.
 
-Tokens and memberships are loaded like any other value. So concurrent callers delete a key only
-once, and both are refreshed in the background while they are in use. Both also hold the stamp of
-the delete, since a power cut may lose the delete but keep them. An older value resets the group.
+Tokens and memberships are loaded like any other value, so concurrent callers delete a key only
+once, and both are refreshed in the background while in use. Both also hold the stamp of the delete,
+since a power cut may lose the delete but keep them. An older value resets the group.
 """
 
 from collections.abc import Awaitable, Callable
@@ -35,15 +36,15 @@ if TYPE_CHECKING:
     from cluster.client.methods.data import DataCache
 
 MEMBERS_REMEMBERED: Final = 10_000
-"""Keys whose membership a client remembers. It reads each of them in one round trip."""
+"""The number of memberships that a client remembers. Reading those keys takes one round trip."""
 LOAD_MARGIN_S: Final = 300.0
-"""Minimum seconds by which a token outlives the `ttl` of a member, whose loader starts later."""
+"""A token outlives a member's `ttl` by at least this much, since the member is stored later."""
 
 _TOKEN_BYTES: Final = 12
 
 
 class _RawCodec(LoadCodec):
-    """Saves decoding a value that will not be used."""
+    """Skips decoding for a value that will not be used."""
 
     def decode(self, _values: ValueCodec, record: bytes) -> bytes:
         return record
@@ -68,15 +69,15 @@ class Groups:
         self._stored: Final = stored
         self._load: Final = load
         self._joined: Final = dict[bytes, tuple[bytes, bytes]]()
-        """For each member: the token under which it has joined, and the stamp of that delete."""
+        """Maps each member to the token under which it joined and the stamp of its delete."""
         self.claims: Final = dict[bytes, Miss]()
-        """The claims of members that have just joined, until their loads take them."""
+        """Claims made while joining, kept until the members' loads use them."""
 
     async def read_nearby(self, member: Loading) -> Any:
-        """Return a member's fresh value from the near cache, else `MISSED`.
+        """Return a member's fresh value from the near cache, or `MISSED`.
 
-        A shared cache also has the memberships of other clients. Its entries differ in age, so the
-        value may still be the one that was deleted when the member joined. Its stamp shows that.
+        A shared cache also holds other clients' memberships. Its entries differ in age, so the
+        value may be the one that was deleted when the member joined. The stamp check detects that.
         """
         near = self._calls._near
         known, joined_at = self._joined.get(member.encoded, (None, b""))
@@ -95,12 +96,12 @@ class Groups:
         return await self._stored.read_nearby(member, joined_at)
 
     async def read(self, member: Loading) -> tuple[Loading, StoredValue | None]:
-        """Join the group if necessary, and read a member's value; raises `ClusterError`.
+        """Join the group if necessary, and read the member's value. May raise `ClusterError`.
 
-        Also returns the request for further reads.
+        The result also includes the request to use for further reads.
         """
-        # The two reads may happen in any order, so the member must have joined before they start.
-        # Otherwise, its read only predicts a miss.
+        # The two reads may run in any order, so the value is usable only if the member joined
+        # before they started. Otherwise the read merely predicts whether there will be a miss.
         known, joined_at = self._joined.get(member.encoded, (None, b""))
         first = attrs.evolve(member, joined_at=joined_at, codec=member.codec if known else _RAW)
         current, found = await self._stored.read_together(self._request(member), first)
@@ -121,7 +122,7 @@ class Groups:
         return member, found
 
     def _remember(self, member: Loading, token: bytes, membership: bytes) -> bytes:
-        """Note that a member has joined under a token, and return the stamp at which it did."""
+        """Record that a member has joined under a token, and return its join stamp."""
         if len(self._joined) >= MEMBERS_REMEMBERED:
             self._joined.clear()
         joined_at = membership[:STAMP_BYTES]
@@ -129,7 +130,7 @@ class Groups:
         return joined_at
 
     async def _claim(self, key: bytes) -> bytes | None:
-        """Return the stamp of a new claim; None if the key has a value or another claim."""
+        """Claim the key and return the stamp, or None if it has a value or another claim."""
         miss = await begin_miss(self._calls, key)
         if not miss.has_claimed or miss.record is None:
             return None
@@ -139,7 +140,7 @@ class Groups:
         return stamp_of(miss.record)
 
     async def _delete(self, key: bytes) -> bytes:
-        """Delete a member. At QUORUM, it would take a round trip to learn that it is a register."""
+        """Delete a member at LINEARIZABLE. It is a register, so QUORUM would waste a round trip."""
         self.claims.pop(key, None)
         return bytes(await self._calls.delete(key, consistency=Consistency.LINEARIZABLE))
 
@@ -180,7 +181,7 @@ class Groups:
 
 
 def _membership_suffix(token: bytes, member: Loading) -> str:
-    """Return what a membership key adds to the group key; empty if the token names the member."""
+    """Return the suffix of the membership key, or "" if the token itself names the member."""
     is_first = token.endswith(_digest(member.encoded))
     return "" if is_first else ":" + _digest(token + member.encoded).hex()
 

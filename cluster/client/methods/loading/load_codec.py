@@ -1,4 +1,4 @@
-"""Encodes the values of loaders, but only those that later callers would read unchanged."""
+"""Encodes loader results, but only those that later callers would read back unchanged."""
 
 from typing import Any
 
@@ -8,7 +8,7 @@ from cluster.errors import InvalidValue
 
 
 class CopyDiffers(Exception):
-    """A value can be encoded, but would be read as another one. The message shows neither."""
+    """A value can be encoded, but would be read back differently. The message reveals no data."""
 
 
 class UnexpectedType(InvalidValue):
@@ -16,7 +16,7 @@ class UnexpectedType(InvalidValue):
 
 
 def check_copy(value: Any, copy: Any) -> None:
-    """Raise `CopyDiffers` unless a copy is the same as a value, also in type."""
+    """Raise `CopyDiffers` unless the copy has the same value and type as the original."""
     if why := difference(value, copy):
         raise CopyDiffers(why)
 
@@ -25,11 +25,11 @@ class LoadCodec:
     """Stores loaded values as `set` does. Cached functions have a subclass that stores more."""
 
     def encode(self, values: ValueCodec, value: Any, _bytes_max: float, /) -> bytes:
-        """Encode a value as a body. A subclass may give up at the nodes' limit for values.
+        """Encode a value as a body. A subclass may stop early at the nodes' size limit.
 
         Raises:
             InvalidValue: the value cannot be encoded.
-            CopyDiffers: it would come back changed.
+            CopyDiffers: it would be read back differently.
         """
         body = values.encode(value)
         check_copy(value, values.decode(record_of(body)))
@@ -40,13 +40,13 @@ class LoadCodec:
         return values.decode(record)
 
     def accepts(self, _value: Any, /) -> bool:
-        """Whether a plain value may stand for a result of the loader."""
+        """Return whether an already decoded plain value is acceptable as the loader's result."""
         return True
 
     def type_note(self, _body: bytes, /) -> bytes:
-        """Return the note that other processes need to use a body; empty if they need none."""
+        """Return the type note that other processes need to use a body, or b"" if none."""
         return b""
 
     def accepts_note(self, _note: bytes, _record: bytes, /) -> bool:
-        """Whether a note belongs to a record. If so, `decode` accepts that record from now on."""
+        """Return whether a note matches a record. If so, `decode` accepts it from now on."""
         return False

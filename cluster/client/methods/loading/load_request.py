@@ -1,7 +1,4 @@
-"""A request to `get_or_load`: a key, its loader, and how long a value may be used.
-
-`loads` carries it out.
-"""
+"""A `get_or_load` request: a key, its loader, and how long a value may be used."""
 
 import inspect
 from collections.abc import Awaitable, Callable
@@ -29,10 +26,10 @@ REFRESH_WAIT_S: Final = 1.0
 """Seconds that a caller waits for a new value before it gets the old one."""
 
 LEASE_TTL_S: Final = 5.0
-"""Seconds after which another caller may load a value if the first loader's process has ended."""
+"""Seconds after which another caller may load a value if the first loader's process has died."""
 
 RENEWED_S_MIN: Final = 20.0
-"""Seconds for which the lease of a loader is renewed, unless its caller would wait longer."""
+"""The minimum time for which a loader's lease is renewed. A long `timeout` extends it."""
 
 
 @attrs.frozen
@@ -40,25 +37,25 @@ class Loading:
     """One caller's request to load a value if it is missing or stale.
 
     Attributes:
-        key: under which the value is stored.
+        key: the key under which the value is stored.
         loader: an async function without arguments that returns the value.
-        ttl_s: seconds for which the value is fresh; None: it never expires.
+        ttl_s: seconds for which the value is fresh, or None for no expiry.
         stale_s: seconds after `ttl_s` in which the old value is served while a new one is loaded.
-        strict: whether errors of the cluster are raised to the caller.
-        timeout_s: seconds that the caller waits for the loaders of others; None: a day.
+        strict: whether cluster errors are raised to the caller.
+        timeout_s: seconds to wait for other callers' loaders. None means one day.
         refresh_wait_s: seconds that the caller waits for a new value before it gets the old one.
-        refresher: takes the place of `loader` in the background; None: the same.
-        codec: encodes and decodes the value; None: it is stored as `set` stores it.
-        store_if: says whether a loaded value is to be stored; None: all are.
-        group: the key of its invalidation group (`groups`); None: it has none.
-        joined_at: the stamp at which it has joined that group. Older values are not used.
-        group_fault: why the group could not be checked. No stored value may be used then.
-        needs_cluster: whether the loader uses the cluster, so that an outage is raised instead.
+        refresher: if given, replaces `loader` in background refreshes.
+        codec: encodes and decodes the value. By default it is stored as `set` stores it.
+        store_if: if given, decides whether to store a loaded value.
+        group: the key of the invalidation group, if any (see `groups`).
+        joined_at: the stamp at which the key joined that group. Older values are not used.
+        group_fault: why the group could not be checked. If set, no stored value may be used.
+        needs_cluster: whether the loader itself uses the cluster, so that an outage must raise.
         expects_miss: skips the first read. If there is a value after all, the claim finds it.
 
     Raises:
-        InvalidKey: the key is not valid.
-        InvalidValue: the loader, `ttl_s` or `stale_s` is not allowed, or `stale_s` is given without
+        InvalidKey: the key is invalid.
+        InvalidValue: the loader, `ttl_s` or `stale_s` is invalid, or `stale_s` is given without
             `ttl_s`.
     """
 
@@ -95,7 +92,7 @@ class Loading:
             raise InvalidValue(
                 "a value that never expires is never stale: pass a ttl, or omit stale"
             )
-        ttl_to_ms(self.ttl_s)  # these two calls only check the times
+        ttl_to_ms(self.ttl_s)  # these two calls only validate the durations
         ttl_to_ms(self.stored_s)
 
     @property
@@ -105,14 +102,14 @@ class Loading:
 
     @property
     def wait_s(self) -> float:
-        """Seconds that the caller waits for the loaders of others."""
+        """Seconds to wait for other callers' loaders."""
         return self.timeout_s or TIMEOUT_S_MAX
 
     @property
     def renewed_s(self) -> float:
-        """Seconds for which others wait for this loader.
+        """Seconds for which this loader's lease is renewed.
 
-        Its lease then expires early enough for callers with the same timeout to load the value.
+        The lease then expires early enough for callers with the same timeout to load the value.
         """
         return max(RENEWED_S_MIN, (self.timeout_s or 0.0) - 2 * LEASE_TTL_S)
 
@@ -130,7 +127,7 @@ class Loading:
         return attrs.evolve(self, loader=self.refresher or self.loader)
 
     def is_fresh(self, expires_at: float | None, cluster_s: float) -> bool:
-        """Whether a stored value needs no reload."""
+        """Return whether a value with this expiry is still fresh."""
         return expires_at is None or cluster_s < expires_at - self.stale_s
 
     async def load(self) -> Any:

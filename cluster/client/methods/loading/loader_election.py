@@ -1,16 +1,16 @@
 """Decides which process loads a missing value, while the others wait.
 
-A caller first claims the key, which it needs in any case to store the value (`misses`). A new claim
-makes other callers wait for `CLAIM_WAIT_S`. To keep them waiting for longer, the claimer holds a
-lease under a key next to the value.
+A caller first claims the key, which it must do anyway to store the value (`misses`). A new claim
+makes other callers wait for `CLAIM_WAIT_S`. To keep them waiting longer, the claimer holds a lease
+under a separate key.
 
-The lease doubles the cost of a miss. So if the loader's last run was quick, it is taken only once
-this run turns out to be slow. Any other loader starts with the lease: it may block the event loop,
-and clients of 0.7.0 and earlier wait only for leases.
+The lease doubles the cost of a miss, so if the loader's last run was quick, the lease is taken only
+once this run turns out to be slow. Other loaders take the lease first, because they may block the
+event loop, and because clients of 0.7.0 and earlier wait only for leases.
 
-Example: A claims `price:7`, and B finds that claim. B reads the key and the lease repeatedly. If A
-stores the value, B returns it. If A fails and ends its claim, B claims the key. If the lease
-appears, or A has crashed and the claim gets old, B loads as soon as it gets the lease.
+Example: A claims `price:7`, and B finds that claim. B polls the key and the lease. If A stores the
+value, B returns it. If A fails and deletes its claim, B claims the key. If the lease appears, or A
+has crashed and the claim times out, B loads as soon as it gets the lease.
 """
 
 from collections.abc import Awaitable, Callable
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 R = TypeVar("R")
 
 VAIN_LOADS_MAX: Final = 2
-"""How many loaders that store no value a caller waits for."""
+"""A caller stops waiting after this many loaders have finished without storing a value."""
 
 QUICK_LOAD_S: Final = 0.1
 """A loader is quick if it returns a value that can be stored within this time."""
@@ -47,7 +47,7 @@ CLAIM_WAIT_S: Final = 1.0 + CLOCKS_APART_S
 """Seconds, plus network time, that a claimer has to store its value or take the lease."""
 
 _STEPS_MAX: Final = 3
-"""Requests between a claim and its end: joining a group deletes, claims and stores."""
+"""The maximum number of requests under a claim: joining a group deletes, claims and stores."""
 
 
 class Turn:
@@ -55,7 +55,8 @@ class Turn:
 
     Attributes:
         lease: the value's lease, which this caller may or may not hold.
-        lease_delay_s: how long the load may run before the lease is taken; None: it is not taken.
+        lease_delay_s: how long the load may run before the lease is taken in the background, or
+            None if that is not needed.
     """
 
     def __init__(
@@ -72,7 +73,7 @@ class Turn:
         self.lease_delay_s: float | None = None
 
     async def wait(self, claim: Miss | None, *, is_quick: bool) -> Miss | StoredValue:
-        """Wait until this caller is to load, or return the value that another one has loaded.
+        """Wait for this caller's turn to load, or return the value that another caller loaded.
 
         Args:
             claim: a claim that this client has already made for the key, if any.
@@ -80,7 +81,7 @@ class Turn:
 
         Raises:
             ClusterError: the cluster does not answer.
-            Contended: other clients held the lease until the time limit.
+            Contended: other clients held the lease until the timeout.
         """
         self._own_claim = claim
         miss = claim if claim and self._is_new(claim) else await self._retry(self._claim)
@@ -105,7 +106,7 @@ class Turn:
                 return await self._claim()
 
     async def end(self) -> None:
-        """Release the lease, and a new claim for which no loader has finished."""
+        """Release the lease, and delete this caller's recent claim if it went unused."""
         claim = self._own_claim
         is_unused = self._flight.outcome is None and self.lease.other is None
         try:
@@ -129,7 +130,7 @@ class Turn:
         return miss
 
     async def _wait_for_claimer(self, miss: Miss) -> bool:
-        """Wait while another caller has a new claim but no lease; return whether that has ended."""
+        """Wait while another caller has a new claim but no lease. Return True if the claim ends."""
         claim = miss.record
         if miss.has_claimed or claim is None or has_value(claim) or self._has_waited_enough:
             return False
@@ -150,7 +151,7 @@ class Turn:
         return False
 
     async def _try_lease(self) -> bool:
-        """Try to take the lease; return whether this caller is to load now, with or without it."""
+        """Try to take the lease, and return whether to load now, with or without it."""
         awaited = self.lease.other
         is_taken = await self._retry(self.lease.try_take)
         if awaited is not None and await self._was_released(awaited, self.lease.other):
@@ -160,13 +161,13 @@ class Turn:
         return is_taken or self._has_waited_enough
 
     async def _is_waiting_useless(self, holder: bytes) -> bool:
-        """Whether the next loader would bring this caller no value, like the one that has ended."""
+        """Return whether the finished loader's outcome shows that further waiting is useless."""
         why = await read_note(self._calls, self._wanted, holder)
         self._flight.has_no_copy = why is Unkept.NO_COPY
         return why is not None or await self._stored.is_unreadable(self._wanted)
 
     async def _was_released(self, awaited: bytes, present: bytes | None) -> bool:
-        """Whether a lease has lost its holder before its expiry, given two records of it."""
+        """Return whether the `awaited` lease was released early, given the `present` record."""
         if present is not None and body_of(present) == body_of(awaited):
             return False
         await check_time(self._driver)
@@ -179,7 +180,7 @@ class Turn:
         return found
 
     async def _retry(self, step: Callable[[], Awaitable[R]]) -> R:
-        """Retry temporary errors for the client's timeout, or a `strict` caller's own."""
+        """Retry temporary errors until the client's timeout, or the caller's if it is `strict`."""
         until = self._driver.now() + self._calls._timeout_s
         while True:
             try:
@@ -192,14 +193,14 @@ class Turn:
 
 
 def lease_of(calls: "Calls", wanted: Loading) -> Lease:
-    """Make the lease of a value. Keys that are too long for the suffix may share one."""
+    """Create a value's lease. Long keys are truncated to fit the suffix, and may share a lease."""
     room = KEY_BYTES_MAX - len(calls._prefix) - len(LOADING_SUFFIX)
     key = wanted.encoded[:room] + LOADING_SUFFIX
     return Lease(calls._decide, calls._driver, key, LEASE_TTL_S, calls._timeout_s)
 
 
 def contended_error() -> Contended:
-    """Return the error for a caller whose time is up."""
+    """Return the error for a caller whose timeout has expired."""
     return Contended(
         "another caller was still loading the value when the timeout expired; wait longer "
         "(timeout) or try again"

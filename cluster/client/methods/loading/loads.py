@@ -1,26 +1,27 @@
-"""Loads missing and stale values, as a rule by one caller of the cluster at a time.
+"""Loads missing and stale values, normally with one caller in the cluster at a time.
 
 Three rules decide what a caller gets:
 
 1. A loaded value is stored only if its key was not written or deleted since the miss (`misses`).
-2. It is stored or shared only if its copy is the same, also in type (`load_codec`).
+2. It is stored or shared only if its copy has the same value and type (`load_codec`).
 3. A caller shares the outcome of another caller's loader only if that loader began after the call.
    An earlier one may have read data that was changed and invalidated since.
 
-All else only saves work, so that the callers of a popular value do not load it all at once (a
-"cache stampede"). One caller of each process makes the attempt, or *flight* (`single_flight`), and
-one of these loads the value (`turns`). The others wait:
+Everything else only saves work, by preventing all callers of a popular value from loading it at
+once (a cache stampede). One caller per process makes an attempt, called a *flight*
+(`single_flight`), and one of those callers runs its loader (`loader_election`). The others wait,
+within these limits:
 
-* Flight and lease end after `Loading.renewed_s`, even if the loader hangs. Then one more caller
-  loads, and the first loader that is done stores its value.
-* A caller that has waited for two loaders that stored no value loads without the lease. So callers
-  do not queue for a source that fails, or for a key that is invalidated all the time.
-* One loader is enough if its value cannot be kept (`unkept_notes`), or if the caller cannot read
-  the value that it has stored.
-* If the cluster does not answer, the loader is called without it.
+* The flight and the lease end after `Loading.renewed_s`, even if the loader hangs. One more caller
+  then loads, and the first loader to finish stores its value.
+* A caller that has waited for two loaders that stored nothing loads without the lease. This avoids
+  queueing for a failing source, or for a key that is constantly invalidated.
+* A caller waits for only one loader if the result is uncacheable (`uncacheable`), or if the caller
+  cannot decode the stored value.
+* If the cluster does not answer, the loader is called directly.
 
-A value that may be served stale is stored for longer than it is fresh, by the clock of the nodes.
-A task of the client reloads it (`refreshes`).
+A value that may be served stale is stored for longer than it is fresh, measured by the nodes'
+clock. A background task reloads it (`refreshes`).
 """
 
 from typing import TYPE_CHECKING, Any, Final
@@ -73,7 +74,7 @@ class Loads:
         self._flights: Final = SingleFlight(self._driver)
         self._refreshes: Final = Refreshes(self._driver.start_soon, self._driver.now, self._reload)
         self._quick: Final = set[str]()
-        """The names of the loaders whose last run was quick."""
+        """The names of loaders whose last run took at most `QUICK_LOAD_S`."""
 
     async def get(self, wanted: Loading) -> Any:
         """Return the value, loaded if necessary; see `Cache.get_or_load`."""
@@ -93,7 +94,7 @@ class Loads:
     async def _read_first(
         self, wanted: Loading
     ) -> tuple[Loading, StoredValue | ClusterError | None]:
-        """Check a value's group and read it. Also returns the request for all further steps."""
+        """Check the group and read the value. Also return the request to use from now on."""
         if wanted.group is None:
             return wanted, None if wanted.expects_miss else await self._stored.read(wanted)
         try:
@@ -101,14 +102,14 @@ class Loads:
         except _BEARABLE as error:
             return attrs.evolve(wanted, group_fault=error), error
 
-    # ---------------------------------------------------------------- there is no value
+    # ---------------------------------------------------------------- missing values
 
     async def _get_missing(
         self, wanted: Loading, ticket: int, fault: ClusterError | None, waiting: Waiting
     ) -> Any:
-        """Wait for another caller of this process that is getting the value, or get it."""
+        """Start a flight for a missing value, or wait for another caller's in this process."""
         mine = Flight(wanted, self._driver.new_event())
-        try:  # Ctrl-C in a thread may come as soon as the flight is ours
+        try:  # Ctrl-C may interrupt a thread as soon as the flight is registered
             while (flight := self._flights.take(mine)) is not mine:
                 if hit := await self._wait_for_flight(wanted, flight, waiting):
                     return hit.value
@@ -144,7 +145,7 @@ class Loads:
     async def _wait_for_flight(
         self, wanted: Loading, flight: Flight, waiting: Waiting
     ) -> StoredValue | None:
-        """Wait for another caller's flight; returns the value if a third stores it meanwhile."""
+        """Wait for another caller's flight. Return the value if someone stores it meanwhile."""
         while not await self._flights.wait_for(flight, waiting.left_s) and waiting.left_s:
             found = await self._stored.read(wanted)
             if isinstance(found, StoredValue):
@@ -152,10 +153,10 @@ class Loads:
         return None
 
     def _must_load_alone(self, mine: Flight, awaited: Flight, waiting: Waiting) -> bool:
-        """Whether a caller that has waited for a flight gains nothing by waiting for the next one.
+        """Return whether waiting for another flight is pointless after the `awaited` one.
 
         Raises:
-            Contended: the caller's time is up, and no loader has ended meanwhile.
+            Contended: the caller's timeout has expired, and no loader has finished meanwhile.
         """
         if waiting.left_s:
             return awaited.has_no_copy
@@ -175,17 +176,17 @@ class Loads:
             else:
                 if isinstance(found, StoredValue):
                     return found.value
-                if flight.has_no_copy:  # the callers that wait here have waited for one loader
+                if flight.has_no_copy:  # local waiters cannot share the result, so release them
                     self._flights.end(flight)
                 return await self._load(flight, turn.lease, found, turn.lease_delay_s)
         finally:
             await turn.end()
         return await self._load_without_cluster(flight, fault)
 
-    # ---------------------------------------------------------------- there is an old one
+    # ---------------------------------------------------------------- stale values
 
     async def _refresh(self, wanted: Loading, old: Any) -> Any:
-        """Reload a stale value unless that is under way; returns the old one if it takes long."""
+        """Request a reload, and return the old value unless a new one arrives quickly."""
         if wanted.encoded in self._flights:
             return old
         flight = Flight(wanted.in_background(), self._driver.new_event())
@@ -203,7 +204,7 @@ class Loads:
         return outcome.value if isinstance(outcome, Loaded) else old
 
     async def _reload(self, flight: Flight) -> None:
-        """Reload a value in a task of the client, unless another caller does."""
+        """Reload a value in the background, unless another caller is already loading it."""
         try:
             if self._flights.take(flight) is flight:
                 await self._reload_with_lease(flight)
@@ -248,7 +249,7 @@ class Loads:
             try:
                 loaded = await self._call(flight)
             except Exception as error:
-                has_successor = self._driver.now() >= flight.overdue_at  # which shares the claim
+                has_successor = self._driver.now() >= flight.overdue_at  # it would share the claim
                 if not has_successor and not is_of_signal_handler(error):
                     await miss.abandon()
                 raise
@@ -270,7 +271,7 @@ class Loads:
         return loaded.value
 
     async def _call(self, flight: Flight) -> Loaded:
-        """Call the loader, and leave its outcome in the flight."""
+        """Call the loader, and record its outcome in the flight."""
         wanted = flight.wanted
         self._flights.begin_loader(flight)
         began_at = self._driver.now()
@@ -286,7 +287,7 @@ class Loads:
         loaded = Loaded(value, self._stored.body_of(wanted, value, is_skipped), is_skipped)
         flight.outcome = loaded
         flight.has_no_copy = loaded.body is None
-        if not wanted.needs_cluster:  # joining a group counts as quick if the member's loader does
+        if not wanted.needs_cluster:  # a group join uses the name of the member's loader
             if loaded.body is None or self._driver.now() - began_at > QUICK_LOAD_S:
                 self._quick.discard(wanted.name)
             else:

@@ -1,6 +1,6 @@
 """Stores a loaded value only if its key was neither written nor deleted since the miss.
 
-A stale or unreadable value is replaced on the condition of its stamp. An absent key has no stamp,
+A stale or unreadable value is replaced only if its stamp is unchanged. An absent key has no stamp,
 so it is claimed first (`core.storage.claims`).
 """
 
@@ -22,13 +22,13 @@ if TYPE_CHECKING:
     from cluster.client.methods.calls import Calls
 
 _ENDED_CLAIM: Final = absent(bytes(STAMP_BYTES))
-"""Stands for the claim of a key that is written all the time. No value is stored with it."""
+"""A placeholder claim for a key that is written constantly. Storing under it always fails."""
 
 CLAIM_ATTEMPTS: Final = 5
-"""How often a client asks for the claim of a key that has only just been written."""
+"""The maximum number of attempts to claim a key that has only just been written."""
 
 ABANDON_WAIT_S: Final = 0.25
-"""Seconds that a caller without a value to store waits for the end of its claim."""
+"""Seconds that a caller with no value to store waits for its claim to be deleted."""
 
 
 @attrs.frozen
@@ -36,10 +36,10 @@ class Miss:
     """The state of a key just before its loader is called.
 
     Attributes:
-        record: the key's value or claim. None: the key is absent, and the nodes know no claims.
-        has_claimed: whether this caller has made the claim, which others may share.
+        record: the key's value or claim, or None if it is absent and the nodes lack claim support.
+        has_claimed: whether this caller created the claim, which others may share.
         seen_at: when the answer arrived, on the client's clock.
-        latency_s: how long it took. Taking a lease or storing the value takes no longer.
+        latency_s: the request's latency, which also estimates that of a lease or a store.
     """
 
     _calls: "Calls"
@@ -50,10 +50,11 @@ class Miss:
     latency_s: float = 0.0
 
     async def store(self, body: bytes, ttl_s: float | None, timeout_s: float | None = None) -> bool:
-        """Store a value if the key still has this state; returns whether it had.
+        """Store a value if the key is still in this state, and return whether it was stored.
 
-        After a timeout or a cancellation, a paused node may still store the value, and its TTL
-        would start only then. Ending the claim prevents that, even if another caller made it.
+        After a timeout or cancellation, a paused node may still store the value later, and its TTL
+        would start only then. To prevent that, the claim is deleted, even if another caller made
+        it.
         """
         kind = AtomicKind.ADD if self.record is None else AtomicKind.REPLACE
         try:
@@ -69,12 +70,12 @@ class Miss:
         return bool(stamp)
 
     async def abandon(self, *, deletes_old: bool = False) -> None:
-        """End this caller's claim, and optionally the old value: there is no value to store."""
+        """Delete this caller's claim, and optionally the old value, without storing a value."""
         if self.has_claimed or (deletes_old and has_value(self.record)):
             await self._delete()
 
     async def _delete(self) -> None:
-        with suppress(ClusterError):  # then the next caller uses the claim, or it expires
+        with suppress(ClusterError):  # the next caller reuses the claim, or it expires
             await self._calls._decide(
                 self._key, AtomicKind.DELETE, condition=self._condition, timeout=ABANDON_WAIT_S
             )

@@ -1,11 +1,10 @@
 """Reloads stale values in the background, a few at a time.
 
-A program that reads many stale values wants all of them reloaded at once. Each reload may be a
-database query and, without an event loop, a thread. So only a few run at a time, and the others
-wait here. The value that was requested last is reloaded next, since it is the most likely to be
-read again.
+A program that reads many stale values triggers many reloads at once. Each may need a database query
+and, without an event loop, a thread, so concurrency is limited and the rest are queued. The most
+recently requested value is reloaded first, since it is the most likely to be read again.
 
-Each reload has a task or thread of its own, with the context of the caller that gave its loader.
+Each reload runs in its own task or thread, in the context of the caller that supplied the loader.
 """
 
 from collections.abc import Awaitable, Callable
@@ -19,32 +18,30 @@ from cluster.client.methods.loading.caller_context import CallerContext
 from cluster.client.methods.loading.single_flight import Flight
 
 AT_ONCE: Final = 8
-"""Stale values that one client reloads at the same time."""
+"""The maximum number of concurrent reloads per client."""
 
 WAITING_MAX: Final = 1_000
-"""Stale values that may wait for a reload; any further one is requested again by its next
-reader.
-"""
+"""The maximum queue length. Further requests are dropped until the value is read again."""
 
 PAUSE_S: Final = 1.0
-"""Seconds without a reload after one that brought no new value: the source may be unreachable."""
+"""The pause after a reload that stored no new value, since the source may be unreachable."""
 
 
 @attrs.frozen
 class _Wanted:
-    """A stale value that waits for its reload."""
+    """A queued reload."""
 
     flight: Flight
     context: CallerContext = attrs.Factory(CallerContext)
 
 
 class Refreshes:
-    """The stale values of one client that wait for a reload.
+    """One client's queue of stale values to reload.
 
     Args:
-        start_soon: starts a task, or a thread, of the client.
-        now: returns the seconds on the client's clock.
-        load: loads the value of a flight; raises no `Exception`.
+        start_soon: starts a background task or thread.
+        now: returns the client's clock, in seconds.
+        load: loads a flight's value. It must not raise an `Exception`.
     """
 
     def __init__(
@@ -59,24 +56,20 @@ class Refreshes:
         self._paused_until: dict[bytes, float] = {}
         self._waiting: dict[bytes, _Wanted] = {}
         self._running = set[bytes]()
-        """Keys that have a place, so that a loader that hangs takes no further ones."""
+        """Keys that are being reloaded, so that a hanging loader occupies only one slot."""
         self._places = [None] * AT_ONCE
-        """One item for each further task that may start. Threads take and return items
-        atomically.
-        """
+        """One item per free slot. List operations are atomic, so threads need no lock."""
 
     def ask(self, flight: Flight) -> bool:
-        """Request a reload of a value; returns whether it was accepted.
+        """Request a reload, and return whether the request was accepted.
 
-        It is not if the value is under way, if its last reload failed less than `PAUSE_S` ago, or
-        if too many values wait.
-
-        Requests with `strict` are accepted even shortly after a failure, since their callers want
-        every error.
+        It is rejected if the value is already queued or being reloaded, if its last reload failed
+        less than `PAUSE_S` ago, or if the queue is full. A `strict` request ignores the pause,
+        because its caller wants to see every error.
 
         Raises:
-            RuntimeError: no task or thread can be started for the reload, for instance because the
-                process has reached its limit of threads.
+            RuntimeError: no task or thread can be started, for example because the process has
+                reached its thread limit.
         """
         loading = flight.wanted
         is_paused = (
@@ -91,7 +84,7 @@ class Refreshes:
         return True
 
     def _start_next(self) -> None:
-        """Start waiting reloads while there are places for them.
+        """Start queued reloads while there are free slots.
 
         Raises:
             RuntimeError: a reload cannot be started, and is dropped.
@@ -108,7 +101,7 @@ class Refreshes:
                 raise
 
     def _reserve_place(self) -> bool:
-        """Reserve a place for one more task; returns whether there was one."""
+        """Take a free slot, and return whether there was one."""
         try:
             self._places.pop()
         except IndexError:
@@ -116,7 +109,7 @@ class Refreshes:
         return True
 
     def _next(self) -> _Wanted | None:
-        """Take the value that was requested last; None if no value waits."""
+        """Pop the most recent request, or return None if the queue is empty."""
         try:
             _, newest = self._waiting.popitem()
         except KeyError:
@@ -124,7 +117,7 @@ class Refreshes:
         return newest
 
     def _pause_reloads(self, key: bytes, pause_s: float) -> None:
-        """Pause the reloads of a key for some seconds; 0 ends its pause."""
+        """Pause a key's reloads for `pause_s` seconds, or end the pause if that is 0."""
         if pause_s:
             if len(self._paused_until) >= WAITING_MAX:
                 self._paused_until.clear()
@@ -133,7 +126,7 @@ class Refreshes:
             self._paused_until.pop(key, None)
 
     async def _reload(self, flight: Flight) -> None:
-        """Reload one value, and pass the place on."""
+        """Reload one value, and then give its slot to the next request."""
         self._running.add(flight.wanted.encoded)
         try:
             await self._load(flight)
@@ -141,5 +134,5 @@ class Refreshes:
         finally:
             self._running.discard(flight.wanted.encoded)
             self._places.append(None)
-        with suppress(RuntimeError):  # the next reader of that value asks again, and counts this
+        with suppress(RuntimeError):  # the next reader retries, and counts any failure
             self._start_next()

@@ -1,6 +1,6 @@
-"""Single flight: of the callers in one process that miss the same key, one at a time gets it.
+"""Single flight: when several callers in a process miss the same key, one at a time fetches it.
 
-Any thread may call this module. A race can only cost a further call of a loader.
+Any thread may call this module. At worst, a race causes an extra loader call.
 """
 
 from itertools import count
@@ -17,12 +17,12 @@ if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver, OneShotEvent
 
 LOOK_EVERY_S: Final = 1.0
-"""Seconds after which a caller that waits for a flight looks whether the value has come anyway."""
+"""The interval at which a caller waiting for a flight checks whether the value has been stored."""
 
 
 @attrs.define(eq=False)
 class Loaded:
-    """The value that a loader has returned, and its encoding; None: it has no faithful one."""
+    """A loader's result and its encoding. `body` is None if it cannot be encoded faithfully."""
 
     value: Any
     body: bytes | None
@@ -32,7 +32,7 @@ class Loaded:
 
 @attrs.frozen
 class Failed:
-    """The exception that a loader has raised, with the traceback that it had then."""
+    """A loader's exception, with its original traceback."""
 
     error: Exception
     trace: TracebackType | None
@@ -43,14 +43,14 @@ class Flight:
     """One caller's attempt to get a value.
 
     Attributes:
-        wanted: the request of that caller.
+        wanted: the caller's request.
         over: set when the flight ends.
-        vain_loads: loaders that the caller has waited for, and that have stored no value.
-        ticket: drawn when the loader was called; 0 before that.
+        vain_loads: how many loaders the caller has waited for that stored no value.
+        ticket: the sequence number drawn when the loader was called, or 0 until then.
         overdue_at: when other callers stop waiting for the loader, on the client's clock.
-        outcome: of the loader; None until it has one.
+        outcome: the loader's outcome, or None until it finishes.
         is_stored: whether the cluster has a fresh value now.
-        has_no_copy: whether the value has no faithful copy, so that waiters cannot share it.
+        has_no_copy: whether the value cannot be copied faithfully, so that waiters cannot share it.
     """
 
     wanted: Loading
@@ -64,7 +64,7 @@ class Flight:
 
 
 class SingleFlight:
-    """The flights under way in one client."""
+    """One client's flights in progress."""
 
     def __init__(self, driver: "Driver") -> None:
         self._driver: Final = driver
@@ -76,11 +76,11 @@ class SingleFlight:
         return flight is not None and self._driver.now() < flight.overdue_at
 
     def draw_ticket(self) -> int:
-        """Return a number above all earlier ones. It shows which of two things came first."""
+        """Return the next sequence number, which is used to order calls and loader starts."""
         return next(self._tickets)
 
     def take(self, flight: Flight) -> Flight:
-        """Begin a flight, unless its key has one that is not overdue; returns the one under way."""
+        """Register a flight unless its key has one that is not overdue. Return the active one."""
         key = flight.wanted.encoded
         other = self._by_key.get(key)
         if other is not None and self._driver.now() >= other.overdue_at:
@@ -88,12 +88,12 @@ class SingleFlight:
         return self._by_key.setdefault(key, flight)
 
     def begin_loader(self, flight: Flight) -> None:
-        """Note that the loader of a flight is called now."""
+        """Record that a flight's loader is starting."""
         flight.ticket = self.draw_ticket()
         flight.overdue_at = self._driver.now() + flight.wanted.renewed_s
 
     async def wait_for(self, flight: Flight, timeout_s: float) -> bool:
-        """Wait for a flight for a moment; returns whether it has ended or is overdue."""
+        """Wait briefly for a flight, and return whether it has ended or is overdue."""
         with waiting_for("loader"):
             is_over = await flight.over.wait(min(LOOK_EVERY_S, timeout_s))
         return is_over or self._driver.now() >= flight.overdue_at

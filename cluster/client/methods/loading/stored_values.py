@@ -1,4 +1,4 @@
-"""The cluster as loads use it: its errors are counted, and reach only callers that want them."""
+"""Reads and stores loaded values. Cluster errors are counted, and raised to `strict` callers."""
 
 from typing import TYPE_CHECKING, Any, AnyStr, Final
 
@@ -23,15 +23,15 @@ if TYPE_CHECKING:
     from cluster.client.methods.data import DataCache
 
 MUTE_READ_S: Final = 0.1
-"""Seconds that a caller waits for the cluster while it is known not to answer."""
+"""The read timeout while the cluster is known to be unresponsive."""
 
 PROBE_PAUSE_S: Final = 5.0
-"""Seconds until the next caller waits for its whole timeout: the cluster may only have become
-slow.
+"""The interval at which one caller still waits its full timeout, in case the cluster is
+just slow.
 """
 
 REMEMBERED_MAX: Final = 1_000
-"""Loaders, and keys, of which a client remembers that their results were not kept."""
+"""The maximum size of each set of loader names or keys that `remember` maintains."""
 
 _PLAIN: Final = LoadCodec()
 _TYPE_NOTE_SUFFIX: Final = b":cached-type"
@@ -39,7 +39,7 @@ _TYPE_NOTE_SUFFIX: Final = b":cached-type"
 
 @attrs.frozen
 class StoredValue:
-    """A stored value, and whether it needs no reload."""
+    """A stored value, and whether it is still fresh."""
 
     value: Any
     is_fresh: bool
@@ -53,12 +53,12 @@ class StoredValues:
         self._driver: Final = calls._driver
         self._statistics: Final = statistics
         self._probe_at: float | None = None
-        """When a caller waits for its whole timeout again; None while the cluster answers."""
+        """When the next caller waits its full timeout, or None while the cluster is responsive."""
         self._warned: Final = set[str]()
         self._refused: Final = set[bytes]()
 
     async def read_nearby(self, wanted: Loading, joined_at: bytes = b"") -> Any:
-        """Return the near cache's value if it is fresh and not below `joined_at`, else `MISSED`."""
+        """Return the near-cached value if fresh and no older than `joined_at`, or else `MISSED`."""
         calls = self._calls
         near = calls._near
         if near is None:
@@ -79,7 +79,7 @@ class StoredValues:
         return MISSED if held is ABSENT else held
 
     async def read(self, wanted: Loading) -> StoredValue | ClusterError | None:
-        """Return the stored value, None if there is none, or why the cluster does not answer."""
+        """Return the stored value, None if there is none, or the error if the read failed."""
         if wanted.group_fault is not None:
             return wanted.group_fault
         try:
@@ -90,9 +90,9 @@ class StoredValues:
         return found
 
     async def read_together(self, *requests: Loading) -> list[StoredValue | None]:
-        """Read values in one round trip, with the timeout of the first; raises `ClusterError`.
+        """Read values in one round trip, with the first request's timeout, or raise `ClusterError`.
 
-        During an outage, only one caller every few seconds waits for its whole timeout.
+        During an outage, only one caller every few seconds waits for its full timeout.
         """
         wanted = requests[0]
         now = self._driver.now()
@@ -118,7 +118,7 @@ class StoredValues:
         return [await self.hit_in(*each) for each in zip(requests, records, strict=True)]
 
     async def hit_in(self, wanted: Loading, record: bytes | None) -> StoredValue | None:
-        """Decode a record; None if it has no value that this program can read."""
+        """Decode a record, or return None if it has no value that this program can use."""
         if not has_value(record):
             return None
         if wanted.group is not None and stamp_of(record) < wanted.joined_at:
@@ -151,12 +151,12 @@ class StoredValues:
         return wanted.encoded[:room] + _TYPE_NOTE_SUFFIX
 
     async def is_unreadable(self, wanted: Loading) -> bool:
-        """Whether the key has a value that this program cannot read; raises `ClusterError`."""
+        """Return whether the key's value exists but is unusable. May raise `ClusterError`."""
         record = await self._calls._read_value(wanted.encoded, None)
         return record is not None and await self.hit_in(wanted, record) is None
 
     def body_of(self, wanted: Loading, value: Any, is_skipped: bool) -> bytes | None:
-        """Encode a loaded value; None if other callers would not read the same."""
+        """Encode a loaded value, or return None if it would not be read back unchanged."""
         bytes_max = min(self._driver.core.value_bytes_max, VALUE_BYTES_MAX)
         try:
             return (wanted.codec or _PLAIN).encode(self._calls._values, value, bytes_max)
@@ -172,7 +172,7 @@ class StoredValues:
         return None
 
     async def store(self, wanted: Loading, miss: Miss, body: bytes) -> bool:
-        """Store a loaded value, unless its key has changed; returns whether it was stored."""
+        """Store a loaded value unless its key has changed, and return whether it was stored."""
         try:
             if note := (wanted.codec or _PLAIN).type_note(body):
                 key = self._type_note_key(wanted)
@@ -192,17 +192,17 @@ class StoredValues:
         return is_stored
 
     def bear(self, wanted: Loading, fault: ClusterError) -> None:
-        """Note an error of the cluster; raise it if the caller is `strict` or the client closed."""
+        """Record a cluster error, or raise it if the caller is `strict` or the client is closed."""
         if wanted.strict or self._driver.is_closed:
             raise fault
         self._statistics.last_fault = str(fault)
 
     def was_refused(self, wanted: Loading) -> bool:
-        """Whether the last result for a key was unfit to store, as those of others will be."""
+        """Return whether the key's last result was uncacheable, as others probably will be."""
         return wanted.encoded in self._refused
 
     def _note_refusal(self, wanted: Loading, why: str) -> None:
-        """Remember that the result for a key was not kept, and warn once for each loader."""
+        """Remember that a key's result was uncacheable, and warn once per loader."""
         remember(self._refused, wanted.encoded)
         if wanted.name not in self._warned:
             remember(self._warned, wanted.name)

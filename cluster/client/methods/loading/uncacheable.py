@@ -1,11 +1,12 @@
-"""Tells the processes that wait for a loader that its value cannot be kept.
+"""Notes that tell waiting processes that a loader's result is uncacheable.
 
-A lease that ends without a value does not say why. After an error or an invalidation it is best to
-wait for one more loader. After a value that cannot be kept, the next one would be no better. So
-such a loader leaves a note before it releases its lease, and waiters that find it load at once.
+When a lease ends without a value, waiters do not know why. After an error or an invalidation, it is
+best to wait for one more loader. After an uncacheable result, the next one would be no better. Such
+a loader therefore leaves a note before it releases its lease, and waiters that find it load at
+once.
 
-The key of a note names the holder of the lease, so a note says nothing about later loaders, and
-earlier releases never meet it. A note only saves time: if it is lost, waiters go on waiting.
+A note's key includes the lease holder, so the note does not apply to later loaders, and earlier
+releases never read it. Notes only save time: if one is lost, waiters keep waiting.
 """
 
 import enum
@@ -22,20 +23,20 @@ if TYPE_CHECKING:
     from cluster.client.methods.calls import Calls
 
 NOTE_WAIT_S: Final = 0.5
-"""Seconds that a caller waits for the cluster to write or read a note."""
+"""The timeout for writing or reading a note."""
 
 
 class Unkept(enum.Enum):
-    """Why a value was not kept. Notes look like leases, so that backups leave them out."""
+    """Why a value was not stored. Notes look like leases, so that backups skip them."""
 
     NO_COPY = lease_body(1)
-    """It has no faithful copy, so each caller has to call its own loader."""
+    """It cannot be copied faithfully, so each caller must run its own loader."""
     REFUSED = lease_body(2)
     """The nodes do not store it, but the callers in one process can share copies of it."""
 
 
 async def leave_note(calls: "Calls", wanted: Loading, holder: bytes, why: Unkept) -> None:
-    """Note why the holder of a lease has stored no value; `holder` is the body of the lease."""
+    """Record why a lease holder stored no value. `holder` is the body of the lease."""
     key = _key_of(calls, wanted, holder)
     with suppress(ClusterError):
         await calls._decide(
@@ -44,7 +45,7 @@ async def leave_note(calls: "Calls", wanted: Loading, holder: bytes, why: Unkept
 
 
 async def read_note(calls: "Calls", wanted: Loading, holder: bytes) -> Unkept | None:
-    """Return why the holder of a lease has stored no value; None if no note can be read."""
+    """Return why a lease holder stored no value, or None if no note can be read."""
     try:
         record = await calls._read_value(_key_of(calls, wanted, holder), NOTE_WAIT_S)
     except ClusterError:
