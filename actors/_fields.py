@@ -26,7 +26,7 @@ HOP_KINDS: Final = frozenset({"read", "carry", "work", "lead"})
 """The record kinds that `_hops` writes. Views hide them by default."""
 KEY_KIND: Final = "key"
 """The record kind that `_key_log` writes."""
-HOLD_NOTES: Final = frozenset({"Stall", "Silence", "Busy", "Watched"})
+HOLD_NOTES: Final = frozenset({"Stall", "Silence", "Busy", "Watched", "Execution"})
 REASON: Final = "Reason"
 """The type of a note whose outcome says why its call or request failed."""
 LEAVES_OUT: Final = "leaves out failed calls, as there are too many"

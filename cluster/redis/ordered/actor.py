@@ -18,6 +18,7 @@ from actors.calls import KeyEffect
 from cluster.core.messages.operations import FailureCode, Refused, Settled
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.reserved_keys import DATABASES
+from cluster.core.telemetry.calls import SLOW_S
 from cluster.core.telemetry.spans import TRACE_ID_BYTES, EndedSpan
 from cluster.errors import ClusterError, Draining, InvalidValue, Overloaded, Timeout, Unavailable
 from cluster.redis.core.event_setting import OFF, EventSetting
@@ -201,6 +202,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._is_draining = False
         self._degraded_until = -inf
         self._drained: Reply[None] | None = None
+        self._longest_script: Final = metrics.LongestScript(node.registry, node.environment.now)
         metrics.show(node.registry, self._counts, lambda: self._used)
 
     @cached_property
@@ -232,6 +234,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             record=self._record,
             record_changes=self._record_changes,
             record_flush=self._record_flush,
+            note_execution=self._note_execution,
             emit_commit=self._emit_commit,
             event_setting=self._event_setting,
             on_events=self._events.add,
@@ -263,6 +266,12 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         if log := self._node.trace.keys:
             prefix = name_of(database, b"")
             log.add(CHANGE, [prefix], outcome=EXECUTED, effect=KeyEffect.FLUSHED_PREFIX)
+
+    def _note_execution(self, what: str, took_s: float) -> None:
+        if took_s >= SLOW_S:
+            self._node.trace.add("note", self._path, "Execution", outcome=what, took=took_s)
+        if what == "script":
+            self._longest_script.add(took_s)
 
     def _emit_commit(self, parent: bytes, started: float) -> None:
         if (spans := self._node.spans) is not None:

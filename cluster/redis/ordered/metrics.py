@@ -7,6 +7,8 @@ from cluster.core.telemetry.metrics import CounterRow, Registry
 from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 from cluster.redis.core.ordered.sending.sender import DatabaseSender
 
+SCRIPT_MEMORY_S: Final = 60.0
+
 _FAILED: Final = "ordered_failures", "Failed transactions from this node's clients."
 _PAGES: Final = "ordered_pages", "Ordered database pages handled."
 _AHEAD: Final = (
@@ -95,6 +97,26 @@ _ROWS: Final[Mapping[str, CounterRow]] = {
         "Popped elements that only `--resp-redeliver all` would requeue.",
     ),
 }
+
+
+class LongestScript:
+    """A gauge of the longest recent script, which may still be running."""
+
+    def __init__(self, registry: Registry, now: Callable[[], float]) -> None:
+        self._now: Final = now
+        self._took_s = self._until = 0.0
+        registry.gauge(
+            "hypercache_dist_ordered_script_seconds",
+            "Duration of the longest script in the last minute, including one that is running.",
+        ).follow(self._seconds)
+
+    def add(self, took_s: float) -> None:
+        """Note how long a script has run."""
+        if took_s >= self._seconds():
+            self._took_s, self._until = took_s, self._now() + SCRIPT_MEMORY_S
+
+    def _seconds(self) -> float:
+        return self._took_s if self._now() < self._until else 0.0
 
 
 def show(

@@ -37,6 +37,25 @@ async def test_only_its_own_database_waits_for_a_long_script(monkeypatch):
 
 @pytest.mark.slow
 @virtual()
+async def test_a_gauge_shows_a_long_script_while_it_runs_and_for_a_minute(monkeypatch):
+    monkeypatch.setattr(scheduler, "PAUSE_S", 0.5)
+    async with ordered() as (cluster, connect):
+        link = await connect("n1")
+        await say(link, "SET n 0")
+        began = trio.current_time()
+        await link.send(["EVAL", SPIN + "return 7", 0])
+        await trio.sleep(3)
+        assert 1 <= counted(cluster, "script_seconds") <= 3
+        assert await link.receive() == 7
+        took_s = trio.current_time() - began
+        await trio.sleep(55)
+        assert counted(cluster, "script_seconds") == pytest.approx(took_s, abs=0.6)
+        await trio.sleep(10)
+        assert counted(cluster, "script_seconds") == 0
+
+
+@pytest.mark.slow
+@virtual()
 async def test_a_client_that_has_waited_long_gets_its_answer_from_the_next_leader(monkeypatch):
     monkeypatch.setattr(scheduler, "PAUSE_S", 0.5)
     async with ordered() as (cluster, connect):

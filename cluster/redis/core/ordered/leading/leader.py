@@ -580,7 +580,7 @@ class _Term:
             is_full=self._space.is_full,
             has_reserve=has_reserve,
         )
-        outcome = yield from in_slices(self._scheduler, self._host, self._tree, run)
+        outcome = yield from in_slices(self._scheduler, self._host, self._tree, transaction, run)
         if self._rows.clears != self._clears:  # after FLUSHDB, no lost page is needed
             self._clears = self._rows.clears
             self.damage = self._suspected_damage = ""

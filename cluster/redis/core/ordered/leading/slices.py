@@ -7,7 +7,9 @@ again on a stack of its own. There it pauses after each slice, and while missing
 from collections.abc import Callable
 from contextlib import closing, suppress
 from math import inf
+from typing import Final
 
+from cluster.redis.core.ordered.leading.calls import SCRIPTS
 from cluster.redis.core.ordered.leading.checkpoints import Checkpoints
 from cluster.redis.core.ordered.leading.execution import NeedsSlicesError
 from cluster.redis.core.ordered.rows import Pause
@@ -15,14 +17,18 @@ from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.storing import StoreFailedError
-from cluster.redis.core.ordered.transactions import TransactionOutcome
+from cluster.redis.core.ordered.transactions import Transaction, TransactionOutcome, command_of
 from cluster.redis.core.ordered.tree import MissingPagesError
+
+REPORT_S: Final = 1.0
+"""How often a running transaction is reported, so that it is visible before it ends."""
 
 
 def in_slices(
     scheduler: FlowScheduler,
     host: OrderedHost,
     tree: Checkpoints,
+    transaction: Transaction,
     run: Callable[[], TransactionOutcome],
 ) -> Flow[TransactionOutcome]:
     """Execute a transaction. After `StoreFailedError`, nothing was done."""
@@ -31,13 +37,16 @@ def in_slices(
     yield from scheduler.pause()
     while tree.is_running:
         yield inf
-    return (yield from _sliced(scheduler, host, tree, run))
+    commands = filter(None, map(command_of, transaction.commands))
+    what = "script" if any(each.name in SCRIPTS for each in commands) else "command"
+    return (yield from _sliced(scheduler, host, tree, what, run))
 
 
 def _sliced(
     scheduler: FlowScheduler,
     host: OrderedHost,
     tree: Checkpoints,
+    what: str,
     run: Callable[[], TransactionOutcome],
 ) -> Flow[TransactionOutcome]:
     """Run a transaction as a coroutine; between its slices, pause or load missing pages."""
@@ -61,6 +70,7 @@ def _sliced(
                 del missing  # a cycle with its traceback would keep the values of all frames
 
     assert host.as_coroutine is not None, "else no transaction needs slices"
+    began = reported_at = host.clock()
     with closing(host.as_coroutine(run_held)) as coroutine:
         while tree.rows.is_held or not (outcomes or failures):
             if tree.rows.is_held:
@@ -71,6 +81,9 @@ def _sliced(
                 yield from tree.loading(run_slice)
             except StoreFailedError as error:
                 failures.append(error)
+            if not tree.rows.is_held or host.clock() >= reported_at + REPORT_S:
+                reported_at = host.clock()
+                host.note_execution(what, reported_at - began)
     scheduler.nudge()
     if failures:
         raise failures[0]
