@@ -1,6 +1,5 @@
-"""The logic of the journal, from which a node reloads its data after a restart.
+"""The core of the journal, from which a node reloads its data after a restart.
 
 `frames` defines the file format, and `replay` rebuilds the table from the files. `upkeep` decides
-when to rewrite the whole table and delete old segments. `storage.unsaved` supplies the changes to
-save.
+when to compact the journal, and `storage.unsaved` supplies the changes to save.
 """

@@ -1,13 +1,13 @@
-"""The messages of a flush, between the journal (which owns the files) and the replicator.
+"""The flush protocol between the journal actor, which owns the files, and the replicator.
 
 Invariant: the replicator remembers a changed key until a flush that includes it is reported as
-saved. The next flush takes over unreported keys, so the journal actor may crash at any point.
+saved. Unreported keys carry over to the next flush, so the journal actor may crash at any point.
 
 Example: a client writes one key three times between two flushes.
 
-1. The journal has sent `BeginTurn` as soon as it was ready. The replicator holds this request until
-   the flush is due, or until a reply, vote or report is waiting for the disk. Urgent changes thus
-   reach an idle journal in one message.
+1. The journal sent `BeginTurn` as soon as it was ready. The replicator holds this request until the
+   flush is due, or until a reply, vote or report is waiting for the disk. Urgent changes thus reach
+   an idle journal in one message.
 2. Between two batches, the replicator collects the changed keys, the ring, the vote and the replica
    states in one step. It answers with `ChangesToSave`, which has only the key's third record.
 3. If there were more changes, the journal would fetch them with `ContinueTurn`. It starts over if
@@ -29,21 +29,21 @@ from cluster.core.journal.saved_state import SavedState
 from cluster.core.storage.unsaved import Portion
 
 NO_CEILING: Final = 0
-"""Lower than all ceilings, so that it raises none."""
+"""Lower than every real ceiling, so it never raises the saved one."""
 
 
 @attrs.frozen(kw_only=True)
 class BeginTurn:
-    """Asks for the state of the node and the first changes; gives up a flush that is not saved.
+    """Requests the node's state and the first changes of a flush, abandoning any unsaved flush.
 
     Attributes:
-        due_at: when the flush begins unless it is wanted earlier, on the node's clock; 0: at once.
-        answer_by: when to answer at the latest; with the ceiling alone, if no flush is due by then.
-        journal_bytes: size of all segments.
-        again_from: the next partition to save again; None if that is not under way.
-        is_full: whether the last flush failed for lack of room.
-        is_incomplete: whether segments are missing, so that everything has to be saved again.
-        has_quarantined: whether the journal has obeyed `FlushStart.quarantines` in this boot.
+        due_at: when the flush starts unless needed earlier, on the node's clock; 0 means now.
+        answer_by: deadline for the answer, which carries only the ceiling if no flush is due yet.
+        journal_bytes: total size of all segments.
+        again_from: the next partition to compact; None if no compaction is in progress.
+        is_full: whether the last flush failed because the disk is full.
+        is_incomplete: whether segments are missing, so that the whole table must be rewritten.
+        has_quarantined: whether the journal has acted on `FlushStart.quarantines` in this boot.
     """
 
     due_at: float = 0.0
@@ -57,38 +57,38 @@ class BeginTurn:
 
 @attrs.frozen
 class ContinueTurn:
-    """Asks for the next changes of the flush under way."""
+    """Requests the next changes of the current flush."""
 
 
 JournalQuestion: TypeAlias = BeginTurn | ContinueTurn
 
 
 class VoidJournal(enum.Enum):
-    """What becomes of the journal that a node had when its replicas became void."""
+    """What to do with the journal that a node had when it became void."""
 
     QUARANTINED = "set aside"
-    """The earlier segments are that journal."""
+    """Quarantine the existing segments, which make up that journal."""
     KEEP = "keep"
-    """The node has not been refilled yet."""
+    """Keep it, because the node has not recovered its replicas yet."""
     DELETE = "delete"
-    """It has all its replicas again."""
+    """Delete it, because the node has recovered all its replicas."""
     HAND_OVER = "hand over"
-    """The cluster may have lost writes, so the operator decides."""
+    """Leave it to the operator, because the cluster may have lost writes."""
 
 
 @attrs.frozen
 class FlushStart:
-    """The beginning of a flush.
+    """Describes a flush at the moment when it starts.
 
     Attributes:
-        flush: its number.
-        at: when its keys were taken, on the node's clock.
+        flush: the flush number.
+        at: when the changed keys were collected, on the node's clock.
         wall_ms: the wall clock at that time, or shortly before.
-        state: ring, vote and replicas at the moment at which its keys were taken.
-        begins_again: whether it begins to save all partitions again, in a new segment.
-        again_from: `BeginTurn.again_from` of the next flush.
-        quarantines: whether the earlier segments are to be kept.
-        void_journal: what to do with the journal of void replicas, if there is one.
+        state: the ring, vote and replica states at that time.
+        begins_again: whether this flush starts a compaction, in a new segment.
+        again_from: the value of `BeginTurn.again_from` for the next flush.
+        quarantines: whether to quarantine the earlier segments instead of deleting them.
+        void_journal: what to do with the journal from before the node became void, if any.
     """
 
     flush: int
@@ -103,15 +103,15 @@ class FlushStart:
 
 @attrs.frozen
 class ChangesToSave:
-    """Answers `question`; for `clock` and `ceiling`, see `Moment`.
+    """The replicator's answer to `question`. See `Moment` for `clock` and `ceiling`.
 
     Attributes:
-        known_boots: `KnownBoots.as_rows`.
-        peer_journals: `PeerJournals.as_rows`.
-        start: given in the answer to `BeginTurn`, unless that has only the ceiling.
+        known_boots: the result of `KnownBoots.as_rows`.
+        peer_journals: the result of `PeerJournals.as_rows`.
+        start: set in the answer to `BeginTurn`, unless the answer carries only the ceiling.
         has_more: whether further portions may follow.
-        is_void: whether replicas were dropped since the flush began: its state would call them
-            whole.
+        is_void: whether replicas were dropped since the flush began. If so, the flush must be
+            abandoned, because its state lists them as complete.
     """
 
     question: JournalQuestion
@@ -127,16 +127,16 @@ class ChangesToSave:
 
 @attrs.frozen(kw_only=True)
 class ChangesSaved:
-    """Tells replicator and ring keeper what is on the disk; it replaces all earlier reports.
+    """Reports to the replicator and ring keeper what is on disk. Supersedes earlier reports.
 
     Attributes:
-        flush: the last flush of this boot that is saved.
-        numbered: the flushes of this boot that have advanced the `JournalPosition`.
-        at: all changes before this time are saved; on the node's clock.
-        state: the state in that flush.
-        ceiling: the highest ceiling; see `Moment`.
-        failure: why the disk fails; empty while it works.
-        disk_s: how long the disk has taken for all accesses so far.
+        flush: the last saved flush of this boot.
+        numbered: how many flushes in this boot have advanced the `JournalPosition`.
+        at: all changes before this time, on the node's clock, are saved.
+        state: the state saved by that flush.
+        ceiling: the highest saved ceiling; see `Moment`.
+        failure: the current disk error; empty while the disk works.
+        disk_s: total time spent on disk I/O so far.
     """
 
     flush: int = 0

@@ -1,20 +1,20 @@
-"""The form of the journal's files: a first line with the version, then frames.
+"""The journal's file format: a header line with the version, followed by frames.
 
-A file is a *segment* of the journal. It begins with `PREFIX` and the version of the format. Each
-frame after that is
+Each file is one *segment* of the journal. It begins with `PREFIX` and the format version. Each
+frame has this layout:
 
-    mark (4) | length of the content (4) | synced (8) | digest (8) | content
+    mark (4) | content length (4) | synced (8) | digest (8) | content
 
-with numbers in big-endian. The digest is the xxh3 of the two numbers and the content. `synced` is
-the size of the segment that was known to be on the disk when the frame was written.
+Numbers are big-endian. The digest is the xxh3 of the length, `synced` and the content. `synced` is
+how many bytes of the segment were known to be on disk when the frame was written.
 
-**Torn or damaged.** After a crash, the end of the last segment may be missing or torn, since it had
-not been synced. That is no more than the loss of the last writes. But a frame that is unreadable
-and *had been synced* was damaged later, and with it the last states of any keys. Then no earlier
-state may be trusted: a deleted value could come back. There are two signs of damage: a later frame
-that names this one as synced, and the size that the next segment names for this one.
+**Torn or damaged.** After a crash, the unsynced end of the last segment may be missing or torn.
+That loses only the latest writes. But an unreadable frame that *had been synced* was damaged later,
+and may have held the latest state of any key. Nothing before it can then be trusted, because a
+deleted value could come back. A frame is known to have been synced if it is covered by the `synced`
+field of a later frame, or by the size that the next segment records for this one.
 
-Version 1 is stored data: every later release has to read it.
+Version 1 exists on users' disks, so every later release must be able to read it.
 """
 
 import struct
@@ -32,7 +32,7 @@ START: Final = PREFIX + VERSION.to_bytes(4, "big") + b"\n"
 """The first bytes of a segment."""
 
 MARK: Final = b"\xf5HCJ"
-"""Begins each frame, so that frames are found after a damaged one; no UTF-8 text contains it."""
+"""Starts each frame, so that reading can resume after damage. It never occurs in UTF-8 text."""
 
 _HEAD: Final = struct.Struct(">4sIQQ")
 _NUMBERS: Final = struct.Struct(">IQ")
@@ -40,29 +40,29 @@ CONTENT_BYTES_MAX: Final = (1 << 32) - 1
 
 
 class Stored(Protocol):
-    """A whole file: `bytes`, a mapped file, or one that is read in pieces."""
+    """A file's contents: `bytes`, a memory-mapped file, or a file that is read in chunks."""
 
     def __len__(self) -> int:
-        """Size of the file."""
+        """Return the file size."""
 
     def __getitem__(self, part: slice, /) -> bytes:
         """Return a part of the file."""
 
     def find(self, text: bytes, start: int, /) -> int:
-        """Return the first offset from `start` on at which the file has this text; else -1."""
+        """Return the offset of the first occurrence of `text` at or after `start`, or -1."""
 
 
 class NotASegmentError(CoreError):
-    """Raised for a file that does not begin like a segment of the journal."""
+    """Raised for a file that does not start with a valid segment header."""
 
 
 class NewerFormatError(CoreError):
-    """Raised for a segment that a later release has written."""
+    """Raised for a segment in a newer format than this release can read."""
 
 
 @attrs.frozen
 class Damage:
-    """A place in a segment from which synced frames are unreadable.
+    """A position in a segment where synced frames are unreadable.
 
     Attributes:
         at: offset of the first unreadable byte.
@@ -76,8 +76,8 @@ class JournalFrame:
     """A readable frame.
 
     Attributes:
-        content: what was written.
-        end: offset in the segment after the frame.
+        content: the frame's payload.
+        end: the segment offset just after the frame.
     """
 
     content: bytes
@@ -85,11 +85,11 @@ class JournalFrame:
 
 
 def framed(content: bytes, synced: int) -> bytes:
-    """Make a frame.
+    """Wrap `content` in a frame.
 
     Args:
-        content: what to write.
-        synced: bytes of the segment that are known to be on the disk.
+        content: the payload.
+        synced: how many bytes of the segment are known to be on disk.
     """
     assert len(content) <= CONTENT_BYTES_MAX, "callers write portions"
     return _HEAD.pack(MARK, len(content), synced, _digest(content, synced)) + content
@@ -102,16 +102,16 @@ def _digest(content: bytes, synced: int) -> int:
 
 
 def frames_in(segment: Stored, known_bytes: int | None = None) -> Iterator[JournalFrame | Damage]:
-    """Yield the frames of a segment in order, and `Damage` where synced frames are unreadable.
+    """Yield a segment's frames in order, and `Damage` where synced frames are unreadable.
 
     Args:
         segment: the whole file.
-        known_bytes: how much of it was readable when the next segment was begun; None: there is no
-            next one.
+        known_bytes: how many bytes were readable when the next segment was started; None for the
+            last segment.
 
     Raises:
-        NotASegmentError: the file is something else.
-        NewerFormatError: it has a version that this release does not know.
+        NotASegmentError: the file is not a journal segment.
+        NewerFormatError: the format version is too new for this release.
     """
     if not check_start(segment):
         if known_bytes:
@@ -123,7 +123,7 @@ def frames_in(segment: Stored, known_bytes: int | None = None) -> Iterator[Journ
 def frames_after(
     segment: Stored, at: int, known_bytes: int | None = None
 ) -> Iterator[JournalFrame | Damage]:
-    """Yield the frames from an offset on, where one begins; see `frames_in`."""
+    """Like `frames_in`, but start at the frame at offset `at`."""
     end = len(segment) if known_bytes is None else min(known_bytes, len(segment))
     while at < end:
         found = _frame_at(segment, at)
@@ -144,16 +144,16 @@ def frames_after(
 
 
 def is_start_damaged(segment: Stored) -> bool:
-    """Whether a segment whose first frame is unreadable had been synced with it."""
+    """Return whether a segment's unreadable first frame had been synced, and so is damaged."""
     return _is_synced(segment, 0, _next_frame(segment, 0))
 
 
 def check_start(segment: Stored) -> bool:
-    """Whether a segment has its first line; False if it was cut off within it.
+    """Validate a segment's header line. Return False if the file ends before the line does.
 
     Raises:
-        NotASegmentError: the file is something else.
-        NewerFormatError: it has a version that this release does not know.
+        NotASegmentError: the file is not a journal segment.
+        NewerFormatError: the format version is too new for this release.
     """
     start = segment[: len(START)]
     if start == START:
@@ -172,7 +172,7 @@ def check_start(segment: Stored) -> bool:
 
 
 def _frame_at(segment: Stored, at: int) -> tuple[JournalFrame, int] | None:
-    """Return the frame at an offset and the size that it names as synced, or None."""
+    """Return the frame at an offset and its `synced` field, or None if it is unreadable."""
     content_at = at + _HEAD.size
     if content_at > len(segment):
         return None
@@ -194,7 +194,7 @@ def _next_frame(segment: Stored, at: int) -> int | None:
 
 
 def _is_synced(segment: Stored, at: int, later: int | None) -> bool:
-    """Whether any frame from `later` on names the byte at `at` as synced."""
+    """Return whether a frame at or after `later` records the byte at `at` as synced."""
     while later is not None:
         found = _frame_at(segment, later)
         assert found is not None, "only readable frames are found"

@@ -1,7 +1,7 @@
-"""The replicator's account of its disk: what has to be saved, and what is reported as saved.
+"""The replicator's view of the journal: what must be saved, and what is reported as saved.
 
-It notes here which keys have changed, which costs a dict entry for each key and nothing at all
-without a journal. From here it answers the questions of the journal (`flushes`).
+The ledger tracks changed keys, which costs one dict entry per key, and nothing on a node without a
+journal. The replicator uses it to answer the journal actor's requests (`flushes`).
 """
 
 from collections.abc import Iterator, Sequence
@@ -29,34 +29,35 @@ from cluster.core.storage.unsaved import Portion, Unsaved, next_portions
 from cluster.core.types import BootId, NodeId
 
 BEHIND_S: Final = 30.0
-"""A journal that is further behind than this keeps owners from purging.
+"""A journal that lags by more than this prevents the owners from purging.
 
-Comparisons with its node do not count then, so the node becomes void if tombstones pile up.
+Comparisons with its node no longer count, so the node becomes void if tombstones pile up.
 """
 
 BUSY_FLUSHES: Final = 120
-"""Ordered databases count as written for so many flushes after a reply has waited for one."""
+"""Ordered databases count as busy for this many flushes after a reply has waited for the disk."""
 
 CEILING_MS: Final = 5_000
-"""How far the ceiling is saved ahead of the clock. Replicas that may have lost writes get their
-votes no earlier than this after a crash; locks wait for a disk that is this far behind."""
+"""How far ahead of the clock the saved ceiling is. Replicas that may have lost writes regain their
+votes no sooner than this after a crash. Locks wait for a disk that lags by this much.
+"""
 
 
 class JournalLedger:
-    """See the module. Only its own methods assign its attributes.
+    """Tracks unsaved changes and flushes. Other code must treat the attributes as read-only.
 
     Attributes:
-        found: what the node has found in its journal.
+        found: the state loaded from the journal at startup.
         table: the replicator's table.
         clock: the replicator's clock.
-        is_strict: whether nothing is acknowledged before it is on the disk.
+        is_strict: whether writes are acknowledged only once they are on disk.
         known_boots: the boots of other nodes.
-        trimmed: the partitions that did not fit into the memory when they were loaded. Their
-            watermarks would evict the missing records at all owners. So they are neither given to
-            these nor saved again, until recovery has discarded them or called `evict_trimmed`.
+        trimmed: partitions that did not fit in memory when they were loaded. Their watermarks would
+            evict the missing records at all owners, so they are neither sent to other owners nor
+            rewritten until recovery has discarded them or called `evict_trimmed`.
         unsaved: the keys that the replicator has changed since they were last saved.
-        ring: the ring that the replicator uses, as `RingSpec.as_wire` gives it.
-        flush: number of the last flush that has begun.
+        ring: the replicator's current ring, in the format of `RingSpec.as_wire`.
+        flush: the number of the most recently started flush.
         saved: the journal's last report.
     """
 
@@ -68,7 +69,7 @@ class JournalLedger:
         *,
         is_strict: bool = False,
     ) -> None:
-        """Restore what was found to an empty table and its clock, and follow their changes."""
+        """Restore the loaded state into an empty table and its clock, and track their changes."""
         self.found: Final = found
         self.table: Final = table
         self.clock: Final = clock
@@ -76,7 +77,7 @@ class JournalLedger:
         self.known_boots: Final = found.known_boots
         self.trimmed: Final = found.restore(table, clock)
         self.unsaved: Final = Unsaved(table.partitions)
-        table.unsaved = self.unsaved  # only now, since the restored records are saved already
+        table.unsaved = self.unsaved  # set last, because the restored records are already saved
         self.ring: Sequence[Any] = ()
         self.flush = 0
         self.saved = ChangesSaved(ceiling=found.ceiling)
@@ -86,75 +87,75 @@ class JournalLedger:
         self._has_dropped = False
         """Whether replicas were dropped since the last flush began."""
         self._quarantines = False
-        """Whether the present segments are to be kept, since they have discarded records."""
+        """Whether to quarantine the existing segments, because they hold discarded records."""
         self._void_flush = 0
-        """The first flush since the node last dropped its replicas as void; 0: it has not."""
+        """The first flush after the node last became void and dropped its replicas; 0 if never."""
         self._complete_at = 0.0
         self._awaited_flush = 0
-        """The last flush that replies wait for."""
+        """The latest flush that a reply has waited for."""
         self._has_urgent_state = False
         self._portions: Iterator[Portion] = iter(())
 
-    # ------------------------------------------------------------------ what has to be saved
+    # ------------------------------------------------------------------ state to save
 
     def note_ring(self, ring: RingSpec, founding: tuple[tuple[NodeId, BootId], ...]) -> None:
-        """Save this ring from now on, with the boots of its founders."""
+        """Include this ring, and the boots of its bootstrap members, in future flushes."""
         self.ring = ring.as_wire()
         self._founding = founding
 
     def note_vote(self, row: Sequence[Any]) -> None:
-        """Save this vote on the next ring at once, since the ring keeper waits for that."""
+        """Save a vote on the next ring immediately, because the ring keeper is waiting for it."""
         self._vote = row
         self.save_state_soon()
 
     def note_cluster_ids(self, address: str, cluster_ids: ClusterIds) -> None:
-        """Save these cluster ids from now on, with the address that the node has bound."""
+        """Include these cluster ids, and the node's bound address, in future flushes."""
         known = self._cluster_ids
         place = attrs.evolve(known.place, address=address)
         self._cluster_ids = SavedClusterIds(place, merged(known.cluster_ids, cluster_ids))
 
     def note_dropped(self, partitions: Sequence[int], *, quarantines: bool) -> None:
-        """Note that replicas are about to be dropped, and whether to keep the files with them."""
+        """Note that replicas are about to be dropped, and whether to quarantine their files."""
         self._has_dropped |= bool(partitions)
         self.trimmed.difference_update(partitions)
         if quarantines and any(map(self.table.size_of, partitions)):
             self._quarantines = True
 
     def note_void(self) -> None:
-        """Note that the replicas were dropped as void: the next flush sets the journal aside."""
+        """Note that the void node dropped its replicas. The next flush quarantines the journal."""
         self._void_flush = self.flush + 1
 
     def note_completed(self, now: float) -> None:
-        """Note that a replica was completed by pulls. The disk is behind until it has it."""
+        """Note that a pull completed a replica. The disk counts as lagging until that is saved."""
         self._complete_at = now
 
     def save_state_soon(self) -> None:
-        """Have the next flush begin at once, since a vote or a report waits for its state."""
+        """Start the next flush immediately, because a vote or a report is waiting for it."""
         self._has_urgent_state = True
 
     def await_flush(self, flush: int) -> None:
-        """Have this flush begin as soon as the journal is ready, since a reply waits for it."""
+        """Start this flush as soon as the journal is ready, because a reply is waiting for it."""
         if flush > max(self._awaited_flush, self.saved.flush):
             self._awaited_flush = flush
 
     # ------------------------------------------------------------------ flushes
 
     def answer_at(self, question: JournalQuestion) -> float:
-        """Return the time until which a question of the journal is kept; 0: it is answered now."""
+        """Return the time until which to hold a journal request, or 0 to answer it now."""
         if isinstance(question, BeginTurn) and not self.is_flush_wanted:
             return question.answer_by
         return 0.0
 
     @property
     def is_flush_wanted(self) -> bool:
-        """Whether a reply, a vote or a report waits for a flush that has not begun."""
+        """Whether a reply, a vote or a report is waiting for a flush that has not started."""
         return self._awaited_flush > self.flush or self._has_urgent_state
 
     def begin_flush(
         self, asked: BeginTurn, replicas: SavedReplicas, void: VoidJournal, now: float, wall_ms: int
     ) -> FlushStart:
-        """Take the unsaved keys, the partitions that are saved again, and the state, at once."""
-        self.unsaved.failed()  # a flush that was saved has been reported before this question
+        """Start a flush by atomically collecting changed keys, partitions to compact and state."""
+        self.unsaved.failed()  # a successful flush would have been reported before this request
         quarantines = self._quarantines and not asked.has_quarantined
         if self.saved.flush < self._void_flush:
             void = VoidJournal.QUARANTINED
@@ -179,10 +180,10 @@ class JournalLedger:
         )
 
     def _note_saved_again(self, asked: BeginTurn, *, needs_all: bool) -> tuple[bool, int | None]:
-        """Add the partitions that this flush saves again, so that earlier segments can go.
+        """Add the next partitions to compact to this flush, so that old segments can be deleted.
 
         Returns:
-            `begins_again` and `again_from` of its `FlushStart`.
+            `begins_again` and `again_from` for the `FlushStart`.
         """
         table, unsaved = self.table, self.unsaved
         held, retired = table.statistics(), table.retired_registers
@@ -191,7 +192,7 @@ class JournalLedger:
             unsaved.note_partitions(range(table.partitions))
         is_busy = bool(held.reserved) and self.flush < self._awaited_flush + BUSY_FLUSHES
         journal_bytes = asked.journal_bytes - (self.found.size_bytes if self.trimmed else 0)
-        if unsaved.partitions == table.partitions:  # all are noted, so none is left to add
+        if unsaved.partitions == table.partitions:  # this flush already rewrites every partition
             begins_again, first = True, table.partitions
         elif asked.again_from is not None:
             begins_again, first = False, asked.again_from
@@ -206,7 +207,7 @@ class JournalLedger:
     def next_changes(
         self, question: JournalQuestion, start: FlushStart | None, ceiling: int
     ) -> ChangesToSave:
-        """Take the next portions of the flush under way."""
+        """Return the next portions of the current flush."""
         portions, has_more = next_portions(self._portions)
         return ChangesToSave(
             question,
@@ -220,14 +221,14 @@ class JournalLedger:
             is_void=self._has_dropped,
         )
 
-    # ------------------------------------------------------------------ what is saved
+    # ------------------------------------------------------------------ saved state
 
     def is_behind(self, now: float) -> bool:
-        """Whether the disk is so far behind the memory that no owner may purge anything."""
+        """Return whether the disk lags so far behind memory that no owner may purge."""
         return now - self.saved.at > BEHIND_S or self.saved.at <= self._complete_at
 
     def holds_up_quorums(self, now: float, wall_ms: int) -> bool:
-        """Whether the disk fails, or is too slow for locks and commits."""
+        """Return whether the disk is failing, or is too slow for locks and commits."""
         if self.saved.failure:
             return True
         if self.is_strict:
@@ -235,7 +236,7 @@ class JournalLedger:
         return self.saved.ceiling < self.clock.read(wall_ms)
 
     def note_saved(self, report: ChangesSaved) -> None:
-        """Take a report of the journal."""
+        """Process a report from the journal."""
         assert self.saved.flush <= report.flush <= self.flush, "reports come in order"
         self.saved = report
         if report.flush == self.flush:
@@ -243,17 +244,17 @@ class JournalLedger:
 
     @property
     def next_saved(self) -> int:
-        """The flush after which everything that the node holds now is on the disk."""
+        """The flush that must be saved for all of the node's current data to be on disk."""
         return self.flush + 1 if len(self.unsaved) else self.flush
 
     def flush_of(self, keys: Sequence[bytes]) -> int:
-        """The flush after which what the node holds now of these keys is on the disk."""
+        """Return the flush that must be saved for the current state of these keys to be on disk."""
         if self.unsaved.is_noted(keys):
             return self.flush + 1
         return self.flush if self.unsaved.is_taken(keys) else self.saved.flush
 
     def evict_trimmed(self, now: float) -> None:
-        """Let the records count as evicted that the `trimmed` partitions lack."""
+        """Treat the records missing from the `trimmed` partitions as evicted."""
         if not self.trimmed:
             return
         table = self.table
@@ -273,23 +274,23 @@ class JournalLedger:
 
 
 class ReplicasOnDisk(Protocol):
-    """What the recovery of replicas adds to each flush."""
+    """The information that replica recovery contributes to each flush."""
 
     def saved_replicas(self) -> SavedReplicas:
         """Return the states of the replicas."""
 
     def void_journal(self) -> VoidJournal:
-        """Return what becomes of the journal that the node had when it became void."""
+        """Return what to do with the journal from before the node became void."""
 
     def next_ceiling(self, wall_ms: int) -> int:
         """Return the ceiling to save now, or `NO_CEILING`."""
 
 
 class FlushAnswers:
-    """Answers the questions of the journal: in the replicator, and in its place once it has ended.
+    """Answers the journal's requests. The journal calls it directly after the replicator stops.
 
     Attributes:
-        is_open: whether the replicator has taken over all that was found, so that it may be saved.
+        is_open: whether the replicator has adopted all loaded state, so that flushes may start.
     """
 
     def __init__(self, ledger: JournalLedger, replicas: ReplicasOnDisk) -> None:
@@ -300,11 +301,11 @@ class FlushAnswers:
         self._answer: ChangesToSave | None = None
 
     def open(self) -> None:
-        """Note that the replicator has taken over all that was found."""
+        """Note that the replicator has adopted all loaded state."""
         self.is_open = True
 
     def answer(self, question: JournalQuestion, now: float, wall_ms: int) -> ChangesToSave:
-        """Answer a question. A flush begins only if it is wanted or due."""
+        """Answer a request. A new flush starts only if it is due or something is waiting for it."""
         ledger, replicas = self.ledger, self._replicas
         if isinstance(question, BeginTurn) and now < question.due_at and not ledger.is_flush_wanted:
             return ChangesToSave(question, replicas.next_ceiling(wall_ms))
@@ -319,5 +320,5 @@ class FlushAnswers:
     def answer_open(
         self, question: JournalQuestion, now: float, wall_ms: int
     ) -> ChangesToSave | None:
-        """Answer a question that was open when the replicator ended; None if it crashed on it."""
+        """Answer the request left pending when the replicator stopped; None if it crashed on it."""
         return self._answer if question is self._asked else self.answer(question, now, wall_ms)

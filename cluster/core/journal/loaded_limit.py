@@ -1,12 +1,12 @@
-"""Evicts records while a journal is replayed, so that it loads within a lower `--memory-max`.
+"""Evicts records during replay, so that a journal can be loaded with a lower `--memory-max`.
 
-A record is dropped, and a watermark stands for it, as after any eviction
-(`storage.memory.watermarks`). Markers go first: the journal has one for each key that was evicted
-lately. Then the oldest values go, since popularity is not saved. Registers and reserved keys stay:
-no owner may end them alone.
+As in any eviction, a dropped record is represented by a watermark (`storage.memory.watermarks`).
+Markers are dropped first: the journal has one for each recently evicted key. The oldest values
+follow, because popularity is not saved. Registers and reserved keys are kept, because no single
+owner may remove them.
 
-Only the final state decides which values go, since the other owners evict them, too. If an earlier
-state takes too much memory, some partitions are left to a further pass over the journal.
+The other owners will evict the same values, so the choice is based only on the final state. If an
+intermediate state needs too much memory, some partitions are deferred to another pass.
 """
 
 import struct
@@ -25,21 +25,22 @@ from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.types import PERMILLE, hash_of, partition_shift
 
 KEPT_PERMILLE: Final = 900
-"""Eviction leaves this part of the limit. It begins above `HARD_PERMILLE`, which a node with
-the same limit has not exceeded."""
+"""Eviction reduces the table to this fraction of the limit. It starts only above `HARD_PERMILLE`,
+so a node that restarts with the same limit evicts nothing.
+"""
 
 PASS_SHARE: Final = 10
 PASS_BYTES: Final = 32 << 20
-"""A pass may hold this part of the limit, and this many bytes, beside a table that is full."""
+"""In addition to a full table, a pass may use 1/`PASS_SHARE` of the limit plus `PASS_BYTES`."""
 
 KEPT_QUARTERS: Final = 3
-"""A pass that has filled its room goes on with the partitions that take this much of it."""
+"""A pass that exceeds its budget defers partitions until it uses this many quarters of it."""
 
 UNCHECKED_SHARE: Final = 5
-"""The records are counted again after this part of their size was replayed, at the earliest."""
+"""Memory use is measured again only after replaying at least 1/`UNCHECKED_SHARE` of it."""
 
 SAMPLED_RECORDS: Final = 20_000
-"""About how many records are looked at to find the age from which on records go."""
+"""Approximate number of records to sample when choosing the age cutoff for eviction."""
 
 
 def _bytes_of(records: dict[bytes, bytes]) -> int:
@@ -56,21 +57,21 @@ def _is_marker(record: bytes) -> bool:
 
 
 def _may_go(key: bytes, record: bytes) -> bool:
-    """Whether a record may be evicted: it is no register, and its key is not reserved."""
+    """Return whether a record may be evicted. Registers and reserved keys may not."""
     return record < LOWEST_BALLOT and not key.startswith(PREFIX)
 
 
 class LoadedLimit:
-    """The memory limit of all passes over one journal.
+    """Enforces the memory limit across all passes over one journal.
 
     Args:
-        partitions: number of partitions of the ring.
-        bytes_max: `--memory-max`.
-        uncounted_bytes_max: memory of markers that does not count for it.
+        partitions: number of partitions in the ring.
+        bytes_max: the value of `--memory-max`.
+        uncounted_bytes_max: how much marker memory does not count towards that limit.
 
     Attributes:
-        loading: the partitions that this pass loads; empty once all are loaded.
-        recent: the keys of the last values that were dropped.
+        loading: the partitions that the current pass loads; empty once all are loaded.
+        recent: the keys of the most recently evicted values.
     """
 
     def __init__(self, partitions: int, bytes_max: int, uncounted_bytes_max: int = 0) -> None:
@@ -81,31 +82,31 @@ class LoadedLimit:
         self._slots: Final = slots_for(partitions, bytes_max)
         self._shift: Final = partition_shift(partitions) - (self._slots.bit_length() - 1)
         self._readings: Final[dict[int, array[int]]] = {}
-        """By partition, the watermarks for the dropped records."""
+        """The watermarks of each partition from which records were dropped."""
         self._evicted: Final = Counter[int]()
         self._final: Final[list[dict[bytes, bytes]]] = []
-        """The records of the first partitions, which earlier passes have loaded."""
+        """The records of the partitions that earlier passes have loaded."""
         self._evicted_up_to = b""
-        """The clock reading up to which values go, as far as their final states have shown."""
+        """Values up to this clock reading are evicted. Based on the partitions loaded so far."""
         self._room_bytes = self._room_for_pass()
         self._unchecked_max = self._room_bytes
-        """Bytes that may still be added before the records are counted again."""
+        """Bytes that may still be added before memory use is measured again."""
         self.loading = range(partitions)
         self.recent: Final = deque[bytes](maxlen=RECENT_MAX)
 
     @property
     def evicted(self) -> int:
-        """How many values were dropped."""
+        """Number of evicted values."""
         return self._evicted.total()
 
     def evicted_in(self, partitions: Iterable[int]) -> int:
-        """How many values of these partitions were dropped."""
+        """Return the number of values evicted from these partitions."""
         return sum(self._evicted[each] for each in partitions)
 
     def note_added(
         self, keys: Sequence[bytes], records: Sequence[bytes], held: Sequence[dict[bytes, bytes]]
     ) -> None:
-        """Note states that were applied to these partitions; load fewer if they hold too much."""
+        """Account for records that were added to `held`, and free memory if it is over budget."""
         added = sum(map(len, keys)) + sum(map(len, records)) + RECORD_OVERHEAD_BYTES * len(keys)
         self._unchecked_max -= added
         if self._unchecked_max >= 0:
@@ -117,7 +118,7 @@ class LoadedLimit:
         self._unchecked_max = max(self._room_bytes - held_bytes, held_bytes // UNCHECKED_SHARE)
 
     def _postpone_excess(self, held: Sequence[dict[bytes, bytes]]) -> int:
-        """Leave the last partitions to a later pass if need be; returns the bytes of the others."""
+        """Defer the last partitions to a later pass if necessary, and return the bytes left."""
         held_bytes = sum(map(_bytes_of, held))
         if held_bytes <= self._room_bytes:
             return held_bytes
@@ -130,7 +131,7 @@ class LoadedLimit:
         return held_bytes
 
     def end_pass(self, held: Sequence[dict[bytes, bytes]]) -> list[dict[bytes, bytes]]:
-        """Take the final states of `loading`, and evict; returns all partitions loaded so far."""
+        """Finish a pass, evict if necessary, and return all partitions loaded so far."""
         final = self._final
         final += [held[partition] for partition in self.loading]
         if self._evicted_up_to:
@@ -146,7 +147,7 @@ class LoadedLimit:
         return final
 
     def _needs_room(self, held: Sequence[dict[bytes, bytes]]) -> bool:
-        """Whether records exceed the limit, counted as `RecordTable.held_bytes` counts them."""
+        """Return whether the records exceed the limit, as measured by `RecordTable.held_bytes`."""
         excess_bytes = sum(map(_bytes_of, held)) - self._hard_max
         if excess_bytes <= 0:
             return False
@@ -163,20 +164,20 @@ class LoadedLimit:
         return record[:READING_BYTES] <= self._evicted_up_to
 
     def forget(self, partition: int) -> None:
-        """Note that all earlier states of a partition are void."""
+        """Forget the evictions from a partition whose replayed records were discarded."""
         if partition in self.loading:
             self._readings.pop(partition, None)
             self._evicted.pop(partition, None)
 
     def take_watermarks(self) -> dict[int, bytes]:
-        """Hand over the watermarks by partition, as `Watermarks.saved` gives them."""
+        """Return and clear each partition's watermarks, in the format of `Watermarks.saved`."""
         pack = struct.Struct(f">{self._slots}Q").pack
         found = {partition: pack(*readings) for partition, readings in self._readings.items()}
         self._readings.clear()
         return found
 
     def _drop(self, held: Sequence[dict[bytes, bytes]], is_chosen: Callable[[bytes], bool]) -> None:
-        """Replace the chosen records by watermarks, as far as they may go."""
+        """Replace the chosen records with watermarks, skipping those that may not be evicted."""
         for partition, records in enumerate(held):
             for key in [key for key, each in records.items() if is_chosen(each)]:
                 if _may_go(key, records[key]):
@@ -193,9 +194,9 @@ class LoadedLimit:
 
 
 def _last_reading(held: Sequence[dict[bytes, bytes]], excess_bytes: int) -> bytes:
-    """The clock reading up to which records take about this many bytes.
+    """Return the clock reading up to which records must be evicted to free about `excess_bytes`.
 
-    Partitions are random samples of the keys, so some of them are enough to find it.
+    Each partition is a random sample of the keys, so it is enough to examine some of them.
     """
     stride = min(sum(map(len, held)) // SAMPLED_RECORDS + 1, len(held))
     sample = sorted(

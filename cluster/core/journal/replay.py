@@ -1,12 +1,12 @@
-"""Replays the journal: applies its saved states in order, which restores the table as it was.
+"""Replays the journal: rebuilds the table by applying the saved states in order.
 
-Each state replaces the earlier one of its key, and a dropped partition begins empty. So the result
-is what the node held when the last frame was written. It belongs to the ring of that moment, and
-`owners.local_replicas` decides which replicas still count in a later one.
+Each saved state replaces the previous one for its key, and a dropped partition starts empty. The
+result is what the node held when the last frame was written. It belongs to the ring of that time,
+and `owners.local_replicas` decides which replicas remain valid in a later ring.
 
-After damage nothing from before may be used: the damaged frame may have held a delete that all
-other owners have purged since, and the deleted value would come back. What was saved later is used.
-The node then gets the rest from the other owners, as after a restart without a disk.
+Everything before a damaged frame is discarded. The frame may have held a delete that all other
+owners have since purged, so the deleted value would come back. Later frames are still applied, and
+the node pulls the rest from the other owners, as after a restart without a disk.
 """
 
 from collections.abc import Iterator, Sequence
@@ -31,15 +31,16 @@ from cluster.core.types import (
 )
 
 RESTORED_AT_ONCE: Final = 1_000
-"""Records that are handed over before other tasks run, if no partition has more: about 1 ms of
-work."""
+"""Records to restore before yielding, which is about 1 ms of work. Partitions are never split."""
 
 FLUSH_FRAMES_MAX: Final = 32
-"""Most frames that wait in memory for the end of their flush. A flush may hold the whole table."""
+"""Maximum number of frames to buffer until their flush ends. A flush may contain the whole
+table.
+"""
 
 
 class InvalidEntryError(CoreError):
-    """Raised for a readable frame whose content makes no sense."""
+    """Raised for a readable frame with invalid content."""
 
 
 @attrs.frozen(kw_only=True)
@@ -47,15 +48,15 @@ class SegmentHead:
     """The first frame of a segment.
 
     Attributes:
-        number: of the segment; the next one is higher by one.
+        number: the segment number. Segments are numbered consecutively.
         cluster: name of the cluster.
-        node_id: the node that wrote it.
-        boot: its boot.
-        partitions: number of partitions of the ring.
-        before_bytes: how much of the segment before was readable when this one was begun.
-        boots: the earlier boots in which the journal was used, ascending.
-        ends_ms: for each of these, until when it was written then; empty up to release 0.5.0.
-        is_strict: whether nothing is acknowledged in this boot before it is on the disk.
+        node_id: the node that wrote the segment.
+        boot: that node's boot.
+        partitions: number of partitions in the ring.
+        before_bytes: readable size of the previous segment when this one was started.
+        boots: the earlier boots that used the journal, in ascending order.
+        ends_ms: the time of the last write in each of those boots; empty up to release 0.5.0.
+        is_strict: whether this boot acknowledges writes only once they are on disk.
     """
 
     number: int
@@ -71,25 +72,23 @@ class SegmentHead:
 
 @attrs.frozen(kw_only=True)
 class Moment:
-    """The state of the node in one frame, apart from the states of its keys.
+    """The node state that a frame stores in addition to its records.
 
     Attributes:
-        wall_ms: wall clock when it was written, or that of an earlier frame if that was later.
-            It stands still in each boot until a replica is complete, as 0.6.0 expects.
+        wall_ms: wall clock when the frame was written, but never less than in an earlier frame. In
+            each boot it advances only once a replica is complete, as release 0.6.0 expects.
         clock: the highest clock reading that the node had issued or seen.
-        ring: the ring that the node used, as `RingSpec.as_wire` gives it; empty: none, or the
-            one of the frame before.
-        is_last: whether everything is saved that the node had acknowledged, or will acknowledge
-            before the next frame. Mostly this is the last frame of a boot.
-        known_boots: boots and journal positions of peers, see `saved_rows`; empty: none, or those
-            of the frame before.
-        goes_on: whether the next frame belongs to the same flush. A flush counts as a whole: a part
-            of it could void a partition, and lack what the partition holds since.
-        began_ms: wall clock when the flush began: it has all earlier changes.
-        state: `SavedState.as_rows`; empty: those of the frame before.
-        ceiling: a clock reading that the tokens of locks stay below, until the next one is on the
-            disk; 0: that of the frame before. It counts even if its flush does not.
-        aside: the numbers and endings of earlier segments that await quarantine.
+        ring: the node's ring, in the format of `RingSpec.as_wire`; empty if none or unchanged.
+        is_last: whether the journal contains everything that the node has acknowledged, or will
+            acknowledge before the next frame. This usually marks the last frame of a boot.
+        known_boots: peers' boots and journal positions (`saved_rows`); empty if none or unchanged.
+        goes_on: whether the next frame belongs to the same flush. Flushes are applied atomically,
+            because a partial one could drop a partition without restoring its records.
+        began_ms: wall clock when the flush began. The flush includes all earlier changes.
+        state: the result of `SavedState.as_rows`; empty if unchanged.
+        ceiling: a clock reading that lock tokens stay below until the next ceiling is on disk; 0 if
+            unchanged. It applies even if its flush is incomplete.
+        aside: the numbers and file name suffixes of earlier segments that await quarantine.
         position: the `JournalPosition` of the flush; empty up to release 0.6.0.
     """
 
@@ -107,30 +106,29 @@ class Moment:
 
 
 class Replay:
-    """The state of a node, as far as its journal was read.
+    """A node's state, built from the part of its journal that has been read so far.
 
     Attributes:
         ring: the last ring; empty if there was none.
         clock: the highest clock reading.
-        boots: the boots in which the journal was used, ascending.
+        boots: the boots that used the journal, in ascending order.
         known_boots: boots of other nodes; see `Moment`.
-        position: that of the last flush.
+        position: the position of the last flush.
         wall_ms: wall clock of the last frame.
-        is_closed: whether nothing that was acknowledged is missing: see `Moment.is_last`.
-        is_strict: whether the last boot acknowledged nothing before it was on the disk.
-        saved_ms: wall clock up to which all changes are there.
-        state: the last `Moment.state`; empty if the release that wrote the journal saves none.
+        is_closed: whether every acknowledged write is present; see `Moment.is_last`.
+        is_strict: whether the last boot acknowledged writes only once they were on disk.
+        saved_ms: the wall clock time up to which all changes are present.
+        state: the last `Moment.state`; empty if the journal's release did not save it.
         ceiling: the highest `Moment.ceiling`.
         aside: the last `Moment.aside`.
-        is_whole: whether no earlier state is damaged or missing.
-        has_ordered: whether any frame had a record of an ordered database.
+        is_whole: False if any part of the journal is damaged or missing.
+        has_ordered: whether any frame contained a record of an ordered database.
         retired: ballots of retired registers by key.
         watermarks: eviction watermarks by partition.
-        limit: evicts records that do not fit; None: all are loaded.
+        limit: evicts records that do not fit; None to load all records.
     """
 
     def __init__(self, partitions: int, limit: LoadedLimit | None = None) -> None:
-        """Start with an empty table."""
         self.limit: Final = limit
         self._shift: Final = partition_shift(partitions)
         self._records: list[dict[bytes, bytes]] = [{} for _ in range(partitions)]
@@ -151,27 +149,30 @@ class Replay:
         self.is_whole = True
         self.has_ordered = False
         self._flush: list[Portion] = []
-        """States of a flush that is not complete yet."""
+        """The buffered portions of a flush whose last frame has not been read yet."""
         self._complete: set[int] = set()
-        """Partitions that began empty in segments read so far: they need no earlier segment."""
+        """Partitions that were rewritten in the segments read so far, and so need no older ones."""
 
     @property
     def boot(self) -> BootId:
-        """The latest boot in which the journal was used; 0: none is readable."""
+        """The latest boot that used the journal; 0 if no segment is readable."""
         return self.boots[-1] if self.boots else 0
 
     @property
     def end_ms(self) -> int:
-        """Until when the journal was written, even if the wall clock was set back meanwhile."""
+        """The time of the last write to the journal, even if the wall clock was set back."""
         return max(self.wall_ms, self.clock >> COUNTER_BITS)
 
     @property
     def ends_ms(self) -> list[int]:
-        """For each of `boots`, until when the journal was written then, or else its `end_ms`."""
+        """The time of the last write in each of `boots`, or `end_ms` where that is unknown."""
         return [self._ends_ms.get(boot, self.end_ms) for boot in self.boots]
 
     def begin(self, head: SegmentHead) -> None:
-        """Begin a segment; the node has run since it was closed. An incomplete flush is void."""
+        """Start a segment and discard any incomplete flush.
+
+        The node ran after any earlier clean shutdown, so only a strict journal remains closed.
+        """
         self._flush = []
         # Keep the first boot and the latest ones, `JOURNAL_BOOTS_MAX` in all.
         first, *others = sorted({*self.boots, *head.boots, head.boot})
@@ -181,7 +182,7 @@ class Replay:
         self.is_closed = self.is_closed and head.is_strict
 
     def damaged(self) -> None:
-        """Drop all states so far: later ones of the same keys may be unreadable."""
+        """Discard all records read so far, because the damaged part may have replaced them."""
         self._records = [{} for _ in self._records]
         self.retired, self.watermarks, self._flush = {}, {}, []
         if self.limit is not None:
@@ -190,9 +191,9 @@ class Replay:
         self.is_whole = self.is_closed = False
 
     def end(self, first: int) -> None:
-        """Note that everything was read, from the segment of this number on.
+        """Finish a pass over the journal, whose oldest segment has the number `first`.
 
-        If there were earlier ones, they may be deleted only once all partitions were saved again.
+        Missing older segments count as damage unless every partition was rewritten since.
         """
         if first > 1 and len(self._complete) < len(self._records):
             self.is_whole = self.is_closed = False
@@ -201,11 +202,11 @@ class Replay:
 
     @property
     def needs_another_pass(self) -> bool:
-        """After `end`: whether `limit` has left partitions to a further replay."""
+        """Whether `limit` has deferred partitions to another pass. Valid after `end`."""
         return self.limit is not None and bool(self.limit.loading)
 
     def apply(self, moment: Moment, portion: Portion) -> None:
-        """Take over the states of the next frame, once its flush is complete."""
+        """Buffer the next frame, and apply its flush if this frame completes it."""
         self._flush.append(portion)
         self.ceiling = max(self.ceiling, moment.ceiling)
         if moment.goes_on:
@@ -213,7 +214,7 @@ class Replay:
         self.wall_ms, self.is_closed = moment.wall_ms or self.wall_ms, moment.is_last
         self.clock = max(self.clock, moment.clock)
         self.saved_ms, self.aside = moment.began_ms or self.wall_ms, moment.aside
-        # An earlier release, which names no beginning, has not kept the state up to date.
+        # Older releases neither set `began_ms` nor keep the state up to date, so discard it.
         self.state = moment.state or (self.state if moment.began_ms else ())
         self.ring = moment.ring or self.ring
         self.known_boots = moment.known_boots or self.known_boots
@@ -222,18 +223,18 @@ class Replay:
 
     @property
     def is_flush_long(self) -> bool:
-        """Whether too many frames wait for the end of their flush; see `settle_flush`."""
+        """Whether too many frames of the current flush are buffered; see `settle_flush`."""
         return len(self._flush) >= FLUSH_FRAMES_MAX
 
     def settle_flush(self, *, is_complete: bool) -> None:
-        """Apply or discard these frames, once it is known whether their flush has an end."""
+        """Apply the buffered frames if their flush is known to be complete, or discard them."""
         flush, self._flush = self._flush, []
         if is_complete:
             for each in flush:
                 self._take(each)
 
     def _take(self, portion: Portion) -> None:
-        """Apply the states of one frame. An empty record removes its key."""
+        """Apply the changes in one frame. An empty record removes its key."""
         for partition in portion.dropped:
             self._drop(partition)
         self.has_ordered = self.has_ordered or any_reserved(portion.keys)
@@ -271,9 +272,9 @@ class Replay:
             }
 
     def restore_into(self, table: RecordTable) -> Iterator[None]:
-        """Hand the records over to an empty table; yields now and then.
+        """Move the records into an empty table, yielding periodically.
 
-        Expired values are handed over, too: the clock of a machine that has just started may be
+        Expired values are included, because the clock of a machine that has just booted may be
         wrong.
         """
         restored = 0

@@ -1,8 +1,8 @@
-"""What a journal keeps beside records: the states of the replicas, and the vote on the next ring.
+"""The state that a journal stores besides records: replica states and the vote on the next ring.
 
-Both are saved in the same flush as the records, so they describe exactly the records on the disk.
-The cluster ids of the node and the boots of the founders are saved with them.
-docs/protocol/full-stop.md says what they are for.
+Both are saved in the same flush as the records, so they describe exactly what is on disk. The
+node's cluster ids and the boots of the bootstrap members are saved with them.
+docs/protocol/full-stop.md explains how they are used.
 """
 
 from collections.abc import Sequence
@@ -20,18 +20,18 @@ NOT_SAVED: Final = -1
 
 @attrs.frozen
 class SavedReplicas:
-    """The states of the replicas of one node; bitmaps are over all partitions.
+    """The states of one node's replicas. Bitmaps have one bit per partition.
 
     Attributes:
-        states: each state of replicas in the current table, with its partitions as a bitmap.
-            Replicas that have never been complete are left out.
-        synced: partitions whose replicas were pulled for the target table.
-        synced_in: the earliest boot in which one of these was pulled.
-        doubt_ms: since when loaded replicas that do not vote yet may lack writes; 0: they lack
-            none.
-        epoch: of the ring that this is about. The journal has it with the ring.
-        unsynced: partitions of the target table that are not complete. It follows from the above.
-        is_reconciled: whether each replica that was loaded has been pulled or dropped since.
+        states: each distinct replica state in the current table, with a bitmap of its partitions.
+            Replicas that have never been complete are omitted.
+        synced: partitions that were pulled for the target table.
+        synced_in: the earliest boot in which one of the `synced` partitions was pulled.
+        doubt_ms: the time after which loaded, non-voting replicas may be missing writes; 0 if they
+            are missing none.
+        epoch: the epoch of the ring that these states refer to. It is saved as part of the ring.
+        unsynced: incomplete partitions of the target table. It is derived, and so is not saved.
+        is_reconciled: whether every replica loaded from disk has since been pulled or dropped.
     """
 
     states: tuple[tuple[ReplicaState, int], ...] = ()
@@ -43,11 +43,11 @@ class SavedReplicas:
     is_reconciled: bool = False
 
     def may_be_compared_in(self, boot: BootId) -> bool:
-        """Whether any replica may be complete in this boot, so that comparisons with it count."""
+        """Return whether any replica may be complete in this boot, so that comparisons count."""
         return bool(self.synced) or any(state.voted_in == boot for state, _ in self.states)
 
     def supersedes(self) -> dict[tuple[NodeId, BootId], int]:
-        """Return the partitions whose replicas supersede a node, by node and fence."""
+        """Map each superseded (node, fence) to a bitmap of the partitions that supersede it."""
         found: dict[tuple[NodeId, BootId], int] = {}
         for state, bits in self.states:
             for pair in state.supersedes:
@@ -55,13 +55,13 @@ class SavedReplicas:
         return dict(sorted(found.items()))
 
     def as_row(self) -> list[Any]:
-        """Return the states as lists, numbers and bytes."""
+        """Serialize the states as lists, numbers and bytes."""
         states = [[state.as_row(), _packed(bits)] for state, bits in self.states]
         return [states, _packed(self.synced), self.synced_in, self.doubt_ms]
 
     @classmethod
     def from_row(cls, row: Sequence[Any]) -> "SavedReplicas":
-        """Read the result of `as_row`; further fields are ignored."""
+        """Parse the result of `as_row`, ignoring any extra fields."""
         states, synced, synced_in, doubt_ms, *_ = row
         read = tuple((ReplicaState.from_row(state), _unpacked(bits)) for state, bits in states)
         return cls(read, _unpacked(synced), synced_in, doubt_ms)
@@ -69,17 +69,16 @@ class SavedReplicas:
 
 @attrs.frozen
 class SavedState:
-    """The state of a node, apart from its records, as of the beginning of one flush.
+    """A node's state, excluding its records, at the start of a flush.
 
     Attributes:
-        ring: the ring that the replicator uses, as `RingSpec.as_wire` gives it; empty: none.
-        replicas: the states of its replicas in this ring.
-        vote: its vote on the next ring, as `RingConsensus.vote_row` gives it; empty: it does not
-            know its vote.
-        boots: how often the known boots of other nodes had changed, see `KnownBoots.changes`.
-        fences: the fences among these boots, with their nodes.
-        cluster_ids: by which it recognises its cluster.
-        founding: the boots of the founders at the bootstrap of its ring; empty: unknown.
+        ring: the replicator's ring, in the format of `RingSpec.as_wire`; empty if it has none.
+        replicas: the replica states in that ring.
+        vote: the node's vote on the next ring, from `RingConsensus.vote_row`; empty if unknown.
+        boots: the value of `KnownBoots.changes`, which shows whether the known boots have changed.
+        fences: the known fences, as (node, fence) pairs.
+        cluster_ids: the ids by which the node recognises its cluster.
+        founding: the boots of the members that bootstrapped the ring; empty if unknown.
     """
 
     ring: Sequence[Any] = ()
@@ -91,7 +90,7 @@ class SavedState:
     founding: tuple[tuple[NodeId, BootId], ...] = ()
 
     def as_rows(self) -> tuple[Sequence[Any], ...]:
-        """Return the rows of the replicas, the vote, the cluster ids and the founding."""
+        """Serialize the replica states, the vote, the cluster ids and the bootstrap boots."""
         return self.replicas.as_row(), self.vote, self.cluster_ids.as_row(), self.founding
 
 

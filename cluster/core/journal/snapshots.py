@@ -27,16 +27,16 @@ from cluster.core.storage.memory.watermarks import Watermarks
 from cluster.core.types import NodeId, has_bit
 
 _NEXT_BOOT: Final = 1 << 64
-"""Above all recorded boots, as if the node started now."""
+"""Higher than all recorded boots, as if the node were starting now."""
 
 
 class DiskSnapshot:
-    """The replicas in one snapshot under the newest ring, as bitmaps of partitions.
+    """The replicas in one snapshot, evaluated against the newest ring, as partition bitmaps.
 
     Attributes:
-        held: those in its journal.
-        kept: those that its node would keep.
-        complete: those of `kept` that are neither damaged nor still being pulled.
+        held: the replicas in the snapshot's journal.
+        kept: the replicas that its node would keep in the newest ring.
+        complete: the kept replicas that are neither damaged nor still being pulled.
     """
 
     def __init__(self, node: NodeId, replay: Replay, newest: RingView) -> None:
@@ -59,7 +59,7 @@ class DiskSnapshot:
                 self.watermarks.restore(partition, readings)
 
     def refuses(self, other: "DiskSnapshot") -> bool:
-        """Whether this node would make the other one quarantine its journal."""
+        """Return whether this snapshot's node would make the other quarantine its journal."""
         return self._peers.judge(other.node, _NEXT_BOOT, other.claim) is JournalVerdict.OUTDATED
 
     def trusted_among(self, snapshots: Sequence["DiskSnapshot"]) -> int:
@@ -73,7 +73,7 @@ class DiskSnapshot:
         newest: dict[bytes, bytes],
         earlier: Iterable["DiskSnapshot"],
     ) -> None:
-        """Merge its records with those of earlier snapshots. Watermarks stand for missing keys."""
+        """Merge this snapshot's records into `newest`, applying watermarks to missing keys."""
         if self.watermarks.highest:
             for key in newest.keys() - own.keys():
                 newest[key] = max(newest[key], self.watermarks.marker(key))
@@ -84,5 +84,5 @@ class DiskSnapshot:
 
 
 def complete_in(snapshots: Iterable[DiskSnapshot]) -> int:
-    """Return the partitions of which any of these snapshots has a complete replica."""
+    """Return the partitions for which any of these snapshots has a complete replica."""
     return reduce(or_, (each.complete for each in snapshots), 0)

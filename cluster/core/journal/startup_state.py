@@ -1,4 +1,4 @@
-"""What a starting node has found in its journal."""
+"""The state that a starting node loads from its journal."""
 
 from collections.abc import Sequence
 from typing import Any, Final
@@ -18,7 +18,7 @@ from cluster.core.types import BootId, NodeId
 
 @attrs.frozen
 class _StateRows:
-    """The rows of `SavedState.as_rows`. Journals of earlier releases lack the later ones."""
+    """The result of `SavedState.as_rows`. Journals from older releases lack the last rows."""
 
     replicas: Sequence[Any] = ()
     vote: Sequence[Any] = ()
@@ -27,18 +27,18 @@ class _StateRows:
 
 
 class FoundJournal:
-    """The state of a node at the end of its last boot, as far as its disk has that.
+    """A node's state at the end of its previous boot, as far as it was saved to disk.
 
     Attributes:
-        replay: the state read from the journal; None: there was no journal.
-        records: the records read from it, until `restore` hands them over.
-        size_bytes: its size.
-        known_boots: the boots of other nodes. The replicator continues them.
-        is_whole: whether there was a journal, and it is neither damaged nor rolled back.
-        replicas: the row of the states of its replicas; empty: unknown.
-        vote: the vote on the next ring that it cast last; empty: unknown.
-        founding: the boots of the founders of `ring`; empty: unknown.
-        cluster_ids: its cluster ids and its place, from `start_at` on.
+        replay: the state read from the journal; None if there was no journal.
+        records: the loaded records, until `restore` moves them to the replicator's table.
+        size_bytes: the size of the journal.
+        known_boots: the boots of other nodes. The replicator keeps updating this object.
+        is_whole: whether the journal exists and is neither damaged nor rolled back.
+        replicas: the serialized replica states; empty if unknown.
+        vote: the node's last vote on the next ring; empty if unknown.
+        founding: the boots of the members that bootstrapped `ring`; empty if unknown.
+        cluster_ids: the node's cluster ids and location. Set by `start_at`.
     """
 
     def __init__(
@@ -62,10 +62,10 @@ class FoundJournal:
 
     @property
     def ring(self) -> RingSpec | None:
-        """The ring that this node used last; None: it had none.
+        """The last ring that this node used; None if it had none.
 
         Raises:
-            InvalidRingError: no release writes such a ring.
+            InvalidRingError: the saved ring is malformed.
         """
         return RingSpec.from_wire(self._ring_row) if self._ring_row else None
 
@@ -76,22 +76,22 @@ class FoundJournal:
 
     @property
     def watermark_slots(self) -> int:
-        """The most watermarks that the journal has for one partition."""
+        """The largest number of watermarks saved for any one partition."""
         saved = () if self.replay is None else self.replay.watermarks.values()
         return max(map(len, saved), default=0) // READING_BYTES
 
     def note_rolled_back(self) -> None:
-        """Keep the records, but forget vote and replica states: peers know of later flushes."""
+        """Keep the records but forget the vote and replica states, as peers saw later flushes."""
         self.is_whole, self.replicas, self.vote = False, (), ()
         if self.replay is not None:
             self.replay.is_closed = False
 
     def start_at(self, node: NodeId, place: NodePlace) -> bool:
-        """Note where the node runs now, before any of its parts is made.
+        """Record where the node is running now. Call this before creating its components.
 
         Returns:
-            Whether the node has moved. Then it forgets its cluster ids, and all addresses in its
-            rings: see `cluster_ids`.
+            Whether the node has moved. If so, it forgets its cluster ids and all addresses in its
+            rings; see `cluster_ids`.
         """
         self.cluster_ids = SavedClusterIds(place)
         if self.replay is None:
@@ -107,7 +107,7 @@ class FoundJournal:
         return True
 
     def _saved_cluster_ids(self, node: NodeId, last_boot: BootId) -> SavedClusterIds:
-        """Read the saved cluster ids. Up to 0.3.0, the members' last boots stand for them."""
+        """Read the saved cluster ids. For journals up to 0.3.0, use the members' last boots."""
         if self._cluster_ids_row:
             return SavedClusterIds.from_row(self._cluster_ids_row)
         ring = self.ring
@@ -117,10 +117,10 @@ class FoundJournal:
         return SavedClusterIds(NodePlace(own.address), merged((last_boot,), filter(None, boots)))
 
     def restore(self, table: RecordTable, clock: HybridClock) -> set[int]:
-        """Hand the records over to an empty table. Returns the partitions that did not fit.
+        """Move the records into an empty table, and return the partitions that did not fit.
 
-        No stamp that the clock makes from now on is below one of an earlier boot, even if the wall
-        clock was set back in between.
+        Also advance the clock, so that new stamps are never lower than those of an earlier boot,
+        even if the wall clock was set back in between.
         """
         replay = self.replay
         if replay is None or self.records is None:
@@ -134,7 +134,7 @@ class FoundJournal:
             return set()
         for partition, readings in replay.watermarks.items():
             table.restore_watermarks(partition, readings)
-        # Watermarks also stand for the records that were dropped while the journal was loaded.
+        # Records that were evicted during loading are also represented by watermarks.
         trimmed = {} if replay.limit is None else replay.limit.take_watermarks()
         for partition, readings in trimmed.items():
             table.watermarks.restore(partition, readings)

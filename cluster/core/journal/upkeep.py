@@ -1,13 +1,12 @@
-"""Decides when the whole table is saved again, and which segments can be deleted.
+"""Compaction: decides when to rewrite the whole table, and which segments can be deleted.
 
-A segment ends at `SEGMENT_BYTES`. The states in it are replaced by later ones, so the journal grows
-while the table does not. Before it could outgrow `LIMIT`, all partitions are saved again, some in
-each flush. After that, every state that counts is in the segments since then.
+A segment ends at `SEGMENT_BYTES`. Overwritten records stay in the segments, so the journal grows
+even if the table does not. Before the journal can exceed `LIMIT`, all partitions are rewritten, a
+few in each flush. After that, the segments from before the compaction are no longer needed.
 
-**The oldest segment is deleted first**, and none before the new states are on the disk. If a crash
-interrupts that, the states in the remaining old segments are void, since newer segments mark each
-partition that was saved again. Any other order could leave a gap, and a journal with a gap is taken
-for damaged.
+**The oldest segment is deleted first**, and only once the rewritten table is on disk. If a crash
+interrupts the deletion, the remaining old segments are harmless, because the newer ones mark each
+rewritten partition as dropped. Any other order could leave a gap, which replay treats as damage.
 """
 
 from typing import Final, Protocol
@@ -19,37 +18,40 @@ from cluster.core.journal.flushes import ChangesSaved
 SEGMENT_BYTES: Final = 64 << 20
 
 LIMIT: Final = 2.35
-"""The journal may be this many times as large as the table, while both the old and the new segments
-are there. Headers of frames and records, and the changes of a flush, come on top of that."""
+"""Maximum journal size as a multiple of the table size, including both old and new segments during
+a compaction. Frame and record headers, and the changes in one flush, are extra.
+"""
 
 SMALL_BYTES: Final = 4 << 20
-"""A journal that is no larger than this is left alone."""
+"""Journals up to this size are not compacted because of `LIMIT`."""
 
 SPARE: Final = 4
 SPARE_BYTES_MAX: Final = 256 << 20
-"""While ordered databases are written, it may take so many times the table more, up to these bytes.
-They replace pages all the time, and within `LIMIT` each byte of that makes it save three again."""
+"""Extra space allowed while ordered databases are busy: `SPARE` times the table size, up to
+`SPARE_BYTES_MAX`. They replace pages constantly, and `LIMIT` would rewrite three bytes for each
+one.
+"""
 
 AGAIN_RECORDS: Final = 20_000
 AGAIN_BYTES: Final = 8 << 20
-"""How much is saved again in each flush, at least: so many records, or fewer if they are larger
-than these bytes."""
+"""Minimum amount to compact per flush: `AGAIN_RECORDS` or `AGAIN_BYTES`, whichever is less."""
 
 AGAIN_PARTITIONS: Final = 20_000
-"""Most partitions that are saved again in a flush, since empty ones take time, too."""
+"""Maximum number of partitions to compact per flush, because even empty ones take time."""
 
 AGAIN_BY_CHANGED: Final = 5
-"""At least this many times as many records are saved again in each flush as have changed. So
-changes meanwhile add no more than a fifth of the table to the journal."""
+"""Each flush compacts at least this many records per changed record. Changes during a compaction
+therefore add at most a fifth of the table size to the journal.
+"""
 
 
 def saved_at_once(records: int, table_bytes: int, changed: int) -> int:
-    """Return how many records to save again in a flush.
+    """Return how many records to compact in one flush.
 
     Args:
         records: number of records in the table.
-        table_bytes: size of their keys and records.
-        changed: number of keys that the flush saves anyway.
+        table_bytes: total size of the keys and records.
+        changed: number of changed keys that the flush saves anyway.
     """
     few = min(AGAIN_RECORDS, AGAIN_BYTES * records // max(1, table_bytes))
     return max(1, few, AGAIN_BY_CHANGED * changed)
@@ -63,7 +65,7 @@ class Sizes(Protocol):
         """Number of partitions."""
 
     def size_of(self, partition: int) -> int:
-        """Number of records in a partition."""
+        """Return the number of records in a partition."""
 
 
 def is_due(
@@ -75,16 +77,16 @@ def is_due(
     is_full: bool = False,
     is_busy: bool = False,
 ) -> bool:
-    """Whether the journal should be saved again now; see `saved_at_once`.
+    """Return whether to start a compaction now. See `saved_at_once` for the arguments.
 
-    On a disk that `is_full` it should once most keys have changed, as when they were deleted: that
-    takes little more room than the changes do, and frees all the rest. For `is_busy`, see `SPARE`.
+    If the disk `is_full`, compact once most keys have changed, as after a mass delete. That needs
+    little more space than the changes themselves, and frees the rest. For `is_busy`, see `SPARE`.
     """
     if is_full and 2 * changed > records and journal_bytes > table_bytes:
         return True
     if journal_bytes <= SMALL_BYTES:
         return False
-    # The changes that come while the table is saved again, as a share of the table.
+    # The changes expected during the compaction, as a fraction of the table.
     meanwhile = changed / saved_at_once(records, table_bytes, changed)
     to_write = table_bytes * (1 + meanwhile + changed / max(1, records))
     spare_bytes = min(SPARE * table_bytes, SPARE_BYTES_MAX) if is_busy and not is_full else 0
@@ -92,7 +94,7 @@ def is_due(
 
 
 def next_partitions(table: Sizes, first: int, records: int) -> range:
-    """Return the partitions from `first` on that hold so many records; see `saved_at_once`."""
+    """Return the partitions to compact next: enough from `first` on to hold `records` records."""
     end = first
     while records > 0 and end < min(table.partitions, first + AGAIN_PARTITIONS):
         records -= table.size_of(end)
@@ -102,20 +104,20 @@ def next_partitions(table: Sizes, first: int, records: int) -> range:
 
 @attrs.define(eq=False)
 class Upkeep:
-    """The segments of one journal. Its actor owns this, and finds it again after a crash.
+    """Tracks the segments of one journal. This state survives a crash of the journal actor.
 
     Attributes:
-        sizes: bytes by number of the segment, ascending.
-        last: number of the last segment; 0: there is none.
-        last_bytes: how much of it is readable and known to be on the disk.
-        again_from: the next partition to save again; None if that is not under way.
-        again_in: the segment in which that began.
+        sizes: the size in bytes of each segment, by ascending segment number.
+        last: number of the last segment; 0 if there is none.
+        last_bytes: how much of the last segment is readable and known to be on disk.
+        again_from: the next partition to compact; None if no compaction is in progress.
+        again_in: the segment in which the compaction began.
         is_incomplete: see `BeginTurn`.
         has_quarantined: see `BeginTurn`.
         end_ms: the latest wall clock in a frame of this boot; 0 until a replica is complete.
-        aside: segments that are renamed in place of being deleted, with their endings.
+        aside: segments to quarantine instead of deleting them, with their file name suffixes.
         quarantined_bytes: size of the quarantined files.
-        has_void_journal: whether the journal of void replicas is quarantined.
+        has_void_journal: whether the journal from before the node became void is in quarantine.
         has_ordered: whether records of ordered databases were loaded or saved in this boot.
         saved: the last report.
     """
@@ -136,17 +138,17 @@ class Upkeep:
 
     @property
     def bytes(self) -> int:
-        """Size of all segments."""
+        """Total size of all segments."""
         return sum(self.sizes.values())
 
     def is_full(self, number: int) -> bool:
-        """Whether a segment is so large that the next one should begin."""
+        """Return whether a segment has reached its maximum size."""
         return self.sizes[number] >= SEGMENT_BYTES
 
     def obsolete(self, partitions: int) -> list[int]:
-        """Return the segments to delete, in this order, if everything has been saved again.
+        """End a finished compaction, and return the segments to delete, oldest first.
 
-        Call it once the states of the flush are on the disk.
+        Returns [] if no compaction has finished. Call this only once the flush is on disk.
         """
         if self.again_from is None or self.again_from < partitions:
             return []
