@@ -1,25 +1,25 @@
-"""The time that most ring members agree on.
+"""Determines the wall clock time on which most ring members agree.
 
-Stamps, expiries and age limits are judged by a wall clock. If the clock of a node is further off
-than nodes tolerate, others refuse its stamps, or it refuses theirs. So each node learns the clocks
-of its ring's members, from messages that say when they were sent, and compares:
+Stamps, expiries and age limits depend on the wall clock. If a node's clock is off by more than the
+allowed offset, other nodes refuse its stamps, or it refuses theirs. Each node therefore estimates
+the clocks of the ring members from timestamped messages, and compares them:
 
 * If a **majority** of the members agree on a time, and the node's own clock is within half the
-  allowed offset of it, the node uses its own clock. So any two nodes that do this are within the
-  allowed offset of each other.
+  allowed offset of it, the node uses its own clock. Any two such nodes are thus within the allowed
+  offset of each other.
 * If its own clock is further off, the node uses the majority's time.
-* If no majority agrees, no node can tell which clock is right. Then every node uses the lowest
-  clock that it knows: no node refuses a stamp made by it.
+* If no majority agrees, no node can tell which clock is right. Each node then uses the lowest clock
+  that it knows, because no node refuses stamps from that clock.
 * A node that has received no other member's clock uses its own.
 
-Members send the clock of their machine, never the time that they agreed on, so that errors do not
-circulate. All clocks are stored relative to this node's monotonic clock, so a wall clock that jumps
-is noticed the next time it is read. The last agreement, and the clock of an unreachable member,
-stay valid for ten minutes: by then two good machines may have drifted apart by 0.3 s.
+Members always send their system clock rather than the agreed time, so that errors do not propagate.
+All clocks are stored relative to this node's monotonic clock, so a wall clock jump is noticed on
+the next read. The last agreement, and the clock of an unreachable member, stay valid for ten
+minutes, in which two healthy machines may drift apart by 0.3 s.
 
-Readings of the hybrid clock never go back, whatever happens here. Nodes whose clocks were set back
-together continue from the readings that they have reached (`clock`). That a completed write wins
-over earlier ones does not depend on time at all (`quorum`).
+None of this can make the hybrid clock go backwards. Nodes whose clocks are set back together
+continue from their last readings (`clock`). A completed write wins over earlier ones regardless of
+the time (`quorum`).
 """
 
 import math
@@ -35,26 +35,28 @@ MEMORY_S: Final = 600.0
 """How long a member's clock, or an agreement, stays valid without being renewed."""
 
 FRESH_S: Final = MEMORY_S / 10
-"""How long a reading is preferred to later ones that are less exact."""
+"""How long a reading is preferred to later, less precise ones."""
 
 CLOCKS_MAX: Final = 256
-"""How many clocks, and how many requests for one, are remembered. Beyond that, only the clocks of
-ring members and the latest requests are kept."""
+"""Maximum number of clocks, and of clock requests, to remember. Beyond that, only the clocks of
+ring members and the latest requests are kept.
+"""
 
 DOUBT_SHARE_MAX: Final = 0.25
-"""Largest possible error of a member's clock that is accepted, as a part of the allowed offset."""
+"""Maximum uncertainty of a usable clock reading, as a fraction of the allowed offset."""
 
 NO_CLOCK: Final = 0
 """The reading from a release that does not send its clock."""
 
 REPEATED_S: Final = 60.0
-"""A request that leaves again after more than this time is a new one with the same number: its
-sender has restarted its count."""
+"""A request number that is reused after this long belongs to a new request, because the sender has
+restarted its numbering.
+"""
 
 
 @attrs.frozen
 class _Seen:
-    """A member's clock: by how many milliseconds it is ahead of this node's monotonic clock."""
+    """A member's clock, as an offset in milliseconds from this node's monotonic clock."""
 
     base_ms: float
     doubt_ms: float
@@ -63,13 +65,13 @@ class _Seen:
 
 
 class AgreedTime:
-    """Compares the clocks of the ring members for one node.
+    """One node's comparison of the ring members' clocks.
 
     Args:
         own: this node.
         offset_max_ms: how far two clocks may differ.
-        now: returns the seconds of this node's monotonic clock.
-        machine_ms: returns the wall clock of this node's machine, right or wrong.
+        now: returns this node's monotonic clock in seconds.
+        machine_ms: returns this node's uncorrected system clock.
     """
 
     def __init__(
@@ -88,12 +90,12 @@ class AgreedTime:
         self._asked: dict[tuple[NodeId, int], float] = {}
         """When each request was first sent."""
         self._base_ms = 0.0
-        """By how much the time to use is ahead of this node's monotonic clock."""
+        """The offset of the agreed time from this node's monotonic clock."""
         self._learned_at = self._agreed_at = -math.inf
         """When `_base_ms` was last set, and when a majority last agreed on it."""
         self._is_compared = False
 
-    # ------------------------------------------------------------------ what is learned
+    # ------------------------------------------------------------------ clock readings
 
     def set_members(self, members: Iterable[NodeId]) -> None:
         """Set the ring members. The clocks of other nodes are kept, but do not count."""
@@ -101,33 +103,33 @@ class AgreedTime:
         self._judge()
 
     def asked(self, node: NodeId, number: int) -> None:
-        """Note that a request leaves now which the member will answer with its clock.
+        """Note that a request is being sent, which the member will answer with its clock.
 
-        If the request is resent, the time of its first copy counts, whatever was sent in between:
-        the answer may be the one to the first copy, and have been under way since.
+        A resend keeps the time of the first attempt, even if other requests were sent in between,
+        because the answer may be a delayed reply to that attempt.
         """
         now, question = self._now(), (node, number)
         if now - self._asked.get(question, -math.inf) > REPEATED_S:
-            self._asked.pop(question, None)  # keeps the oldest in front
+            self._asked.pop(question, None)  # keeps the dict ordered from oldest to newest
             self._asked[question] = now
             if len(self._asked) > CLOCKS_MAX:
                 del self._asked[next(iter(self._asked))]
 
     def answered(self, node: NodeId, number: int, their_ms: int) -> None:
-        """Take the clock of a member's machine from an answer that has just arrived."""
+        """Record a member's system clock from an answer that has just arrived."""
         asked_at = self._asked.get((node, number))
         if asked_at is not None:
             self.on_reading(node, their_ms, asked_at)
 
     def on_reading(self, node: NodeId, their_ms: int, sent_at: float) -> None:
-        """Take the clock of a member's machine, read at some time between `sent_at` and now."""
+        """Record a member's system clock, which was read between `sent_at` and now."""
         if their_ms == NO_CLOCK:
             self._is_compared = True
             return
         now = self._now()
         round_trip_ms = (now - sent_at) * 1000
         if abs(their_ms - self._machine_ms()) <= round_trip_ms + self._offset_max_ms:
-            self._is_compared = True  # a reading that is too inexact to use shows this much
+            self._is_compared = True  # even an imprecise reading rules out a large offset
         doubt_ms = round_trip_ms / 2
         if doubt_ms > DOUBT_SHARE_MAX * self._offset_max_ms:
             return
@@ -139,13 +141,13 @@ class AgreedTime:
             self._seen[node] = seen
         self._judge()
 
-    # ------------------------------------------------------------------ what it makes of it
+    # ------------------------------------------------------------------ results
 
     def wall_ms(self, now: float | None = None) -> int:
-        """Return the wall clock to use: the machine's own, or the agreed time if that is wrong.
+        """Return the system clock, or the agreed time if the system clock is too far off.
 
         Args:
-            now: the monotonic clock in seconds, if the caller has just read it; None: read it here.
+            now: the monotonic clock in seconds, if the caller has just read it.
         """
         if now is None:
             now = self._now()
@@ -158,34 +160,34 @@ class AgreedTime:
         return int(agreed_ms)
 
     def why_unsure(self) -> str:
-        """Return why this node should not use its clock for requests yet; empty if it may.
+        """Return why this node must not use its clock for requests yet, or "" if it may.
 
-        If there are other ring members, it must know the clock of one, or another node's clock must
-        be near its own. A single stamp from a clock that is hours ahead would make all later stamps
-        of this node as high, and other nodes refuse those.
+        If the ring has other members, this node must know the clock of one of them, or have seen
+        another node's clock close to its own. Otherwise, one stamp from a clock that is hours ahead
+        would raise all of this node's later stamps, and other nodes would refuse them.
         """
         if self._is_compared or self._members <= self._alone:
             return ""
         return "it has not compared its clock with that of another member yet"
 
     def is_learned(self) -> bool:
-        """Whether the time to use rests on the clock of another member, too."""
+        """Return whether the agreed time is based on a recent reading from another member."""
         return self._now() - self._learned_at <= MEMORY_S
 
     def has_majority(self) -> bool:
-        """Whether a majority agrees, or did within the last `MEMORY_S`."""
+        """Return whether a majority has agreed on the time within the last `MEMORY_S`."""
         return self._now() - self._agreed_at <= MEMORY_S
 
     def ahead_ms(self) -> float:
-        """Return how far the machine's clock is ahead of the learned time; 0 if there is none."""
+        """Return how far the system clock is ahead of the agreed time; 0 if there is none."""
         return 0.0 if math.isinf(self._learned_at) else self._own_ms() - self._base_ms
 
     def _own_ms(self) -> float:
-        """Return by how much the machine's clock is ahead of this node's monotonic clock."""
+        """Return the offset of the system clock from the monotonic clock."""
         return self._machine_ms() - self._now() * 1000
 
     def _judge(self) -> None:
-        """Set the time to use from the known clocks, if any other member's clock is known."""
+        """Update the agreed time, if the clock of at least one other member is known."""
         now = self._now()
         bases_ms = [
             seen.base_ms
@@ -207,16 +209,16 @@ class AgreedTime:
 
 
 def _together(bases_ms: Sequence[float], offset_max_ms: int) -> Sequence[float]:
-    """Return the most clocks that lie within the allowed offset of each other; input is sorted."""
+    """Return the largest group of clocks within the allowed offset. The input must be sorted."""
     ends = [bisect_right(bases_ms, lowest + offset_max_ms) for lowest in bases_ms]
     first = max(range(len(ends)), key=lambda at: ends[at] - at)
     return bases_ms[first : ends[first]]
 
 
 def _is_news(known: _Seen, seen: _Seen) -> bool:
-    """Whether a new reading replaces the known one.
+    """Return whether a new reading should replace the known one.
 
-    It does not if it agrees with it, is less exact, and the known one is still fresh.
+    The known reading is kept only if it is fresh, more precise and consistent with the new one.
     """
     differs = abs(seen.base_ms - known.base_ms) > seen.doubt_ms + known.doubt_ms
     return differs or seen.doubt_ms <= known.doubt_ms or seen.at - known.at > FRESH_S

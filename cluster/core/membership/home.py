@@ -1,4 +1,4 @@
-"""The cluster that a client belongs to, and the seeds that may lead it to another one."""
+"""Identifies a client's cluster, and the seeds through which it may switch to another one."""
 
 from collections.abc import Sequence
 
@@ -11,13 +11,13 @@ from cluster.core.types import BootId
 
 @attrs.frozen
 class Home:
-    """The cluster of a client, as a node with a ring has described it last.
+    """A client's cluster, as last described by a node that has a ring.
 
     Attributes:
-        name: its `--cluster-name`.
-        cluster_ids: the cluster ids of that node.
-        ring: its ring.
-        known_seeds: the client's seeds that a ring of this cluster has named as addresses.
+        name: the node's `--cluster-name`.
+        cluster_ids: the node's cluster ids.
+        ring: the node's ring.
+        known_seeds: the client's seeds that have been member addresses in this cluster's rings.
     """
 
     name: str
@@ -26,7 +26,7 @@ class Home:
     known_seeds: frozenset[str]
 
     def objection(self, name: str, cluster_ids: Sequence[BootId], ring: RingSpec | None) -> str:
-        """Why a node that describes itself so is a stranger; empty if it is of this cluster."""
+        """Return why a node with these properties is not in this cluster, or "" if it is."""
         if name != self.name:
             return f"belongs to another cluster: {name!r:.80}, not {self.name!r:.80}"
         if ring is None:
@@ -40,10 +40,10 @@ class Home:
         return ""
 
     def leading_seeds(self, seeds: Sequence[str]) -> Sequence[str]:
-        """Return the seeds that may lead to a new cluster.
+        """Return the seeds through which the client may switch to a new cluster.
 
-        Any node may get an address that a member has left. So seeds with such addresses are left
-        out, unless no other seed remains.
+        An address that a member has given up may be reassigned to any node, so such seeds are
+        excluded unless no others remain.
         """
         left = self.known_seeds.difference(member.address for member in self.ring.everyone())
         return [seed for seed in seeds if seed not in left] or seeds

@@ -1,22 +1,21 @@
-"""Membership without probes: the known members, the addresses to dial, and the reachable peers.
+"""Connection-based membership: the known members, the addresses to dial and the reachable peers.
 
-Nodes introduce themselves and the members that they know to each other, and each node dials every
-other one. A connection carries messages only in the direction in which it was dialled. So between
-two nodes there are two connections, each with one writer. A peer is **reachable** while both are up
-in the same boot: messages get there, and answers come back.
+Nodes introduce themselves and their known members to each other, and every node dials every other
+node. A connection carries messages only in the direction in which it was dialled, so each pair of
+nodes has two connections, each with one writer. A peer is **reachable** while both connections are
+up for the same boot, so that requests and replies can both be delivered.
 
-This module never declares a member dead. Known members are dialled for ever, and so is a seed whose
-node is not linked (a machine may come back under the same name at another address). Only a member
-that owns nothing may be forgotten (`forget_gone`), until it makes contact again. A failure detector
-may add its verdict (`set_verdict`): a member that it does not call alive, in the boot that is
-connected, is unreachable.
+This module never declares a member dead. Known members are redialled indefinitely, and so is a seed
+whose node is not connected, because a machine may return under the same name with a new address.
+Only a member that owns nothing may be forgotten (`forget_gone`), until it makes contact again. A
+failure detector may add its verdict (`set_verdict`): a member is also unreachable if the verdict on
+its connected boot is anything but alive.
 
-A member's own entry counts more than second-hand ones. These never change the address of a
-reachable member, never replace the member's own entry of the same or a later boot, and are ignored
-if they are implausible.
+A member's own entry takes precedence over second-hand entries. A second-hand entry never changes
+the address of a reachable member, never replaces the member's own entry for the same or a later
+boot, and is ignored if it is implausible.
 
-This module decides nothing about the ring: whether a peer is reachable changes routing, never
-ownership.
+This module does not change the ring: reachability affects routing, but never ownership.
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -37,16 +36,19 @@ FORGET_AFTER_S: Final = 600.0
 """How long an unreachable member that owns nothing is remembered."""
 
 FORGOTTEN_MAX: Final = 1024
-"""How many forgotten members are noted, so that second-hand entries about their old boots are
-ignored. The oldest are dropped first."""
+"""Maximum number of forgotten members to track, so that second-hand entries about their old boots
+can be ignored. The oldest are dropped first.
+"""
 
 BOOT_SLACK_MS: Final = 60_000
-"""How far a second-hand boot may be ahead of this node's wall clock, beyond the clock offset."""
+"""How far a second-hand boot id may be ahead of this node's clock, plus the allowed clock
+offset.
+"""
 
 
 @attrs.frozen
 class MemberEntry:
-    """One member as it describes itself; other nodes pass this on."""
+    """A member's description of itself, which other nodes forward."""
 
     id: NodeId
     address: str
@@ -54,7 +56,7 @@ class MemberEntry:
     zone: str
     weight: float
     runs_detector: bool = False
-    """Whether it has announced that it answers SWIM probes in this boot."""
+    """Whether the member has announced that it answers SWIM probes in this boot."""
 
 
 @attrs.frozen
@@ -63,9 +65,9 @@ class PeerStatus:
 
     Attributes:
         entry: the member.
-        reachable: whether messages get there and answers come back.
-        state: `alive` if it is reachable; else `unreachable`, or the failure detector's verdict.
-        counter: how often the member has refuted a suspicion in its boot.
+        reachable: whether messages can be delivered in both directions.
+        state: `alive` if reachable; otherwise `unreachable` or the failure detector's verdict.
+        counter: how many suspicions the member has refuted in its current boot.
     """
 
     entry: MemberEntry
@@ -76,14 +78,14 @@ class PeerStatus:
 
 @attrs.frozen
 class MembershipOutput:
-    """The actions that follow from an event, in this order.
+    """The actions that follow from an event, to be performed in this order.
 
     Attributes:
-        hang_up: addresses whose link is no longer needed, or has to be made anew.
-        dial: addresses to keep a link to from now on.
+        hang_up: addresses whose links are no longer needed, or must be reopened.
+        dial: addresses to connect to, and to stay connected to.
         down: (node, boot) of peers that have become unreachable.
-        up: (node, boot, address of the link) of peers that have become reachable.
-        news: whether the known members changed, so that linked peers must get an update.
+        up: (node, boot, link address) of peers that have become reachable.
+        news: whether the known members have changed, so that connected peers need an update.
     """
 
     hang_up: tuple[str, ...] = ()
@@ -94,14 +96,14 @@ class MembershipOutput:
 
 
 class _Link(NamedTuple):
-    """The address at which a peer was dialled, and the boot that has answered there."""
+    """The address at which a peer was dialled, and the boot that answered."""
 
     address: str
     boot: BootId
 
 
 class _Verdict(NamedTuple):
-    """What the failure detector says of one boot of a member."""
+    """The failure detector's verdict on one boot of a member."""
 
     boot: BootId
     state: str
@@ -115,16 +117,15 @@ _NO_VERDICT: Final = _Verdict(boot=0, state=ALIVE, refutations=0)
 class _Peer:
     entry: MemberEntry
     self_described_boot: BootId | None = None
-    """The latest boot in which the member described itself; None if it has not."""
+    """The latest boot in which the member described itself; None if it never has."""
     link: _Link | None = None
-    """Address and boot of the open link from this node to the peer."""
+    """The open outgoing link to the peer, if any."""
     session: BootId | None = None
-    """Boot of the open connection from the peer to this node."""
+    """The peer's boot on its open incoming connection, if any."""
     told: _Link | None = None
-    """Link and boot with which the peer was last reported as reachable; None if it is
-    unreachable."""
+    """The link with which the peer was last reported as up; None if it is reported as down."""
     away_since: float | None = None
-    """When this node first noticed that a member that owns nothing is unreachable."""
+    """When this node first noticed that the member is disconnected and owns nothing."""
     verdict: _Verdict = _NO_VERDICT
 
     @property
@@ -136,7 +137,7 @@ class _Peer:
         return self.link if state == ALIVE or boot != self.session else None
 
     def is_outdated_by(self, heard: MemberEntry) -> bool:
-        """Whether a second-hand entry replaces the known one."""
+        """Return whether a second-hand entry should replace the known one."""
         if self.entry.address == UNKNOWN_ADDRESS:
             return True
         return heard.boot > self.entry.boot and self.usable_link is None
@@ -162,7 +163,7 @@ class _Peer:
 
 
 class PeerDirectory:
-    """The members that one node knows. Invariant: `dialled` holds the addresses with a link."""
+    """The members that one node knows. `dialled` lists the addresses to which it keeps links."""
 
     def __init__(
         self,
@@ -175,22 +176,22 @@ class PeerDirectory:
         self._addresses_by_seed: Final[dict[str, tuple[str, ...]]] = {
             seed: (seed,) for seed in seeds
         }
-        """By seed: the addresses that it resolves to, which are dialled."""
+        """The addresses to dial for each seed, after name resolution."""
         self._found_seeds: Sequence[str] = ()
-        """The last answer of the seed source."""
+        """The latest addresses from the seed source."""
         self._peers: dict[NodeId, _Peer] = {}
         self._node_at_seed: dict[str, NodeId] = {}
         self._left_seeds: set[str] = set()
-        """Seeds whose member has moved away, so that any node may have that address by now."""
+        """Seeds whose member has moved, so that the address may now belong to any node."""
         self._own_addresses: set[str] = {own.address}
         self._answering: Final[dict[str, tuple[NodeId, BootId]]] = {}
-        """By address with an open link: the node and boot at its other end."""
+        """The node and boot at the other end of each open link, by address."""
         self._verdicts: dict[NodeId, _Verdict] = {}
         self._forgotten: dict[NodeId, BootId] = {}
         self._changed: dict[NodeId, MemberEntry] = {}
         self.dialled: dict[str, None] = {}
         self.refused = 0
-        """Introductions that were malformed, implausible, or beyond the limit."""
+        """Number of member entries refused as malformed, implausible or over the limit."""
 
     def start(self) -> MembershipOutput:
         """Dial the seeds."""
@@ -199,12 +200,12 @@ class PeerDirectory:
     def introduced(
         self, sender: NodeId, entries: Iterable[MemberEntry], wall_ms: int
     ) -> MembershipOutput:
-        """Take the members that a peer names. The newest boot of a member gives its address.
+        """Merge the members that a peer lists. A member's newest boot determines its address.
 
         Args:
-            sender: the peer. Its entry about itself is first-hand, all others are second-hand.
+            sender: the peer. Its entry about itself is first-hand, and all others are second-hand.
             entries: the members.
-            wall_ms: this node's wall clock, against which boots are judged.
+            wall_ms: this node's wall clock, used to reject boot ids from the future.
         """
         news = False
         for entry in entries:
@@ -217,7 +218,7 @@ class PeerDirectory:
         return self._output(news=news)
 
     def _introduce(self, entry: MemberEntry, *, first_hand: bool) -> bool:
-        """Add or update a member, if the entry counts; returns whether its entry has changed."""
+        """Add or update a member if the entry is acceptable, and return whether it changed."""
         if entry.id == self._own.id:
             return False
         peer = self._peers.get(entry.id)
@@ -243,7 +244,7 @@ class PeerDirectory:
             return False
         if entry == peer.entry:
             return False
-        if was_first_hand:  # else the address may be a seed that is another name of the member
+        if was_first_hand:  # otherwise the old address may be a seed alias of the member
             self._left_seeds = {*self._left_seeds, peer.entry.address}.intersection(self.seeds)
         self._left_seeds.discard(entry.address)
         self._changed[entry.id] = peer.entry = entry
@@ -252,7 +253,7 @@ class PeerDirectory:
     def linked(
         self, address: str, node: NodeId, boot: BootId, *, runs_detector: bool = False
     ) -> MembershipOutput:
-        """Note that the link to an address is up, and which node and boot is at its other end."""
+        """Note that the link to an address is up, and which node and boot answered."""
         if address in self.seeds:
             self._node_at_seed[address] = node
         self._forgotten.pop(node, None)
@@ -268,7 +269,7 @@ class PeerDirectory:
         return self._output(news=news)
 
     def unlinked(self, address: str) -> MembershipOutput:
-        """Note that the link to an address is down. The owner of the link dials again."""
+        """Note that the link to an address is down. Redialling is up to the link's owner."""
         self._drop_links(address)
         return self._output()
 
@@ -279,10 +280,10 @@ class PeerDirectory:
                 peer.link = None
 
     def resolve_seed(self, seed: str, addresses: Sequence[str]) -> MembershipOutput:
-        """Replace a seed by the addresses that its name resolves to; this node's own is left out.
+        """Replace a seed with its resolved addresses, which exclude this node's own.
 
-        If the seed stands only for itself, it may have led to this node by chance, and is tried
-        again.
+        If the result is just the seed itself, it is dialled again, because it may have reached this
+        node only by chance.
         """
         if seed in self._addresses_by_seed:
             self._addresses_by_seed[seed] = tuple(addresses[:MEMBERS_MAX])
@@ -291,7 +292,7 @@ class PeerDirectory:
         return self._output()
 
     def set_found_seeds(self, addresses: Sequence[str]) -> MembershipOutput:
-        """Replace the seeds that the seed source has named before. Known members stay."""
+        """Replace the seeds from the seed source. Known members are kept."""
         self._found_seeds = addresses
         seeds = self.seeds
         self._node_at_seed = {
@@ -300,7 +301,7 @@ class PeerDirectory:
         return self._output()
 
     def dial_seeds_again(self) -> MembershipOutput:
-        """Forget where the seeds have led: a load balancer may lead to another node next time."""
+        """Forget which node each seed reached, since a load balancer may pick another next time."""
         self._node_at_seed.clear()
         self._own_addresses -= self.seeds.keys() - {self._own.address}
         return self._output()
@@ -313,7 +314,7 @@ class PeerDirectory:
     def accepted(
         self, node: NodeId, boot: BootId, address: str, *, runs_detector: bool = False
     ) -> MembershipOutput:
-        """Note that a connection from a peer is up."""
+        """Note that a peer has connected to this node."""
         known = self._peers.get(node)
         zone, weight = ("", 1.0) if known is None else (known.entry.zone, known.entry.weight)
         entry = MemberEntry(node, address, boot, zone, weight, runs_detector)
@@ -325,14 +326,14 @@ class PeerDirectory:
         return self._output(news=news, again=self._misleading([peer]))
 
     def dial_misleading(self) -> MembershipOutput:
-        """Dial addresses again that did not lead to their members. Call this every minute or so."""
+        """Redial addresses that did not reach their members. Call this about once a minute."""
         return self._output(again=self._misleading(self._peers.values()))
 
     def _misleading(self, peers: Iterable[_Peer]) -> list[str]:
-        """Return the addresses that have led to other nodes or boots than these running peers.
+        """Return the addresses of connected peers at which the wrong node or boot answered.
 
-        A host name may have been out of date when it was dialled. The link then stays open, to
-        another member or to a machine that has vanished, or it has ended at this node itself.
+        A host name may have resolved to a stale address. The link then stays open to another member
+        or to a machine that has disappeared, or it reaches this node itself.
         """
         found = []
         for peer in peers:
@@ -353,7 +354,7 @@ class PeerDirectory:
         return self._output()
 
     def set_verdict(self, node: NodeId, boot: BootId, state: str, counter: int) -> MembershipOutput:
-        """Store the failure detector's verdict on a member in this boot."""
+        """Store the failure detector's verdict on the given boot of a member."""
         peer = self._peers.get(node)
         if peer is not None:
             peer.verdict = _Verdict(boot, state, counter)
@@ -366,16 +367,16 @@ class PeerDirectory:
     ) -> tuple[tuple[NodeId, ...], MembershipOutput]:
         """Forget members that own nothing and have been unreachable for `FORGET_AFTER_S`.
 
-        Other nodes may still name such a member in its old boot; that is ignored. It is known again
-        once it dials, or answers as a seed. A member stays while its connection to this node is
-        open, since it would not dial again.
+        Second-hand entries for such a member's old boot are then ignored. It is added again when it
+        dials this node or answers as a seed. A member is kept while its incoming connection is
+        open, because it would not dial again.
 
         Args:
-            owners: ring members, which are never forgotten.
-            now: the time in seconds. Call this every minute or so.
+            owners: the ring members, which are never forgotten.
+            now: the time in seconds. Call this about once a minute.
 
         Returns:
-            The forgotten members, and what to do.
+            The forgotten members, and the actions to perform.
         """
         gone = []
         for node, peer in self._peers.items():
@@ -398,7 +399,7 @@ class PeerDirectory:
 
     @property
     def own_seeds(self) -> list[str]:
-        """Seeds that lead only to this node itself."""
+        """The seeds that resolve only to this node."""
         return [
             seed
             for seed, addresses in self._addresses_by_seed.items()
@@ -406,7 +407,7 @@ class PeerDirectory:
         ]
 
     def introduction(self, address: str, cluster_ids: ClusterIds) -> Introduction:
-        """Return how this node, which has these cluster ids, introduces itself at an address."""
+        """Return the introduction to send when dialling an address."""
         is_to_seed = address in self.seeds and address not in self._left_seeds
         entries = (self._peers[node].entry for node in self.members_at(address))
         sought = max(entries, key=lambda entry: entry.boot, default=None)
@@ -427,7 +428,7 @@ class PeerDirectory:
 
     @property
     def one_way(self) -> list[NodeId]:
-        """Members that this node has a link to, but that have no connection to this node."""
+        """Members that this node has connected to, but that have not connected back."""
         return [
             node
             for node, peer in self._peers.items()
@@ -435,7 +436,7 @@ class PeerDirectory:
         ]
 
     def links(self) -> dict[NodeId, tuple[MemberEntry, _Link | None]]:
-        """Return, by member, its entry, and address and boot of the open link (None: no link)."""
+        """Map each member to its entry and its open link, or None if there is no link."""
         return {node: (peer.entry, peer.link) for node, peer in self._peers.items()}
 
     def entries(self) -> list[MemberEntry]:
@@ -444,10 +445,10 @@ class PeerDirectory:
         return sorted([self._own, *known], key=lambda entry: entry.id)
 
     def take_news(self, *, has_ring: bool) -> list[MemberEntry]:
-        """Return the next update for linked peers: this node, and the members that have changed.
+        """Return the next update for connected peers: this node and the changed members.
 
-        They got all others when their links came up. Without a ring it has all members, because
-        nodes bootstrap by which members the others know.
+        Peers received the other members when they connected. Without a ring, the update lists all
+        members, because bootstrapping depends on which members each node knows.
         """
         changed, self._changed = self._changed, {}
         return [self._own, *changed.values()] if has_ring else self.entries()
@@ -458,10 +459,10 @@ class PeerDirectory:
         statuses.append(PeerStatus(self._own, reachable=True, state=ALIVE))
         return sorted(statuses, key=lambda status: status.entry.id)
 
-    # ------------------------------------------------------------------ consequences
+    # ------------------------------------------------------------------ output
 
     def _wanted(self) -> dict[str, None]:
-        """Return the addresses to link to: every member's, and seeds whose node is not linked."""
+        """Return the addresses to dial: all members, and seeds whose node has no other link."""
         wanted = {peer.entry.address: None for peer in self._peers.values()}
         for seed in self.seeds:
             peer = self._peers.get(self._node_at_seed.get(seed, ""))
@@ -472,12 +473,12 @@ class PeerDirectory:
         return wanted
 
     def _output(self, *, news: bool = False, again: Collection[str] = ()) -> MembershipOutput:
-        """Return what follows from the state; the addresses in `again` get new links."""
+        """Return the actions for the current state, and redial the addresses in `again`."""
         self._own_addresses.difference_update(again)
         wanted = self._wanted()
         hung_up = [each for each in self.dialled if each not in wanted or each in again]
         for address in hung_up:
-            # The link ends with this output, so no peer counts as reachable by it any more.
+            # This output closes the link, so it no longer makes any peer reachable.
             self._drop_links(address)
         if hung_up:
             wanted = self._wanted()
@@ -499,7 +500,7 @@ class PeerDirectory:
 
 
 def _is_sound(entry: MemberEntry) -> bool:
-    """Whether the member could be in a ring: it has an address to dial, and so on."""
+    """Return whether the entry would be valid as a ring member."""
     try:
         RingMember(entry.id, entry.address, entry.weight, entry.zone)
     except CoreError:

@@ -1,16 +1,16 @@
-"""Checks whether a node can be restarted now, and lists the reasons if not.
+"""Checks whether a node can safely be restarted now, and lists the reasons if not.
 
-A node without a disk loses all its data when it stops. That does no harm if, for each partition
-that it owns, a majority of the owners remains that are reachable and have their replicas. Then
-operations at `QUORUM` continue, every write completed at that level is at one of these owners, and
-they are enough for the node to recover its replicas (`owners.voting_replicas`). The hints that it
-keeps for other nodes must have been delivered.
+A node without a disk loses all its data when it stops. That is harmless if, for each of its
+partitions, a majority of the owners remain reachable and have complete replicas. `QUORUM`
+operations then continue, every completed `QUORUM` write survives on one of those owners, and the
+node can recover its replicas from them (`owners.voting_replicas`). The node must also have
+delivered its hints.
 
-So keys with one replica are lost when their owner stops, or unavailable until it is back if it has
+Keys with one replica are lost when their owner stops, or are unavailable until it returns if it has
 a disk. Keys with two replicas are unavailable at `QUORUM` while either owner is down.
 
-While the ring is changing, stopping a node loses nothing more. But the change waits until the node
-is back and has recovered its replicas. So if a restart can wait, do it after the change.
+Stopping a node during a ring change loses no additional data, but the change waits until the node
+has returned and recovered its replicas. If possible, restart it after the change.
 """
 
 from collections.abc import Iterable, Mapping
@@ -25,7 +25,7 @@ ONLY_REPLICA: Final = "it holds the only copy of keys, which would be lost"
 SAVED_REPLICA: Final = "it holds the only copy of keys, which are unavailable until it is back"
 TWO_REPLICAS: Final = "keys have two copies, and are unavailable at QUORUM until it is back"
 LASTING: Final = (ONLY_REPLICA, SAVED_REPLICA, TWO_REPLICAS)
-"""Reasons that do not pass by waiting. They come first, as `drain` of release 0.2.0 expects."""
+"""Reasons that waiting cannot resolve. They are listed first, as `drain` in 0.2.0 expects."""
 
 
 def obstacles(
@@ -40,21 +40,20 @@ def obstacles(
     has_disk: bool = False,
     disk_failure: str = "",
 ) -> list[str]:
-    """List in words what would be unavailable, lost or delayed without this node.
+    """Return messages describing what would be unavailable, lost or delayed without this node.
 
     An empty list means that the node may stop.
 
     Args:
         node: the node to stop.
-        view: the current ring; None if there is none, so that nothing was ever written.
-        reachable: the nodes that this one can reach.
-        recovering: the nodes that are recovering replicas. They do not count, whichever replicas
-            these are.
-        hints: how many hints the node keeps, by the peer that missed the writes.
-        wall_ms: the wall clock, to tell how long a void member still waits.
+        view: the current ring; None if there is none, in which case nothing was ever written.
+        reachable: the nodes that this node can reach.
+        recovering: the nodes that are recovering any replica. They do not count as available.
+        hints: the number of hints that the node holds for each peer.
+        wall_ms: the wall clock, used to report how long a void member still has to wait.
         without_room: the undersized nodes that refuse new keys. They do not count either.
         has_disk: whether the node keeps its records on a disk.
-        disk_failure: why that does not take its changes; empty if it does.
+        disk_failure: why the disk cannot save changes; empty if it works.
     """
     found = []
     if view is not None and view.member(node) is not None:
@@ -78,18 +77,18 @@ def _missing(
     without_room: frozenset[NodeId],
     wall_ms: int,
 ) -> list[str]:
-    """List the reasons for which the node's replicas are needed."""
+    """List the reasons why the node's replicas are needed."""
     replicas = len(view.table.rows[0])
     if replicas == 1:
         return [ONLY_REPLICA]
     found = [TWO_REPLICAS] if replicas - 1 < view.quorum_size else []
-    spare = replicas - 1 - view.quorum_size  # other owners that may be missing
+    spare = replicas - 1 - view.quorum_size  # how many other owners may be unavailable
     names = {each.owner_id: each.id for each in view.members}
     unfit = {owner for owner in names if owner not in reachable or owner in recovering}
     unfit |= without_room.intersection(names)
     unfit.discard(node)
     if len(unfit) <= spare:
-        return found  # the usual case, which keeps this check cheap
+        return found  # fast path for the common case
     needed: set[NodeId] = set()
     for owners in view.table.group_sets:
         lacking = unfit.intersection(owners)

@@ -21,11 +21,12 @@ NO_TICKET: Final = 0
 TICKET_BYTES: Final = 8
 
 SESSIONS_MAX: Final = 20_000
-"""Sessions whose last ticket a node keeps: those that it has heard last."""
+"""Maximum number of sessions whose last ticket a node keeps. The least recently used is dropped."""
 
 UNREAD_MAX: Final = 2048
-"""Frames that a node may have left unread when it last answered. With more, a client whose
-connection breaks takes itself for a copy."""
+"""How many frames a node may have left unread at the time of its last answer. With more, a client
+whose connection breaks mistakes itself for a copy.
+"""
 
 
 class LastTickets:
@@ -39,7 +40,7 @@ class LastTickets:
         return self._tickets.get(session_id, NO_TICKET)
 
     def replace(self, session_id: int, before: int, ticket: int) -> bool:
-        """Replace a session's ticket `before` by a new one; False if it has another by now."""
+        """Replace a session's ticket, or return False if its current one is no longer `before`."""
         tickets = self._tickets
         if tickets.get(session_id, before) != before:
             return False
@@ -51,9 +52,10 @@ class LastTickets:
 
 
 class SentTickets:
-    """The tickets of one client that one node may name.
+    """The tickets that a client has sent to one node, any of which the node may report back.
 
-    All are kept while the node is silent, which ends with the connection after some seconds.
+    None are dropped while the node is silent. That is bounded, because a silent connection is
+    closed after a few seconds.
     """
 
     def __init__(self) -> None:
@@ -64,19 +66,19 @@ class SentTickets:
         return ticket == NO_TICKET or ticket in self._tickets
 
     def trim(self) -> None:
-        """Drop old tickets, since the node has answered."""
+        """Drop old tickets. Call this when the node has answered."""
         if len(self._tickets) > 2 * UNREAD_MAX:
             del self._tickets[:-UNREAD_MAX]
 
 
 class OwnTickets:
-    """The tickets of one client, for the nodes that it has connected to last."""
+    """A client's tickets for its most recently connected nodes."""
 
     def __init__(self) -> None:
         self._by_node: Final[OrderedDict[NodeId, SentTickets]] = OrderedDict()
 
     def resume(self, node: NodeId, named: int) -> SentTickets | None:
-        """Return the tickets for a new connection; None if the node has named that of a copy."""
+        """Return the tickets for a new connection, or None if `named` was sent by a copy."""
         sent = self._by_node.setdefault(node, SentTickets())
         self._by_node.move_to_end(node)
         if len(self._by_node) > 2 * MEMBERS_MAX:
@@ -84,5 +86,5 @@ class OwnTickets:
         if named not in sent:
             return None
         sent.trim()
-        sent.add(named)  # the node names it again if this connection brings no other one
+        sent.add(named)  # the node reports it again if this connection delivers no new ticket
         return sent

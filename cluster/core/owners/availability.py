@@ -1,4 +1,4 @@
-"""Counts the partitions that can serve requests at `QUORUM` now, as one node sees it."""
+"""Counts the partitions that cannot serve `QUORUM` requests, as seen from one node."""
 
 from collections import Counter
 from collections.abc import Collection
@@ -11,13 +11,13 @@ from cluster.core.types import Level, NodeId
 def partitions_without_quorum(
     view: RingView, reachable: Collection[NodeId], recovering: Collection[NodeId]
 ) -> int:
-    """Count the partitions whose reachable owners are no quorum.
+    """Count the partitions whose reachable owners do not form a quorum.
 
     Args:
         view: the current ring.
-        reachable: members that can be reached.
-        recovering: members that lack replicas. They count as if they lacked all replicas, so that
-            the number is too high until their last replica is complete.
+        reachable: the reachable members.
+        recovering: members that are recovering any replica. They are treated as having none, so the
+            result is an overestimate until their last replica is complete.
     """
     return sum(
         partitions
@@ -27,5 +27,5 @@ def partitions_without_quorum(
 
 
 def is_cut_off(without_quorum: int, partitions: int) -> bool:
-    """Whether a node lacks a quorum for most partitions, so that clients should use another."""
+    """Return whether most partitions lack a quorum, so that clients should use another node."""
     return 2 * without_quorum > partitions

@@ -33,49 +33,48 @@ from cluster.core.values import quorum
 
 @attrs.frozen(eq=False)
 class JointQuorum:
-    """How many owners are needed in each of the two tables, for one level."""
+    """The number of owners that one consistency level needs in each of the two tables."""
 
     current: tuple[NodeId, ...]
-    """Owners in the current table."""
     target: tuple[NodeId, ...]
     need: int
-    """How many owners of `current` are needed."""
+    """Number of answers needed from `current`."""
     need_target: int
 
     @classmethod
     def of(
         cls, current: tuple[NodeId, ...], target: tuple[NodeId, ...], level: Level
     ) -> "JointQuorum":
-        """The joint quorum of a level."""
+        """Return the joint quorum for a consistency level."""
         return cls(current, target, level.needed(len(current)), level.needed(len(target)))
 
     def at_level(self, level: Level) -> "JointQuorum":
-        """The joint quorum of another level among the same owners."""
+        """Return the joint quorum for the same owners at another level."""
         return self.of(self.current, self.target, level)
 
     def is_met(self, nodes: Collection[NodeId], late: Collection[NodeId] = ()) -> bool:
-        """Whether these nodes are enough; the late ones count in the target only."""
+        """Return whether these nodes form the quorum. Late ones count only in the target table."""
         current = [node for node in self.current if node in nodes and node not in late]
         target = [node for node in self.target if node in nodes]
         return len(current) >= self.need and len(target) >= self.need_target
 
     @property
     def is_partial(self) -> bool:
-        """Whether a later request at `QUORUM` may meet none of the owners that are enough here."""
+        """Whether a later `QUORUM` request might not overlap with this quorum."""
         return self.need < quorum(len(self.current)) or self.need_target < quorum(len(self.target))
 
     def choose(
         self, nodes: Sequence[NodeId], own: NodeId | None, late: Collection[NodeId]
     ) -> list[NodeId]:
-        """The nodes to ask first: few, but enough if there are enough.
+        """Return a small set of nodes to ask first, which forms the quorum if that is possible.
 
-        Owners that count in both tables come first: where one of three owners changes, two answers
-        are enough.
+        Owners that count in both tables are preferred, so that two answers are enough when one of
+        three owners changes.
 
         Args:
-            nodes: nodes that can be asked, in order of preference.
-            own: this node if it has answered already, else None.
-            late: late owners, see the module.
+            nodes: the available nodes, in order of preference.
+            own: this node if it has already answered; otherwise None.
+            late: the late owners; see the module docstring.
         """
         current = {node for node in self.current if node not in late}
         target = set(self.target)
@@ -91,7 +90,7 @@ class JointQuorum:
         return chosen
 
     def description(self) -> str:
-        """The part of an error text that says how many owners are needed."""
+        """Describe the required owners, for an error message."""
         return (
             f"{self.need} of {len(self.current)} owners and, as the ring is changing, "
             f"{self.need_target} of the {len(self.target)} that are to take over"

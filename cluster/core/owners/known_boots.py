@@ -10,16 +10,17 @@ from cluster.core.types import NO_BOOT, BootId, NodeId, is_fence
 BootRows: TypeAlias = tuple[tuple[Any, ...], ...]
 
 _NOT_COMPARED: Final = -1
-"""Follows each boot in a row. Releases up to 0.6.0 store the time of its last comparison there, or
-0 if they only know that the node's journal lists the boot."""
+"""Placeholder that follows each boot in a row. In its place, releases up to 0.6.0 store the time of
+the last comparison, or 0 if they know only that the node's journal lists the boot.
+"""
 
 
 def saved_rows(boots: Sequence[Any], journals: JournalRows) -> BootRows:
-    """Combine both `as_rows` for the journal, in a form that survives a rollback to 0.6.0.
+    """Combine boots and journal positions into rows that survive a rollback to 0.6.0.
 
     That release drops unknown fields when it compacts, but keeps the rows of unknown nodes. So
-    positions are saved under names such as "n3/floors", which no node can have. It also gets the
-    comparisons and the boots of the floors under the real names, to apply its own rule.
+    positions are saved under names such as "n3/floors", which no node can have. Comparisons and
+    floor boots are also saved under the real names, so that 0.6.0 can apply its own rule.
     """
     tables = dict(zip(TABLES, journals, strict=True))
     return (
@@ -34,9 +35,9 @@ class KnownBoots:
     """The latest boot of each other node.
 
     Attributes:
-        changes: how often anything was learned of boots.
+        changes: incremented whenever a boot or fence is recorded.
         fences: the highest fence of each node that has one; see `core.types.fence_above`.
-        journals: the positions of their journals.
+        journals: the other nodes' journal positions.
     """
 
     def __init__(self) -> None:
@@ -47,7 +48,7 @@ class KnownBoots:
         self._rows: BootRows | None = None
 
     def note(self, node: NodeId, boot: BootId) -> None:
-        """Note a boot of a node, or a fence. The nodes that were noted last are kept."""
+        """Record a node's boot or fence. At the limit, drop the least recently updated node."""
         self._latest[node] = self._latest.pop(node, NO_BOOT)
         known = self.fences if is_fence(boot) else self._latest
         known[node] = max(boot, known.get(node, NO_BOOT))
@@ -58,13 +59,13 @@ class KnownBoots:
         self.changes, self._rows = self.changes + 1, None
 
     def note_proven(self, node: NodeId, boot: BootId, *, began_empty: bool = False) -> None:
-        """Note a boot that the current journal of a node has, unless that journal began later."""
+        """Record that a node's journal has reached this boot, which is a floor if `began_empty`."""
         self.journals.note_reached(node, JournalPosition(boot, 0))
         if began_empty:
             self.journals.note_floor(node, JournalPosition(boot, 0))
 
     def latest(self, node: NodeId) -> BootId:
-        """Return the latest boot in which a node is known to have run; 0: none."""
+        """Return the latest boot in which a node is known to have run; 0 if there is none."""
         return max(self._latest.get(node, NO_BOOT), self.journals.floor_of(node).boot)
 
     def as_rows(self) -> BootRows:
@@ -75,7 +76,7 @@ class KnownBoots:
         return self._rows
 
     def restore(self, rows: Iterable[Sequence[Any]]) -> None:
-        """Add `as_rows` or `saved_rows`: a name, followed by pairs of a boot and a number."""
+        """Merge rows from `as_rows` or `saved_rows`: a name, followed by (boot, number) pairs."""
         for name, *numbers in rows:
             node, _, table = name.partition("/")
             for boot, number in zip(numbers[::2], numbers[1::2], strict=True):
@@ -85,5 +86,5 @@ class KnownBoots:
                 self.note(name, boot)
                 if number != _NOT_COMPARED:
                     self.note_proven(name, boot)
-                if number > 0:  # unless an earlier row had it, a release up to 0.6.0 added it
+                if number > 0:  # added by a release up to 0.6.0, unless an earlier row had it
                     self.journals.note_comparison(name, boot, number, is_legacy=True)

@@ -1,19 +1,16 @@
-"""Decides which of its replicas a node keeps when another ring becomes current.
+"""Decides which replicas a node keeps when it adopts a new ring.
 
-**A replica belongs to a table**, not to a node. A node that owned a partition once, and owns it
-again, may have missed writes in between, so it begins with an empty replica. The number of a table
-is the epoch that began it. The number of the new current table is compared with those of the two
-tables before:
+**A replica belongs to a table**, not to a node. A node that regains a partition may have missed
+writes in the meantime, so it starts with an empty replica. Each table is numbered by the epoch that
+introduced it. The new ring's current table is one of the following:
 
-* It is the previous current table. Its replicas are kept, whether they vote or not.
-* It is the previous target table. The replicas that were made for it are kept, and those that were
-  complete vote.
-* It is neither. No replica is kept: all begin again, recovering.
+* The previous current table. Its replicas are kept, whether they vote or not.
+* The previous target table. The replicas built for it are kept, and the complete ones vote.
+* Neither. All replicas are dropped, and start again as recovering.
 
-A replica for a target table consists only of what is kept from the current table and what is
-pulled. So a node that slept through several rings needs no history. No replica that votes is
-dropped: an owner in a new table has reported before that its replicas are complete, or has
-restarted since.
+A replica for a target table contains only what was kept from the current table and what was pulled,
+so a node that missed several rings needs no history. A voting replica is never dropped: an owner in
+a new table has either reported its replicas as complete, or has restarted since.
 """
 
 from collections.abc import Iterable
@@ -26,14 +23,14 @@ from cluster.core.types import NodeId
 
 @attrs.frozen
 class Replicas:
-    """The replicas of one node under one ring, as bitmaps of partitions.
+    """One node's replicas in one ring, as partition bitmaps.
 
     Attributes:
         current: partitions owned in the current table.
         target: partitions owned in the target table.
-        moving: partitions of `target` whose set of owners is different there.
-        recovering: partitions of `current` whose replica does not vote.
-        unpulled: partitions of `moving` that are not synced yet.
+        moving: partitions in `target` whose owners differ between the two tables.
+        recovering: partitions in `current` whose replicas do not vote.
+        unpulled: partitions in `moving` that are not synced yet.
     """
 
     current: int = 0
@@ -49,19 +46,19 @@ class Replicas:
 
     @property
     def unsynced(self) -> int:
-        """Partitions of the target whose replica would not vote if the target were current now."""
+        """Partitions in `target` whose replicas would not vote if the change finished now."""
         return self.unpulled | self.recovering & self.target & ~self.moving
 
     @property
     def incomplete(self) -> int:
-        """Partitions whose replica may lack writes from before it began."""
+        """Partitions whose replicas may lack writes made before the replica was created."""
         voting = self.current & ~self.recovering
         synced = self.target & ~self.unsynced
         return self.held & ~voting & ~synced
 
 
 def bitmap(partitions: Iterable[int], size: int) -> int:
-    """Make a bitmap for `size` partitions in which the given ones are set."""
+    """Return a bitmap of `size` bits in which the given partitions are set."""
     found = bytearray((size + 7) // 8)
     for partition in partitions:
         found[partition // 8] |= 1 << partition % 8
@@ -69,7 +66,7 @@ def bitmap(partitions: Iterable[int], size: int) -> int:
 
 
 def begin(node: NodeId, view: RingView) -> Replicas:
-    """The replicas of a node that holds no records yet."""
+    """Return the replicas of a node that holds no records yet."""
     size, target = len(view.rows), 0
     current = bitmap((p for p, row in enumerate(view.table.rows) if node in row), size)
     if view.target_table is not None:
@@ -85,16 +82,16 @@ def begin(node: NodeId, view: RingView) -> Replicas:
 def carry_over(
     node: NodeId, view: RingView, old_view: RingView, old: Replicas
 ) -> tuple[Replicas, int]:
-    """Decide which replicas a node keeps when it takes over a later ring.
+    """Decide which replicas a node keeps when it adopts a later ring.
 
     Args:
         node: the node.
-        view: the later ring.
-        old_view: the ring before.
-        old: the replicas of the node under the ring before.
+        view: the new ring.
+        old_view: the previous ring.
+        old: the node's replicas in the previous ring.
 
     Returns:
-        The replicas from now on, and a bitmap of the partitions to drop.
+        The node's replicas in the new ring, and a bitmap of the partitions to drop.
     """
     new = begin(node, view)
     if view.table_number == old_view.table_number:

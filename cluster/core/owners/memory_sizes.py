@@ -27,22 +27,24 @@ from cluster.core.types import NodeId
 from cluster.core.values import quorum
 
 LARGER_FACTOR: Final = 2
-"""A far larger node has more than this many times the size. So limits can be halved or doubled node
-by node, and no node is undersized meanwhile."""
+"""A node is *far larger* if it has more than this many times the size. Limits can thus be halved or
+doubled one node at a time without making any node undersized.
+"""
 
 GONE_S: Final = 120.0
-"""Seconds after which an unreachable peer is gone. No eviction can be undone, so they suffice to
-start a machine again, and to load its journal."""
+"""Seconds after which an unreachable peer counts as gone. Eviction cannot be undone, so this leaves
+time to reboot a machine and load its journal.
+"""
 
 UNLIMITED_BYTES: Final = 1 << 62
-"""The size of a node that has no limit, and does not know its machine."""
+"""The size of a node that has no limit and cannot determine its machine's memory."""
 
 
 class MemorySizes:
-    """The sizes of one node and its peers. A peer that is away keeps its last one until it is gone.
+    """The sizes of a node and its peers. An unreachable peer keeps its size until it is gone.
 
     Attributes:
-        look_at: the time from which `follow_peers` is due, even if no peer comes or goes.
+        look_at: when to call `follow_peers` next, even if no peer connects or disconnects.
     """
 
     def __init__(self, own: NodeId, own_bytes: int) -> None:
@@ -54,10 +56,10 @@ class MemorySizes:
         self.look_at = inf
 
     def hear(self, node: NodeId, size_bytes: int, *, is_recovering: bool) -> bool:
-        """Take the size of a peer, 0 if its release names none. Returns whether that is news.
+        """Record a peer's size (0 if its release reports none), and return whether it changed.
 
-        A peer that has restarted with more memory counts as larger once it has its replicas. Until
-        then, the cluster cannot do without this node.
+        A peer that restarted with more memory counts as larger only once it has recovered its
+        replicas, because the cluster still needs this node until then.
         """
         known_bytes = self._peers.get(node)
         if known_bytes is not None and is_recovering:
@@ -66,7 +68,7 @@ class MemorySizes:
         return size_bytes != known_bytes
 
     def follow_peers(self, view: RingView, reachable: Iterable[NodeId], now: float) -> None:
-        """Note which members are away, and which of them are gone."""
+        """Track which members are unreachable, and which have been so long enough to be gone."""
         members = {each.id for each in view.members}
         away = members - {self._own, *reachable}
         # Without a majority, this node may be the one that is cut off.
@@ -77,16 +79,16 @@ class MemorySizes:
         self.look_at = min((at for at in self._gone_at.values() if at > now), default=inf)
 
     def is_undersized(self, view: RingView) -> bool:
-        """Whether this node is undersized, or may be so: no eviction can be undone."""
+        """Return whether this node is undersized, assuming that unknown peers are far larger."""
         unheard = {each.id for each in view.members} - {self._own, *self._peers, *self._gone}
         return _is_outvoted(view, self._own, self._far_larger(view, self._own) | unheard)
 
     def is_surely_undersized(self, view: RingView) -> bool:
-        """Whether this node is undersized, whatever the sizes of the peers that were not heard."""
+        """Return whether this node is undersized regardless of the sizes of unknown peers."""
         return _is_outvoted(view, self._own, self._far_larger(view, self._own))
 
     def peers_without_room(self, view: RingView, held_bytes: int) -> frozenset[NodeId]:
-        """Return the undersized peers whose replicas cannot fit, if local ones take this much."""
+        """Return the undersized peers whose replicas cannot fit, given the local `held_bytes`."""
         undersized = [
             node
             for node, size_bytes in self._peers.items()
@@ -101,7 +103,7 @@ class MemorySizes:
         )
 
     def _far_larger(self, view: RingView, than: NodeId) -> set[NodeId]:
-        """Return the nodes that have far more memory, both in all and for each replica."""
+        """Return the nodes that have far more memory, both in total and per replica."""
         sizes = self._peers | {self._own: self.own_bytes}
         least_bytes = LARGER_FACTOR * sizes[than]
         larger = {node for node, size_bytes in sizes.items() if size_bytes > least_bytes}
@@ -115,13 +117,13 @@ class MemorySizes:
 
 
 def _owner_id(view: RingView, node: NodeId) -> NodeId:
-    """Return the id of a node in the table. A void one is judged in its placeholder's place."""
+    """Return a node's id in the table, which is its placeholder's id if the node is void."""
     member = view.member(node)
     return node if member is None else member.owner_id
 
 
 def _is_outvoted(view: RingView, node: NodeId, larger: set[NodeId]) -> bool:
-    """Whether a node is an owner, and the larger ones are a majority in each of its partitions."""
+    """Return whether `node` owns partitions, and `larger` forms a majority in each of them."""
     if len(larger) < view.quorum_size:
         return False
     owner = _owner_id(view, node)

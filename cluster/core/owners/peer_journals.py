@@ -46,11 +46,11 @@ UNNUMBERED: Final = (1 << 64) - 1
 """Reported instead of a flush number by a node without a journal."""
 
 LEGACY_LAG_MS: Final = 33_000
-"""How long before a comparison the current journal of a release up to 0.6.0 may end."""
+"""How far an up-to-date journal of a release up to 0.6.0 may lag behind a comparison."""
 
 
 class JournalPosition(NamedTuple):
-    """How far a journal has got. Flush 0 is the start of a boot."""
+    """A point in a journal's history. Flush 0 is the start of a boot."""
 
     boot: BootId
     flushes: int
@@ -60,13 +60,13 @@ NO_POSITION: Final = JournalPosition(NO_BOOT, 0)
 
 
 def floor_for(first: JournalPosition, last: JournalPosition) -> JournalPosition | None:
-    """Return the floor for a purge, given what an owner reported in two comparisons.
+    """Return the floor for a purge, given the positions an owner reported in two comparisons.
 
-    None if its disk may still lack what it held during the first one.
+    Returns None if the owner may not have saved what it held during the first comparison yet.
     """
     if last.flushes == UNNUMBERED:
         return JournalPosition(last.boot, 0)
-    # After a restart, the first numbered flush has all that the owner pulled from the others.
+    # After a restart, the first numbered flush includes everything that the owner pulled.
     needed = first.flushes + 2 if first.boot == last.boot else 1
     return JournalPosition(last.boot, needed) if last.flushes >= needed else None
 
@@ -78,16 +78,16 @@ class JournalVerdict(enum.Enum):
     ROLLED_BACK = enum.auto()
     """Keep the records, but do not rely on the saved votes, or on replicas being complete."""
     OUTDATED = enum.auto()
-    """Set it aside."""
+    """Quarantine the journal."""
 
 
 @attrs.frozen
 class JournalClaim:
-    """What a node says about the journal that it has loaded.
+    """A node's description of the journal that it has loaded.
 
     Attributes:
-        ends_ms: the boots that have used it, each with the time of its last frame.
-        position: that of its last flush; flush 0 if a release up to 0.6.0 wrote that.
+        ends_ms: the boots that used the journal, each with the time of its last frame.
+        position: the last flush's position. The flush is 0 if a release up to 0.6.0 wrote it.
         is_whole: whether the node relies on its saved votes and replica states.
         is_legacy: whether the node runs a release up to 0.6.0.
     """
@@ -101,46 +101,46 @@ class JournalClaim:
     def from_wire(
         cls, ends_ms: Mapping[BootId, int], told: Sequence[tuple[int, int, bool]]
     ) -> "JournalClaim":
-        """Read `Hello.journal_position`, or the same field of a relayed message."""
+        """Parse `Hello.journal_position`, or the same field of a relayed message."""
         if not told:
             return cls(ends_ms, JournalPosition(max(ends_ms, default=NO_BOOT), 0), is_legacy=True)
         boot, flushes, is_whole = told[0]
         return cls(ends_ms, JournalPosition(boot, flushes), is_whole)
 
     def has_reached(self, wanted: JournalPosition) -> bool:
-        """Whether the journal is at this position or beyond it."""
+        """Return whether the journal is at or beyond this position."""
         if self.position.flushes:
             return self.position >= wanted
         return self.position.boot >= wanted.boot and self.lists(wanted.boot)
 
     def covers_comparison(self, boot: BootId, at_ms: int) -> bool:
-        """Whether the journal has all that a release up to 0.6.0 may have purged by then."""
+        """Return whether the journal has all that a release up to 0.6.0 may have purged by then."""
         is_reconciled_since = self.position.flushes > 0 and self.position.boot > boot
         return is_reconciled_since or self.lists(boot, max(0, at_ms - LEGACY_LAG_MS))
 
     def lists(self, boot: BootId, until_ms: int = 0) -> bool:
-        """Whether the journal was written in this boot until this time, or began empty later."""
+        """Return whether the journal was written in `boot` up to `until_ms`, or started later."""
         used = sorted(self.ends_ms)
-        # A full list omits the boots between its first two. Those ended before the second.
+        # A full list omits the boots between its first two entries. Use the second in their place.
         if len(used) >= JOURNAL_BOOTS_MAX and used[0] < boot < used[1]:
             boot = used[1]
         return boot < used[0] or self.ends_ms.get(boot, -1) >= until_ms
 
 
 class PeerJournals:
-    """Two positions for each node: the highest that it is known to have reached, and its floor."""
+    """Tracks two journal positions per node: the highest that it has reached, and its floor."""
 
     def __init__(self) -> None:
         self._reached: Final[dict[NodeId, JournalPosition]] = {}
         self._floors: Final[dict[NodeId, JournalPosition]] = {}
         self._legacy: Final[dict[NodeId, tuple[BootId, int]]] = {}
-        """By node: boot and time of its last comparison that involved a release up to 0.6.0."""
+        """The boot and time of each node's last comparison that involved a release up to 0.6.0."""
         self._compared: Final[dict[NodeId, tuple[BootId, int]]] = {}
-        """The same for all releases."""
+        """The boot and time of each node's last comparison, regardless of the release."""
         self._rows: JournalRows | None = None
 
     def note_reached(self, node: NodeId, position: JournalPosition) -> None:
-        """Record a position that the current journal of a node has."""
+        """Record that a node's current journal has reached this position."""
         self._raise(self._reached, node, position)
 
     def note_floor(self, node: NodeId, position: JournalPosition) -> None:
@@ -150,14 +150,14 @@ class PeerJournals:
     def note_comparison(
         self, node: NodeId, boot: BootId, their_ms: int, *, is_legacy: bool
     ) -> None:
-        """Record a comparison at this time on that node's clock, unless it is known already."""
+        """Record a comparison at `their_ms` on the node's own clock, unless it is already known."""
         if is_legacy and (boot, their_ms) != self._compared.get(node):
             self._raise(self._legacy, node, (boot, their_ms))
         self._raise(self._compared, node, (boot, their_ms))
 
     def _raise(self, known: dict[NodeId, _Position], node: NodeId, position: _Position) -> None:
         if position > known.get(node, NO_POSITION):
-            known.pop(node, None)  # the node that was updated least recently comes first
+            known.pop(node, None)  # reinsert, so that the least recently updated node comes first
             known[node], self._rows = position, None
             if len(known) > MEMBERS_MAX:
                 del known[next(iter(known))]
@@ -176,8 +176,8 @@ class PeerJournals:
         return self._floors.get(node, NO_POSITION)
 
     def judge(self, node: NodeId, boot: BootId, claim: JournalClaim) -> JournalVerdict:
-        """Judge the journal that a node has loaded at the start of this boot."""
-        if not claim.ends_ms or claim.position == NO_POSITION:  # it has loaded no records
+        """Return the verdict on the journal that a node loaded at the start of `boot`."""
+        if not claim.ends_ms or claim.position == NO_POSITION:  # no records were loaded
             return JournalVerdict.CURRENT
         floor, reached = self.floor_of(node), self._reached.get(node, NO_POSITION)
         if floor.boot < boot and not claim.has_reached(floor):
@@ -193,7 +193,7 @@ class PeerJournals:
         return JournalVerdict.OUTDATED if claim.is_legacy else JournalVerdict.ROLLED_BACK
 
     def as_rows(self) -> JournalRows:
-        """Return all positions; the same object until one changes."""
+        """Return all positions. The same object is returned until a position changes."""
         if self._rows is None:
             tables = self._reached, self._floors, self._legacy, self._compared
             self._rows = tuple(_rows_of(each) for each in tables)
@@ -206,7 +206,7 @@ class PeerJournals:
         legacy: Iterable[Sequence[Any]] = (),
         compared: Iterable[Sequence[Any]] = (),
     ) -> None:
-        """Add the result of `as_rows`."""
+        """Merge rows produced by `as_rows`."""
         for node, boot, flushes in reached:
             self.note_reached(node, JournalPosition(boot, flushes))
         for node, boot, flushes in floors:

@@ -1,19 +1,19 @@
-"""How quickly peers answer, and the order in which they are asked because of that.
+"""Tracks peer latency, and decides in which order to ask peers.
 
-Each peer has a smoothed round trip (Jacobson, "Congestion Avoidance and Control", SIGCOMM 1988: a
-new value weighs an eighth). Peers that are about equally quick take turns, so that the read load
-spreads. A peer that is far slower than the quickest one is *slow*, and is asked last: it may be far
-away, busy, or hang.
+Each peer has a smoothed round-trip time, in which a new sample has a weight of 1/8 (Jacobson,
+"Congestion Avoidance and Control", SIGCOMM 1988). Peers with similar latency take turns, which
+spreads the read load. A peer that is far slower than the fastest one is *slow*, and is asked last.
+It may be distant, busy or hung.
 
-A peer that is never asked would stay slow for ever. So now and then a slow peer is asked in
-addition to the owners that are needed. No read waits for that answer; it is only timed. An answer
-that has not arrived takes at least as long as it has been waited for. So a peer that hangs becomes
-slow after two or three rounds, although it sends nothing.
+A peer that is never asked would stay slow forever, so a slow peer is occasionally asked in addition
+to the required owners. That answer is only timed, and no read waits for it. The time spent waiting
+for a missing answer counts as a lower bound for the latency, so a hung peer becomes slow after two
+or three rounds even though it sends nothing.
 
-Peers to which this node is about to send missing records (`behind`) are asked after the others:
-their answers would differ, and cost another round.
+Peers to which this node is about to send missing records (`behind`) are asked after the others,
+because their answers would differ and cost another round.
 
-This module decides only the order. Other modules know which peers are reachable and how many are
+This module decides only the order. Other modules track which peers are reachable and how many are
 needed.
 """
 
@@ -26,41 +26,42 @@ import attrs
 from cluster.core.types import NodeId
 
 SHARE: Final = 1 / 8
-"""Weight of a new round trip in the smoothed one."""
+"""Weight of a new sample in the smoothed round-trip time."""
 
 SHARE_OF_SLOW: Final = 1 / 2
-"""Weight of a new round trip for a slow peer, which is timed rarely."""
+"""Weight of a new sample for a slow peer, which is sampled rarely."""
 
 SLOW_FROM_S: Final = 0.01
 SLOW_RATIO: Final = 3.0
 SLOW_MARGIN_S: Final = 0.02
-"""A peer becomes slow when its round trip is above 10 ms, and either 3 times the quickest or 20 ms
-more. The margin separates distant regions."""
+"""A peer becomes slow when its round-trip time exceeds 10 ms, and is either 3 times that of the
+fastest peer or 20 ms longer. The margin separates distant regions.
+"""
 
 QUICK_BELOW: Final = 0.5
-"""A slow peer is quick again below this share of both limits, so that it does not change with every
-answer."""
+"""A slow peer counts as fast again below this fraction of both limits, which prevents flapping."""
 
 MISSED_S: Final = 0.05
-"""Shortest round trip to assume for an answer that has not arrived when a hedge is due."""
+"""Minimum round-trip time to assume for an answer that has not arrived when a hedge is due."""
 
 TRY_S: Final = 0.25
-"""How long a slow peer is left alone before it is asked in addition to the others."""
+"""Interval between the extra requests that measure a slow peer again."""
 
 FORGOTTEN_S: Final = 5.0
-"""How long to time an answer that no read waits for; after that, another one is timed instead."""
+"""How long to wait for a late answer that is only being timed, before timing another instead."""
 
 PERIOD_S: Final = 0.1
 STREAM_READS: Final = 41
-"""More reads than this in a period are a stream. It is a prime, so that streams that last for one
-period do not all end at the same peer."""
+"""More reads than this in one period count as a stream. It is prime, so that streams that last one
+period do not all end at the same peer.
+"""
 
 
 class Turns:
-    """Whose turn it is among equally quick peers.
+    """Rotates reads among equally fast peers.
 
-    It changes with every read, but in a stream of reads only with every period: a peer that has
-    just answered has its code and data in the CPU's caches, and so answers at less cost.
+    The turn normally advances with every read, but only once per period during a stream of reads. A
+    peer that has just answered has warm CPU caches, and so answers more cheaply.
     """
 
     def __init__(self) -> None:
@@ -68,11 +69,11 @@ class Turns:
         """The turn of the last read; see `PeerLatency.order`."""
         self._period_end = -inf
         self._reads = 0
-        """In this period."""
+        """Number of reads in the current period."""
         self._turns_max = STREAM_READS
 
     def next(self, now: float) -> int:
-        """The turn of a new read."""
+        """Return the turn for a new read."""
         if now >= self._period_end:
             stream_goes_on = self._reads > STREAM_READS and now < self._period_end + PERIOD_S
             self._turns_max = 1 if stream_goes_on else STREAM_READS
@@ -85,25 +86,25 @@ class Turns:
 
 @attrs.define(eq=False)
 class _PeerTimes:
-    """The times of one peer, in seconds on the node's clock."""
+    """Timing data for one peer, in seconds on the node's clock."""
 
     round_trip_s: float
     tried_at: float = 0.0
-    """When the peer was last asked although it was slow."""
+    """When the peer was last asked despite being slow."""
     late_round: int = 0
-    """A round that has ended without the peer's answer; 0: none."""
+    """A round that ended without the peer's answer; 0 if there is none."""
     late_since: float = 0.0
     """When the peer was asked in that round."""
 
 
 class PeerLatency:
-    """The round trips of all peers of one node."""
+    """The round-trip times of one node's peers."""
 
     def __init__(self) -> None:
         self._peers: dict[NodeId, _PeerTimes] = {}
         self._slow: dict[NodeId, _PeerTimes] = {}
         self.behind: Final[set[NodeId]] = set()
-        """Peers that lack records which are about to be sent to them; their sender notes them."""
+        """Peers that are about to receive missing records. The sender maintains this set."""
 
     @property
     def any_slow(self) -> bool:
@@ -112,18 +113,18 @@ class PeerLatency:
 
     @property
     def slow(self) -> int:
-        """How many peers are slow."""
+        """Number of slow peers."""
         return len(self._slow)
 
     def round_trip_s(self, node: NodeId) -> float | None:
-        """The smoothed round trip of a peer; None: it has not been timed."""
+        """Return a peer's smoothed round-trip time; None if it has not been measured."""
         peer = self._peers.get(node)
         return None if peer is None else peer.round_trip_s
 
     # ------------------------------------------------------------------ timing
 
     def answered(self, node: NodeId, took_s: float) -> None:
-        """Take the round trip of an answer."""
+        """Record the round-trip time of an answer."""
         peer = self._peers.get(node)
         if peer is None:
             peer = self._peers[node] = _PeerTimes(took_s)
@@ -157,17 +158,17 @@ class PeerLatency:
             self.answered(node, now - peer.late_since)
 
     def forget(self, node: NodeId) -> None:
-        """Forget an unreachable peer: when it is back it may be as quick as any."""
+        """Forget an unreachable peer, since its old latency says nothing about a new connection."""
         self._peers.pop(node, None)
         self._slow.pop(node, None)
 
     # ------------------------------------------------------------------ order
 
     def order(self, nodes: Sequence[NodeId], turn: int) -> Sequence[NodeId]:
-        """These peers, in the order in which they should be asked.
+        """Return these peers in the order in which they should be asked.
 
         Args:
-            nodes: in an order that is the same at every call.
+            nodes: the peers, in the same order on every call.
             turn: see `Turns`.
         """
         if len(nodes) <= 1:
@@ -185,7 +186,7 @@ class PeerLatency:
         return [*quick[first:], *quick[:first], *slower]
 
     def to_try(self, nodes: Sequence[NodeId], now: float) -> NodeId | None:
-        """Pick a slow peer that is due to be timed again, and note it as tried; None: none is."""
+        """Pick a slow peer that is due to be measured again, if any, and mark it as tried."""
         for node in nodes:
             peer = self._slow.get(node)
             if peer is not None and now - peer.tried_at >= TRY_S:
@@ -194,7 +195,7 @@ class PeerLatency:
         return None
 
     def _judge(self, node: NodeId, peer: _PeerTimes) -> None:
-        """Mark a peer as slow, or as quick again, by comparing it with the quickest."""
+        """Mark a peer as slow or fast by comparing it with the fastest peer."""
         quickest_s = min(each.round_trip_s for each in self._peers.values())
         limit_s = max(SLOW_FROM_S, SLOW_RATIO * quickest_s)
         excess_s = peer.round_trip_s - quickest_s

@@ -1,8 +1,9 @@
 """Finds the owners that acknowledge small writes first.
 
-In a stream of small writes, only the quickest owners get each round at once. The others get several
-rounds in one frame. To the quorum rules that is a slow link, no more. From time to time one round
-is a race: it goes to all owners at once, and those whose acks complete it are the quickest.
+In a stream of small writes, only the fastest owners receive each round immediately. The others
+receive several rounds in one frame, which the quorum rules cannot distinguish from a slow link.
+Periodically, one round is a *race*: it is sent to all owners immediately, and those whose acks
+complete it count as the fastest.
 """
 
 from collections.abc import Iterable
@@ -19,26 +20,26 @@ RACE_S: Final = 0.1
 
 @attrs.define
 class _Race:
-    """A round that went to all owners at once."""
+    """A round that was sent to all owners immediately."""
 
     round_id: int
     owners: tuple[NodeId, ...]
     began_at: float
     winners: tuple[NodeId, ...] = ()
-    """The owners whose acks completed it; empty until then."""
+    """The owners whose acks completed the round; empty until it completes."""
 
 
 class QuickestOwners:
-    """The races of one node. Times are seconds on the node's clock."""
+    """Tracks one node's latest race. Times are seconds on the node's clock."""
 
     def __init__(self, gap_max_s: float) -> None:
-        """Start without a race. Rounds are a stream if they are at most `gap_max_s` apart."""
+        """Set `gap_max_s`, the longest gap between two rounds of a stream."""
         self._gap_max_s: Final = gap_max_s
         self._race: _Race | None = None
         self._last_round_at = -inf
 
     def choose(self, round_id: int, owners: tuple[NodeId, ...], now: float) -> tuple[NodeId, ...]:
-        """Return the owners that get a small round at once; empty: all. This may begin a race."""
+        """Return the owners that get a small round immediately, or () for all. May start a race."""
         race = self._race
         is_stream = now <= self._last_round_at + self._gap_max_s
         self._last_round_at = now
@@ -48,6 +49,6 @@ class QuickestOwners:
         return race.winners if race.owners == owners else ()
 
     def note_complete(self, round_id: int, acked: Iterable[NodeId]) -> None:
-        """Note the owners whose acks have completed a round, in case it is the race."""
+        """Record the owners whose acks completed a round, if that round is the current race."""
         if self._race is not None and self._race.round_id == round_id:
             self._race.winners = tuple(acked)

@@ -1,20 +1,19 @@
-"""Routes requests to the owners that the ring names, as far as they can be reached.
+"""Routes requests to the reachable owners of each partition.
 
-Reachability changes the routing and nothing else. A quorum is always counted over the owners in the
-table (`Route.owners`), of which `others` are those that a message can be sent to now.
+Reachability affects only routing. A quorum is always counted over all owners in the table
+(`Route.owners`), while `Route.others` lists the peers that can be reached now.
 
-**An earlier boot does not count.** A node loses its memory when it restarts, so its acks and votes
-are valid only as long as no newer boot of it is known (crash-consistent quorums: Michael et al.,
-"Recovering Shared Objects Without Stable Storage", DISC 2017). `learn_boot` is where a newer boot
-is noticed.
+**Answers from an earlier boot do not count.** A node loses its memory when it restarts, so its acks
+and votes are valid only until a newer boot is known (crash-consistent quorums: Michael et al.,
+"Recovering Shared Objects Without Stable Storage", DISC 2017). `learn_boot` detects newer boots.
 
-**A recovering replica does not vote** (`voting_replicas`). This module keeps which replicas are
-believed to be recovering. That only decides which owners are asked, and which keys may share a
-round: the answer itself says whether it counts. If a node is known to have restarted, all its
-replicas are believed to be recovering until it reports which ones are.
+**A recovering replica does not vote** (`voting_replicas`). This module tracks which replicas are
+believed to be recovering. That only determines which owners are asked and which keys may share a
+round, because each answer states whether it counts. After a node restarts, all its replicas are
+assumed to be recovering until it reports their state.
 
-**While owners change** a route leads to the owners in both tables, and needs a quorum in each
-(`Route.joints`). A read at level ONE uses the current table alone (`Route.current_only`).
+**During a ring change**, a route includes the owners in both tables and needs a quorum in each
+(`Route.joints`). A read at level ONE uses only the current table (`Route.current_only`).
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -36,45 +35,44 @@ _ONLY_GROUP_ONE_KEY: Final[Mapping[int, Sequence[int]]] = {0: (0,)}
 
 @attrs.frozen
 class Route:
-    """The owners of one group of partitions, and which of them can be reached and vote.
+    """The owners of one group of partitions, and which of them are reachable and can vote.
 
-    Valid until the ring or the reachability of a peer changes.
+    A route is valid until the ring or a peer's reachability changes.
     """
 
     owners: tuple[NodeId, ...]
     local: bool
     """Whether this node is one of the owners."""
     others: tuple[NodeId, ...]
-    """Owners that can be reached now, without this node; never more than `owners`."""
+    """The reachable owners, excluding this node."""
     quorum: int
-    """floor(n/2)+1 of the owners in the current table, reachable or not."""
+    """The size of a majority of the current owners, whether they are reachable or not."""
     reachable: int
-    """How many of the current owners can vote now, this node included if it is one."""
+    """Number of current owners that are reachable and can vote, including this node."""
     needed: tuple[int, ...]
-    """Number of answers to wait for, by the number of the level."""
+    """Number of answers to wait for, indexed by consistency level."""
     serves: tuple[bool, ...]
-    """Whether enough owners can vote now, by the number of the level."""
+    """Whether enough owners can vote now, indexed by consistency level."""
     recovering: tuple[NodeId, ...] = ()
-    """Owners, reachable or not, that are believed to be recovering their replicas: they cannot
-    vote."""
+    """Owners, reachable or not, that are believed to be recovering and so cannot vote."""
     votes: bool = True
     """Whether the local replica votes, if this node is an owner."""
     joints: tuple[JointQuorum | None, ...] = (None,) * (1 + len(Level))
-    """The quorums needed instead while these owners change, by the number of the level."""
+    """The joint quorums that apply instead during a ring change, indexed by consistency level."""
     current_only: "Route | None" = None
-    """While these owners change, the route to the current owners alone; None at other times."""
+    """The route to just the current owners while these owners are changing; otherwise None."""
     is_stable: bool = False
-    """Whether keys may share a round with those of other owners: all replicas vote, and stay where
-    they are. An owner says only once in an answer whether its replicas vote."""
+    """Whether all replicas vote and none is moving. Only such keys may share a round with keys that
+    have other owners, because an answer has a single flag for whether its replicas vote.
+    """
     unreachable: tuple[NodeId, ...] = ()
-    """Owners that cannot be reached now."""
 
 
 class Routes:
     """The current ring and the reachable peers."""
 
     def __init__(self, node_id: NodeId, known_boots: KnownBoots | None = None) -> None:
-        """Start without a ring; `known_boots` are those that the node's disk has kept."""
+        """Start without a ring. `known_boots` holds the boots loaded from the journal."""
         self.node_id = node_id
         self.view: RingView | None = None
         self._reachable: dict[NodeId, BootId] = {}
@@ -82,44 +80,43 @@ class Routes:
         self.fences: Final[dict[NodeId, BootId]] = {}
         """The nodes whose latest known boot is a fence, with that fence."""
         self.known_boots: Final = KnownBoots() if known_boots is None else known_boots
-        """Takes every new boot; it is read where nodes are let in."""
+        """Records every new boot, for the checks that admit nodes to the cluster."""
         self._cache: dict[int, Route] = {}
         self._by_owners: dict[tuple[NodeId, ...], Route] = {}
         self._recovering: dict[NodeId, int] = {}
-        """The partitions that each node is recovering, as a bitmap; nodes without any are left
-        out."""
+        """A bitmap of the recovering partitions of each node that has any."""
         self.groups: Sequence[int] = ()
-        """The group of each partition. The partitions of a group have the same owners, of which the
-        same ones are recovering."""
+        """The group number of each partition. Partitions in a group have the same owners, and the
+        same recovering owners.
+        """
         self.group_count = 0
         self._refined: list[tuple[int, tuple[NodeId, ...]]] = []
-        """Groups beyond those of the ring: for each the ring's group, and the owners that are
-        recovering."""
+        """Groups added to those of the ring, as (ring group, recovering owners) pairs."""
         self._refined_numbers: dict[tuple[int, tuple[NodeId, ...]], int] = {}
         self.recovering_changes = 0
-        """How often a node began or finished recovering partitions."""
+        """Incremented whenever a node's set of recovering partitions changes."""
         self.boots_learned = 0
-        """How often a new boot was learned."""
+        """Incremented whenever a new boot is learned."""
         self._boots: list[tuple[NodeId, BootId]] | None = None
         self._boots_sum: int | None = None
-        """The result of `boots`, and their sum as clients get it; None: they have changed."""
+        """Caches for `boots` and for the sum that clients compute from it; None when stale."""
         self._confirmed = True
         self.closed = 0
-        """Partitions, as a bitmap, that this node will own and for which it takes no writes yet."""
+        """A bitmap of the partitions that this node will own, but for which it refuses writes."""
 
     def set_view(self, view: RingView) -> None:
-        """Route by this ring from now on."""
+        """Switch to a new ring."""
         self.view = view
         self._forget_boots()
         self._regroup()
 
     def peer_up(self, node: NodeId, boot: BootId) -> None:
-        """Add a peer that can be reached, in this boot."""
+        """Mark a peer as reachable in the given boot."""
         self._reachable[node] = boot
         self._forget_routes()
 
     def peer_down(self, node: NodeId) -> None:
-        """Remove a peer that can no longer be reached."""
+        """Mark a peer as unreachable."""
         self._reachable.pop(node, None)
         self._forget_routes()
 
@@ -138,10 +135,10 @@ class Routes:
             self._forget_routes()
 
     def learn_boot(self, node: NodeId, boot: BootId) -> bool:
-        """Learn a boot of a node.
+        """Record a node's boot.
 
         Returns:
-            Whether it replaces an older known boot, whose answers are now void.
+            Whether it replaces an older known boot, whose answers no longer count.
         """
         known = self._known_boot.get(node, 0)
         if boot <= known or node == self.node_id:
@@ -153,18 +150,18 @@ class Routes:
             self.fences[node] = boot
         self.known_boots.note(node, boot)
         self.boots_learned += 1
-        if known != 0 and self.view is not None:  # it has restarted, and may have lost all replicas
+        if known != 0 and self.view is not None:  # a restart may have lost all replicas
             self.set_recovering(node, (1 << len(self.view.table.rows)) - 1)
         return known != 0
 
     def known_boot(self, node: NodeId) -> BootId:
-        """The newest boot of a node that is known; 0 if there is none."""
+        """Return a node's newest known boot; 0 if there is none."""
         return self._known_boot.get(node, 0)
 
     def boots(self) -> list[tuple[NodeId, BootId]]:
-        """The known boots of ring members, sorted; of all nodes while there is no ring.
+        """Return the sorted known boots of ring members, or of all nodes if there is no ring.
 
-        Answers of other nodes never count, so their boots void nothing and need not be passed on.
+        Answers from other nodes never count, so their boots invalidate nothing and are not shared.
         """
         if self._boots is None:
             view = self.view
@@ -176,13 +173,13 @@ class Routes:
         return self._boots
 
     def boots_unlike(self, heard: int, own: BootId) -> list[tuple[NodeId, BootId]]:
-        """The boots to send to a client; empty if it has exactly these, and that of this node.
+        """Return the boots to send to a client, or [] if the client is already up to date.
 
-        In one ring boots only grow, so that equal sums mean equal boots.
+        Within one ring, boot ids only increase, so equal sums imply equal boots.
 
         Args:
-            heard: the sum of the boots that the client received last; 0: none.
-            own: the boot of this node, which every answer names.
+            heard: the sum of the boots that the client last received, or 0.
+            own: this node's boot, which is part of every answer and so of the sum.
         """
         if self._boots_sum is None:
             self._boots_sum = sum_of((*self.boots(), (self.node_id, own)))
@@ -190,28 +187,28 @@ class Routes:
 
     @property
     def names(self) -> int:
-        """The number of nodes of which a boot is known."""
+        """Number of nodes with a known boot."""
         return len(self._known_boot)
 
     def recovering_of(self, node: NodeId) -> int:
-        """The partitions that a node is believed to be recovering, as a bitmap."""
+        """Return a bitmap of the partitions that a node is believed to be recovering."""
         return self._recovering.get(node, 0)
 
     def is_recovering(self, node: NodeId, partition: int) -> bool:
-        """Whether a node is believed to be recovering a partition."""
+        """Return whether a node is believed to be recovering a partition."""
         return bool(self._recovering.get(node, 0) >> partition & 1)
 
     def any_recovering(self, keys: Sequence[bytes]) -> bool:
-        """Whether an owner of one of these keys is believed to be recovering its replica."""
+        """Return whether any owner of these keys is believed to be recovering its replica."""
         return bool(self._recovering) and any(
             self.route(at).recovering for at in self.groups_of(keys)
         )
 
     def set_recovering(self, node: NodeId, bits: int) -> None:
-        """Note which partitions of the ring a node is recovering, and no others.
+        """Replace the set of partitions that a node is recovering.
 
-        This refines the groups of the ring. The number of a group keeps its meaning until no
-        partition is recovering any more.
+        This splits the ring's groups. A group number keeps its meaning until no partition is
+        recovering any more.
 
         Args:
             node: the node.
@@ -232,7 +229,7 @@ class Routes:
             self._refine(p for p in bits_of(bits ^ before) if node in rows[p])
 
     def _regroup(self) -> None:
-        """Begin again with the groups of the ring, and refine them if an owner is recovering."""
+        """Reset to the ring's groups, and split them again if any owner is recovering."""
         self._refined = []
         self._refined_numbers = {}
         view = self.view
@@ -244,12 +241,12 @@ class Routes:
         self._forget_routes()
 
     def _refine(self, partitions: Iterable[int]) -> None:
-        """Put each of these partitions into the group with its owners and recovering owners."""
+        """Assign each partition to the group for its owners and recovering owners."""
         view = self.view
         assert view is not None, "groups are of a ring"
         groups = list(self.groups)
         size = (len(groups) + 7) // 8
-        # A bit of bytes is found at once; shifting a large integer would copy it each time.
+        # Indexing bytes takes constant time, whereas each shift of a large integer would copy it.
         bitmaps = {node: bits.to_bytes(size, "little") for node, bits in self._recovering.items()}
         for partition in partitions:
             base = view.groups[partition]
@@ -266,29 +263,29 @@ class Routes:
         self.group_count = len(view.owner_sets) + len(self._refined)
 
     def is_current(self, node: NodeId, boot: BootId) -> bool:
-        """Whether an answer given in this boot still counts."""
+        """Return whether an answer from the given boot still counts."""
         return self._known_boot.get(node, 0) <= boot
 
     def is_closed(self, keys: Iterable[bytes]) -> bool:
-        """Whether the local replica of one of these keys takes no writes yet."""
+        """Return whether any of these keys has a local replica that does not accept writes yet."""
         assert self.view is not None, "partitions are of a ring"
         shift = self.view.shift
         return any(self.closed >> (hash_of(key) >> shift) & 1 for key in keys)
 
     def is_reachable(self, node: NodeId) -> bool:
-        """Whether a message can be sent to this peer now."""
+        """Return whether a message can be sent to this peer now."""
         return node in self._reachable
 
     def reaches_boot(self, boot: BootId) -> bool:
-        """Whether a peer can be reached that runs in this boot."""
+        """Return whether any reachable peer has this boot id."""
         return boot in self._reachable.values()
 
     def reachable(self) -> tuple[NodeId, ...]:
-        """The peers that a message can be sent to now, sorted by id."""
+        """Return the reachable peers, sorted by id."""
         return tuple(sorted(self._reachable))
 
     def groups_of(self, keys: Sequence[bytes]) -> Mapping[int, Sequence[int]]:
-        """Indices of the keys by the group of partitions that each key belongs to."""
+        """Map each partition group to the indices of the keys that belong to it."""
         view = self.view
         assert view is not None, "requests are refused until a ring is in force"
         if self.group_count == 1:
@@ -304,26 +301,26 @@ class Routes:
     def groups_among(
         self, keys: Sequence[bytes], indices: Sequence[int]
     ) -> Mapping[int, Sequence[int]]:
-        """These indices by the group of partitions that each of their keys belongs to."""
+        """Like `groups_of`, but only for the keys at `indices`."""
         found = self.groups_of([keys[index] for index in indices])
         return {group: [indices[at] for at in some] for group, some in found.items()}
 
     def of_key(self, key: bytes) -> Route:
-        """The route to the owners of a key."""
+        """Return the route to a key's owners."""
         assert self.view is not None, "no request is routed before a ring is in force"
         return self.route(self.groups[hash_of(key) >> self.view.shift])
 
     def owners_of(self, keys: Iterable[bytes]) -> list[tuple[NodeId, ...]]:
-        """The current owners of each key, as in `Route.owners`."""
+        """Return the current owners of each key, as in `Route.owners`."""
         assert self.view is not None, "no request is routed before a ring is in force"
         return self.view.owner_sets_of(keys)
 
     def reached(self, nodes: Iterable[NodeId]) -> list[NodeId]:
-        """Those of these nodes that are peers to which a message can be sent now."""
+        """Filter `nodes` down to the reachable peers."""
         return [node for node in nodes if node in self._reachable and node != self.node_id]
 
     def route(self, group: int) -> Route:
-        """The route to the owners of a group of partitions (see `groups`)."""
+        """Return the route to the owners of a partition group; see `groups`."""
         route = self._cache.get(group)
         if route is None:
             assert self.view is not None, "no request is routed before a ring is in force"
@@ -340,14 +337,14 @@ class Routes:
         return route
 
     def to(self, owners: tuple[NodeId, ...]) -> Route:
-        """The route to exactly these owners, even if the ring has changed since."""
+        """Return the route to exactly these owners, even if the ring has changed since."""
         route = self._by_owners.get(owners)
         if route is None:
             route = self._by_owners[owners] = self._make(owners)
         return route
 
     def _make(self, owners: tuple[NodeId, ...], recovering: tuple[NodeId, ...] = ()) -> Route:
-        """Compute the route to these owners, of which those in `recovering` are recovering."""
+        """Compute the route to `owners`, given which of them are recovering."""
         others = tuple(self.reached(owners))
         local = self.node_id in owners
         votes = self._confirmed and self.node_id not in recovering
@@ -375,7 +372,7 @@ class Routes:
         target: tuple[NodeId, ...],
         recovering: tuple[NodeId, ...],
     ) -> Route:
-        """Compute the route to the owners of both tables, while the ring is changing."""
+        """Compute the route to the owners in both tables during a ring change."""
         own = self.node_id
         current_only = self._make(current, recovering)
         to_all = self._make((*current, *(node for node in target if node not in current)))
@@ -396,27 +393,27 @@ class Routes:
         )
 
     def _forget_boots(self) -> None:
-        """Drop what was computed from the boots of the members."""
+        """Clear the cached boots and their sum."""
         self._boots = None
         self._boots_sum = None
 
     def _forget_routes(self) -> None:
-        """Drop the routes that were computed."""
+        """Clear the route caches."""
         self._cache.clear()
         self._by_owners.clear()
 
 
 def recovering_remark(nodes: Sequence[NodeId]) -> str:
-    """The part of an error text that names recovering owners; empty if there are none."""
+    """Return an error message suffix that lists the recovering owners, if there are any."""
     return f", where replicas are being recovered at {', '.join(nodes)}" if nodes else ""
 
 
 def names_of(owners: Iterable[NodeId]) -> str:
-    """The ids of these owners for an error text; a placeholder goes by the id of its member."""
+    """Format owner ids for an error message. A placeholder is shown as its member's id."""
     return ", ".join(owner.removeprefix(VOID_PREFIX) for owner in owners)
 
 
 def void_remark(owners: Iterable[NodeId]) -> str:
-    """The part of an error text that says which of these owners are void; empty if none is."""
+    """Return an error message suffix that lists the void owners, if there are any."""
     void = names_of(owner for owner in owners if owner.startswith(VOID_PREFIX))
     return f"; the replicas of {void} no longer count after a long absence" if void else ""

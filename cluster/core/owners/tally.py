@@ -1,7 +1,7 @@
-"""The tally: the answers of owners to one question, for writes, reads and proposals alike.
+"""Tallies the owners' answers to one request. Used for writes, reads and Paxos proposals.
 
-An answer is one immutable value. It says who gave it, in which boot, and where it counts. So its
-content is never judged by what became known of the owner earlier or later.
+Each answer is an immutable value that records its sender, the sender's boot and the tables in which
+it counts. It is thus never interpreted using earlier or later information about the owner.
 """
 
 from collections.abc import Collection
@@ -15,13 +15,13 @@ T = TypeVar("T")
 
 
 class QuorumAnswer(NamedTuple, Generic[T]):
-    """The answer of one owner.
+    """One owner's answer.
 
     Attributes:
         node: the owner.
         boot: the boot in which it answered.
-        non_voting: where the answer does not count, a set of `NonVoting`; 0: its replica votes.
-        content: depends on the question.
+        non_voting: `NonVoting` flags for the tables in which it does not count; 0 for a full vote.
+        content: the payload, which depends on the request.
     """
 
     node: NodeId
@@ -31,47 +31,51 @@ class QuorumAnswer(NamedTuple, Generic[T]):
 
 
 def counts(node: NodeId, non_voting: int, joint: JointQuorum | None) -> bool:
-    """Whether an answer counts among the current owners, or at least among the target owners."""
+    """Return whether an answer counts in the current table, or at least in the target table."""
     if not non_voting:
         return True
     return joint is not None and node in joint.target and not non_voting & NonVoting.TARGET
 
 
 class QuorumTally(dict[NodeId, QuorumAnswer[T]]):
-    """The answers by owner. They are added by `add` only."""
+    """Maps each owner to its answer. Insert answers only with `add`."""
 
     __slots__ = ()
 
     def add(self, answer: QuorumAnswer[T]) -> None:
-        """Take an answer, unless its boot has voted already: resends may arrive in any order."""
+        """Add an answer unless it would replace a vote from the same or a later boot.
+
+        Answers to resent requests may arrive in any order.
+        """
         known = self.get(answer.node)
         if known is None or known.non_voting or known.boot < answer.boot:
             self[answer.node] = answer
 
     def void(self, node: NodeId, boot: BootId) -> bool:
-        """Drop the answer that a node gave before this boot; True if there was one."""
+        """Drop a node's answer if it predates `boot`, and return whether one was dropped."""
         if node not in self or self[node].boot >= boot:
             return False
         del self[node]
         return True
 
     def has_vote(self, node: NodeId) -> bool:
-        """Whether an owner has answered with a vote, so that it need not be asked again."""
+        """Return whether an owner has answered with a vote, so that it need not be asked again."""
         return node in self and not self[node].non_voting
 
     def counted(self, joint: JointQuorum | None = None) -> list[NodeId]:
-        """The owners whose answers count in either table."""
+        """Return the owners whose answers count in either table."""
         return [node for node, each in self.items() if counts(node, each.non_voting, joint)]
 
     def is_quorum(
         self, need: int, joint: JointQuorum | None, nodes: Collection[NodeId] | None = None
     ) -> bool:
-        """Whether some owners of a key are enough, each counted as its answer says.
+        """Return whether some owners form a quorum, honouring the flags in their answers.
 
         Args:
-            need: how many votes are enough while the owners stay the same.
-            joint: the quorums that are needed instead while they change.
-            nodes: the owners; None: all that have answered. One without an answer may vote.
+            need: the number of votes required outside a ring change.
+            joint: the quorum required instead during a ring change.
+            nodes: the owners to count; by default, all that have answered. An owner that has not
+                answered is assumed to vote.
         """
         if nodes is None:
             nodes = self

@@ -10,60 +10,56 @@ pulling from both n2 and n3.
 
 The general argument, with n owners, W = quorum(n) and R = n - W + 1:
 
-* A write is done when W voting owners have acked it, none of them known to have restarted since.
-  Call these owners Q. All n - W others may lack the write.
-* **Rule A**: a replica gets its vote once it was pulled from R voting owners besides this node.
-  Suppose that this node is in Q and has lost the write. The R owners and the other W - 1 members of
-  Q overlap, as there are only n - 1 owners besides this node. An owner in both sets may have had
-  the write when it was pulled from: then this node has the write again. Or it acked the write
-  later. But then the pull had sent it this new boot, its ack names that boot (`Announcements`), and
-  the ack of the old boot is void. So members of Q hold the write whenever they vote, and at most n
-  - W owners vote without it.
-* The same gap exists one restart further on. It is closed because the sources must not have
-  restarted in between, and because this node takes over the boots that they know: any two sets of R
-  owners overlap, too.
+* A write completes when W voting owners have acked it, and none of them is known to have restarted
+  since. Call these owners Q. The other n - W owners may all lack the write.
+* **Rule A**: a replica regains its vote after pulling from R other voting owners. Suppose that this
+  node is in Q and has lost the write. There are only n - 1 other owners, so the R sources overlap
+  with the other W - 1 members of Q. If a shared owner had the write at the time of the pull, this
+  node has it again. If it acked the write later, it had already learned this node's new boot from
+  the pull. Its ack then reports that boot (`Announcements`), which invalidates the ack from the old
+  boot. So members of Q hold the write whenever they vote, and at most n - W owners vote without it.
+* A second restart could open the same gap. It does not, because the sources must not have restarted
+  in between, and this node adopts the boots that they know: any two sets of R owners also overlap.
 * **Rule B**: pulling from *all* other owners is never worse than pulling from R of them. It is the
-  last resort when fewer than R of them vote. Then at least W owners have lost their memory at once,
-  and what only they held is lost: a **possible loss of data**, which is counted. Until then the
-  replica cannot vote.
-* When a ring is **bootstrapped**, nothing was acknowledged before, and nothing is lost. The node
-  that bootstraps it names the boot of each member. An owner that is still recovering in that boot
-  has never voted, and has forgotten nothing. So a loss is possible only if W owners are recovering
-  in later boots.
-* A node that had saved all its records before a clean shutdown, and has loaded them from its disk,
-  has forgotten nothing either (`remembered`). Owners with disks have a third rule, by which a
-  majority of them is enough: see `replicator.recovery.majority`.
-* A void member that **returns** has forgotten nothing, too, if it was confirmed in the ring before:
-  all writes so far have a majority without it. So it is in no Q, and one voting owner is enough.
+  last resort when fewer than R of them vote. At least W owners have then lost their memory at once,
+  along with any records that only they held. This is counted as a **possible loss of data**. The
+  replica cannot vote until all other owners have answered.
+* When a ring is **bootstrapped**, there are no earlier writes to lose. The bootstrapping node
+  records each member's boot. An owner that is still recovering in that boot has never voted, and
+  has forgotten nothing. A loss is thus possible only if W owners are recovering in later boots.
+* A node that saved all its records at a clean shutdown, and has loaded them again, has forgotten
+  nothing either (`remembered`). For owners with disks, a third rule makes a majority sufficient;
+  see `replicator.recovery.majority`.
+* A void member that **returns** has also forgotten nothing, if it had confirmed the previous ring:
+  all writes so far reached a majority without it. It is in no Q, so one voting source is enough.
 
-Sources: Michael et al., "Recovering Shared Objects Without Stable Storage" (DISC 2017), whose crash
-vectors are the boots that travel with pulls and answers here.
+The boots that accompany pulls and answers are the crash vectors of Michael et al., "Recovering
+Shared Objects Without Stable Storage" (DISC 2017).
 
-**While the ring is changing** a node may also hold a replica for the target table. It has to be
-*synced* before that table becomes current. Where the set of owners stays the same, a replica that
-votes is synced. Elsewhere:
+**During a ring change**, a node may also hold a replica for the target table, which must be
+*synced* before that table becomes current. If a partition keeps its owners, a voting replica counts
+as synced. Otherwise:
 
-* A replica is synced once it was pulled from **every** current owner, each with a vote, **at this
-  epoch**. They all had left the epoch before, in which writes needed only current owners, so that
-  no such write can be missed. Later writes need a majority of the target owners, too. R current
-  owners would be enough for writes that a majority has. All of them are asked, since a write at
-  level ONE may be only at an owner that leaves.
-* Together with the local replica, if it votes, these are at least R owners. Members that are taken
-  for dead are not waited for. If that leaves fewer than R, the loss was accepted when the change
-  began, and is counted.
-* An owner in both tables has to be synced, too: it may lack writes that the majority without it
-  has.
+* A replica is synced after pulling from **every** current owner, each with a vote, **at this
+  epoch**. All of them have then left the previous epoch, in which writes needed only current
+  owners, so no such write can be missed. Later writes also need a majority of the target owners. R
+  sources would be enough for majority writes, but a write at level ONE may exist only on an owner
+  that is leaving.
+* Together with the local replica, if it votes, the sources are at least R owners. Members that are
+  being removed as dead are not waited for. If that leaves fewer than R, the loss was accepted when
+  the change began, and is counted.
+* An owner in both tables must be synced too, since it may lack writes that the others acknowledged.
 
-A **new owner takes writes only after a message of a current owner at this epoch**. Otherwise it
-could take a write that is older than a delete which the current owners, still at the epoch before,
-have yet to receive and to purge. From then on nothing is purged, since a purge needs all owners.
-A returning member is such a new owner, and after a restart it cannot tell that it is. So in all but
-the first table, every recovering replica waits, for messages of n - W other owners: no more than
-n - W - 1 of them can be returning themselves.
+A **new owner accepts writes only after a message from a current owner at this epoch**. Otherwise it
+could accept a write that is older than a delete which the current owners, still at the previous
+epoch, have yet to receive and purge. After that message nothing is purged, since a purge needs all
+owners. A returning member is such a new owner, but cannot know that after a restart. So in every
+table but the first, each recovering replica waits for messages from n - W other owners, because at
+most n - W - 1 of them can be returning themselves.
 
-This module keeps the states of the replicas as bitmaps, and decides whether a pull is enough.
-`pulls` decides what to request from which owner, `source` sends the records, and `local_replicas`
-decides which replicas are kept when the ring changes.
+This module stores the replica states as bitmaps, and decides whether a pull is sufficient. `pulls`
+decides what to request from which owner, `source` sends the records, and `local_replicas` decides
+which replicas are kept when the ring changes.
 """
 
 import enum
@@ -90,9 +86,9 @@ class VotingRule(enum.Enum):
     QUORUM = "quorum"
     """Rule A, or synced from enough owners."""
     EVERYONE = "everyone"
-    """Rule B without a loss: after the ring was bootstrapped."""
+    """Rule B without a loss, because too few owners have forgotten anything, as after bootstrap."""
     LOSS = "loss"
-    """Rule B, or synced from fewer than R owners: records that no other replica has are lost."""
+    """Rule B, or synced from fewer than R owners. Records held by no remaining replica are lost."""
 
 
 @attrs.frozen
@@ -101,10 +97,10 @@ class PulledFrom:
 
     Attributes:
         boot: the boot in which it answered.
-        recovering: whether its replica was recovering at any moment of the pull.
-        remembers: whether it recovers its replica though it has forgotten nothing.
-        replica: where the records of its replica come from; None if it has no journal.
-        disk: the state of its journal when the pull began; None if it has none.
+        recovering: whether its replica was recovering at any time during the pull.
+        remembers: whether it is recovering but has lost no records.
+        replica: the provenance of its records; None if it has no journal.
+        disk: the state of its journal when the pull began; None if it has no journal.
     """
 
     boot: BootId
@@ -115,16 +111,16 @@ class PulledFrom:
 
 
 def sources_needed(owners: int) -> int:
-    """R: every write quorum has a member among any R owners other than the one that pulls."""
+    """Return R, the number of other owners needed to overlap with every write quorum."""
     return owners - quorum(owners) + 1
 
 
 def is_enough(others: int, heard: Iterable[PulledFrom], gone: int = 0) -> bool:
-    """Whether a replica may vote after it was pulled from these owners, by either rule.
+    """Return whether rule A or B lets a replica vote after pulling from these owners.
 
     Args:
         others: number of other owners in the current table.
-        heard: the answers of the owners that it was pulled from.
+        heard: the answers of the owners that the replica was pulled from.
         gone: number of other owners that are not waited for.
     """
     said = list(heard)
@@ -134,14 +130,14 @@ def is_enough(others: int, heard: Iterable[PulledFrom], gone: int = 0) -> bool:
 
 
 def bits_of(bits: int) -> Iterator[int]:
-    """The numbers of the set bits, ascending; bytes without any are skipped quickly."""
+    """Yield the positions of the set bits in ascending order, skipping zero bytes quickly."""
     for at, byte in enumerate(bits.to_bytes((bits.bit_length() + 7) // 8, "little")):
         for bit in _BITS_OF_BYTE[byte]:
             yield 8 * at + bit
 
 
 class VotingReplicas:
-    """The state of the local replicas: which are recovering, not synced, or closed for writes."""
+    """Tracks which local replicas are recovering, not synced or closed to writes."""
 
     def __init__(self, node_id: NodeId, partitions: int) -> None:
         self._node_id: Final = node_id
@@ -150,7 +146,6 @@ class VotingReplicas:
         self.recovering_bits = (1 << partitions) - 1
         """The recovering partitions, as a bitmap; all of them while this node has no ring."""
         self.recovering_count = partitions
-        """How many partitions are recovering."""
         self.unsynced = 0
         """The partitions owned in the target table whose replicas are not synced, as a bitmap."""
         self.incomplete = self.recovering_bits
@@ -158,16 +153,17 @@ class VotingReplicas:
         self.non_voting_bits = self.recovering_bits
         """The owned partitions whose replicas do not vote in the current table, as a bitmap."""
         self.refusing_bits = 0
-        """The owned partitions that take no writes yet, as a bitmap; see `accept_writes`."""
+        """The owned partitions that do not accept writes yet, as a bitmap; see `accept_writes`."""
         self.confirmed = True
-        """Whether this node has confirmed the ring since it started; until then none of its
-        replicas votes."""
+        """Whether this node has confirmed the ring since it started. Until then, no replica
+        votes.
+        """
         self.remembered = 0
-        """The replicas from a disk that lack no write that they have acknowledged, as a bitmap."""
+        """The replicas that have lost none of the writes that they acknowledged, as a bitmap."""
         self.returning = 0
-        """The recovering replicas that have acknowledged nothing, since this node was void."""
+        """The recovering replicas that have acknowledged nothing, because this node was void."""
         self.lost = 0
-        """How many replicas were completed although some of their records may be lost."""
+        """Number of replicas that were completed despite a possible loss of data."""
         self._view: RingView | None = None
         self._heard: Final[set[NodeId]] = set()
         """The nodes that have sent a message at this epoch."""
@@ -176,7 +172,7 @@ class VotingReplicas:
 
     @property
     def owned(self) -> int:
-        """How many partitions this node owns."""
+        """Number of partitions that this node owns in the current table."""
         return self._replicas.current.bit_count()
 
     @property
@@ -186,7 +182,7 @@ class VotingReplicas:
 
     @property
     def unsynced_count(self) -> int:
-        """How many partitions of the target table are not synced."""
+        """Number of partitions in the target table that are not synced."""
         return self.unsynced.bit_count()
 
     def enter_ring(
@@ -197,17 +193,16 @@ class VotingReplicas:
         *,
         confirmed: bool = True,
     ) -> list[int]:
-        """Adopt a ring; replicas that are new to this node begin as recovering, or not synced.
+        """Adopt a ring. Replicas that are new to this node start as recovering or not synced.
 
         Args:
             view: the current ring.
-            boot: the boot of this node.
-            founding: the boots of the members when the ring was bootstrapped, as far as they are
-                known.
+            boot: this node's boot.
+            founding: the members' boots when the ring was bootstrapped, where known.
             confirmed: whether this node has confirmed that there is no later ring.
 
         Returns:
-            The partitions whose replicas have to be dropped.
+            The partitions whose replicas must be dropped.
         """
         before, was_confirmed = self._view, self.confirmed
         self._view, self.confirmed = view, confirmed
@@ -219,7 +214,7 @@ class VotingReplicas:
             return []
         else:
             replicas, dropped = carry_over(self._node_id, view, before, self._replicas)
-            # Within one table only a return adds replicas.
+            # If the table is unchanged, new replicas can only mean that this void node is back.
             if was_confirmed and view.table_number == before.table_number:
                 self.returning |= replicas.current & ~self._replicas.current
         self.returning &= ~dropped
@@ -231,10 +226,10 @@ class VotingReplicas:
         return list(bits_of(dropped))
 
     def accept_writes(self, node: NodeId) -> bool:
-        """Note that a node has sent a message at this epoch, for which closed replicas wait.
+        """Note that a node has sent a message at this epoch, which may open replicas to writes.
 
         Returns:
-            Whether this opened any partition.
+            Whether any partition was opened.
         """
         if not self.refusing_bits or node in self._heard:
             return False
@@ -244,7 +239,7 @@ class VotingReplicas:
         return self.refusing_bits != closed
 
     def _still_closed(self, partitions: int) -> int:
-        """Return those of some partitions of which too few current owners were heard."""
+        """Filter a bitmap down to the partitions for which too few owners have sent a message."""
         view = self._view
         assert view is not None, "only then there are owners"
         minority = len(view.table.rows[0]) - view.quorum_size
@@ -259,26 +254,26 @@ class VotingReplicas:
         return bitmap(closed, len(view.rows))
 
     def is_own(self, partition: int) -> bool:
-        """Whether this node owns the partition, now or in the target."""
+        """Return whether this node owns the partition in the current or the target table."""
         return bool(self._replicas.held >> partition & 1)
 
     def is_non_voting(self, partition: int) -> bool:
-        """Whether the local replica of the partition has no vote in the current table."""
+        """Return whether the partition's local replica has no vote in the current table."""
         return bool(self.non_voting_bits >> partition & 1)
 
     def any_of(self, bits: int, keys: Iterable[bytes]) -> bool:
-        """Whether a key is in one of the partitions of a bitmap; cheap if the bitmap is empty."""
+        """Return whether any key is in a partition of the bitmap. Fast if the bitmap is empty."""
         shift = self._shift
         return bits != 0 and any(bits >> (hash_of(key) >> shift) & 1 for key in keys)
 
     def non_voting_in(self, keys: Iterable[bytes]) -> int:
-        """Where this node's answers about these keys do not count: a set of `NonVoting`."""
+        """Return the `NonVoting` flags for this node's answers about these keys."""
         if not self.confirmed:
             return NonVoting.CURRENT | NonVoting.TARGET
         return NonVoting.CURRENT if self.any_of(self.non_voting_bits, keys) else 0
 
     def answers(self, keys: Iterable[bytes]) -> bool:
-        """Whether this node's answers about these keys count in the current or the target table."""
+        """Return whether this node's answers about these keys count in at least one table."""
         lacking = (
             self.non_voting_bits & ~self._replicas.target if self.confirmed else self._replicas.held
         )
@@ -292,16 +287,16 @@ class VotingReplicas:
         heard: Mapping[NodeId, PulledFrom],
         is_current: Callable[[NodeId, BootId], bool],
     ) -> VotingRule | None:
-        """Give a replica its vote, or mark it as synced, once it was pulled from enough owners.
+        """Give a replica its vote, or mark it as synced, if it was pulled from enough owners.
 
         Args:
             partition: an owned partition.
             heard: the answers at the current epoch, by owner.
-            is_current: whether no newer boot of a node is known.
+            is_current: returns whether a boot is still the node's newest known boot.
 
         Returns:
-            The rule that applied. None if nothing has changed: the replica is complete already, or
-            has to be pulled again from owners that restarted, or from more owners.
+            The rule that applied, or None if nothing changed: the replica is already complete, or
+            must still be pulled from more owners or from owners that restarted.
         """
         if self._view is None or not self.confirmed:
             return None
@@ -315,13 +310,13 @@ class VotingReplicas:
         return rule
 
     def set_votes(self, partitions: int, *, votes: bool) -> None:
-        """Let the replicas in a bitmap vote, or keep them recovering."""
+        """Mark the replicas in a bitmap as voting or as recovering."""
         old = self._replicas
         recovering = old.recovering & ~partitions | (0 if votes else partitions)
         self._set(Replicas(old.current, old.target, old.moving, recovering, old.unpulled))
 
     def pull_again(self, partitions: int) -> None:
-        """Note that records of these replicas, which do not vote, were removed."""
+        """Note that these non-voting replicas have lost records, and so must be pulled again."""
         replicas = self._replicas
         self.remembered &= ~partitions
         self.returning &= ~partitions
@@ -330,7 +325,7 @@ class VotingReplicas:
     def _complete_replica(
         self, partition: int, others: list[NodeId], valid: Mapping[NodeId, PulledFrom]
     ) -> VotingRule | None:
-        """Give a recovering replica its vote if rule A or B allows it; returns the rule or None."""
+        """Give a recovering replica its vote if rule A or B allows it, and return the rule used."""
         if not self._replicas.recovering >> partition & 1:
             return None
         lost = self.lost_sources
@@ -349,7 +344,7 @@ class VotingReplicas:
         }
         if not self.remembered >> partition & 1:
             forgetful[self._node_id] = self._boot
-        # An owner that is still in the boot of the bootstrap has had nothing to forget.
+        # An owner that has not restarted since the bootstrap has had nothing to forget.
         forgot = len(gone) + sum(
             self._founding.get(node) != boot for node, boot in forgetful.items()
         )
@@ -358,28 +353,28 @@ class VotingReplicas:
     def _sync(
         self, partition: int, owners: int, valid: Mapping[NodeId, PulledFrom]
     ) -> VotingRule | None:
-        """Mark a replica as synced if all its sources have a vote; returns the rule or None."""
+        """Mark a replica as synced if all its sources have a vote, and return the rule used."""
         assert self._view is not None, "there is a target"
         replicas, sources = self._replicas, self._sources(partition)
         if not all(node in valid and not valid[node].recovering for node in sources):
             return None
         own_vote = (replicas.current & ~replicas.recovering) >> partition & 1
         votes = len(sources) + own_vote
-        is_lost = votes <= owners - self._view.quorum_size  # then a majority may be among the rest
+        is_lost = votes <= owners - self._view.quorum_size  # the rest could form a majority
         if is_lost and not self._view.loss:
             return None
         self._set(attrs.evolve(replicas, unpulled=replicas.unpulled & ~(1 << partition)))
         return VotingRule.LOSS if is_lost else VotingRule.QUORUM
 
     def _sources(self, partition: int) -> list[NodeId]:
-        """The current owners from which a replica for the target table is pulled."""
+        """Return the current owners from which a replica for the target table is pulled."""
         assert self._view is not None, "only then there are owners"
         without = (self._node_id, *self._view.removed)
         return [node for node in self._view.holders[partition] if node not in without]
 
     @property
     def lost_sources(self) -> frozenset[NodeId]:
-        """Members that are not waited for, whatever is lost with them."""
+        """The removed members that are not waited for, even if data is lost with them."""
         view = self._view
         return frozenset(view.removed) if view is not None and view.loss else frozenset()
 
