@@ -1,4 +1,4 @@
-"""The messages between nodes about channels of PUBLISH and SUBSCRIBE."""
+"""Node-to-node messages for Redis PUBLISH and SUBSCRIBE."""
 
 from collections.abc import Iterator
 
@@ -7,7 +7,7 @@ import attrs
 
 @attrs.define
 class Published:
-    """Messages that were published at the sender, with their numbers in its boot."""
+    """Messages published on the sending node, numbered within its boot."""
 
     numbers: list[int]
     times_ms: list[int]
@@ -15,13 +15,13 @@ class Published:
     contents: list[bytes]
 
     def rows(self) -> Iterator[tuple[int, int, bytes, bytes]]:
-        """Number, time, channel and content of each message."""
+        """Yield each message's number, time, channel and content."""
         return zip(self.numbers, self.times_ms, self.channels, self.contents, strict=True)
 
 
 @attrs.define
 class PublishedReply:
-    """How many times each message of a `Published` was heard, by its boot and first number."""
+    """Receiver counts for each message in the `Published` identified by `boot` and `first`."""
 
     boot: int
     first: int

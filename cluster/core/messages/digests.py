@@ -1,14 +1,13 @@
-"""Messages with which two owners compare their replicas, level by level.
+"""Anti-entropy messages, with which two owners compare their replicas level by level.
 
-Level 0 compares all partitions that both own: by one number first, and if that differs by their
-roots. Level 1 compares the 16 digests below the root of a partition, level 2 the 16 leaves below
-one of these, and level 3 the keys of a leaf, as (hash of the key, version). Then records are
-requested by the hash of their key. `merkle` defines the digests. An item of level 2 is `partition *
-16 + inner`, a leaf is `partition * 256 + leaf`.
+Level 0 compares all shared partitions: first as a single sum and, if that differs, by their roots.
+Level 1 compares the 16 digests below a partition's root, level 2 the 16 leaves below one such
+digest, and level 3 the keys in a leaf, as (key hash, version) pairs. Records are then requested by
+key hash. `merkle` defines the digests. A level 2 item is numbered `partition * 16 + inner`, and a
+leaf `partition * 256 + leaf`.
 
-An answer may cover fewer items than were asked for, but always the first ones and at least one. The
-answering node limits its own time and the size of the frame, and the asking node continues from
-there.
+A reply may cover only the first of the requested items, but always at least one. This lets the
+responder limit its work and the frame size. The requester then asks for the rest.
 """
 
 from collections.abc import Sequence
@@ -22,25 +21,26 @@ ROOT_LEVEL: Final = 0
 INNER_LEVEL: Final = 1
 LEAF_LEVEL: Final = 2
 KEY_LEVEL: Final = 3
-"""The levels, by what their answers list. The numbers are part of the protocol."""
+"""The levels, named after what their replies list. The numbers are part of the protocol."""
 
 ITEMS_MAX: Final = {ROOT_LEVEL: 0, INNER_LEVEL: 64, LEAF_LEVEL: 128, KEY_LEVEL: 128}
-"""By level: most items of one question. For levels 1 and 2 they take a sixteenth of a frame of the
-smallest size."""
+"""Maximum number of items per request at each level. For levels 1 and 2, their digests take a
+sixteenth of the smallest frame size.
+"""
 RECORDS_MAX: Final = 256
-"""Most records to ask for, or to push, at a time."""
+"""Maximum number of records to request or push at once."""
 
 
 @attrs.frozen
 class DigestRequest:
-    """Asks for digests of partitions that both nodes own.
+    """Requests digests of partitions that both nodes own.
 
     Attributes:
-        exchange_id: chosen by the asking node, and repeated in the answer.
+        exchange_id: chosen by the requester, and echoed in the reply.
         level: 0 to 3.
-        items: the items that are asked for; none at level 0.
-        root: at level 0, the sum modulo 2**64 of the asking node's roots of the partitions that
-            both own. If the other node has the same sum, it answers without digests. 0: unknown.
+        items: the requested items; empty at level 0.
+        root: at level 0, the sum modulo 2**64 of the requester's roots of the shared partitions, or
+            0 if unknown. If the receiver has the same sum, it replies without digests.
     """
 
     exchange_id: int
@@ -51,28 +51,28 @@ class DigestRequest:
 
 @attrs.frozen
 class DigestReply:
-    """The digests of the first of the items asked for.
+    """Digests for a prefix of the requested items.
 
     Attributes:
-        exchange_id: the id of the request.
-        boot: the boot of the node that answers.
-        level: the level that was asked for, 0 to 3.
-        items: the items that are answered.
-        sums: 8 bytes each, the high byte first. Level 0: the roots of all partitions that both
-            nodes own, ascending, or none if `root` was equal; levels 1 and 2: 16 for each item.
-        counts: level 3: how many pairs each item has.
-        pairs: level 3: (hash of the key, version of the record), in the order of the items.
-        warming: level 0: which of these partitions do not vote yet at this node: a bit for each,
-            the lowest of the first byte first; empty if none.
-        hinted: level 0: partitions whose comparison must not count for purging: all, while the
-            journal of this node is behind, or it is undersized and refuses records. Up to 0.5.0
-            also those for which it keeps hints.
-        refused: the `FailureCode` if the request was refused, else 0.
-        interval_ms: level 0: this node begins a comparison within this time after its replicas have
-            changed; 0: it does not promise that.
-        purges_early: level 0: whether this node purges tombstones early if all owners do.
-        flushes: the numbered flushes that its journal has saved in this boot; 2**64 - 1: it has
-            no journal. None up to release 0.6.0.
+        exchange_id: the request's id.
+        boot: the responder's boot.
+        level: the requested level, 0 to 3.
+        items: the items that this reply covers.
+        sums: big-endian 8-byte digests. Level 0 has the roots of all shared partitions in ascending
+            order, or none if `root` matched. Levels 1 and 2 have 16 per item.
+        counts: at level 3, the number of pairs per item.
+        pairs: at level 3, (key hash, record version) pairs, in item order.
+        warming: at level 0, a little-endian bitmap marking which shared partitions do not vote yet
+            at the responder; empty if all vote.
+        hinted: at level 0, partitions whose comparison must not count for purging. It lists all of
+            them while the responder's journal lags, or it is undersized and refuses records.
+            Releases up to 0.5.0 also list partitions with pending hints.
+        refused: a `FailureCode` if the request was refused, otherwise 0.
+        interval_ms: at level 0, the maximum delay before the responder starts a comparison after
+            its replicas change; 0 means no guarantee.
+        purges_early: at level 0, whether the responder purges tombstones early if all owners do.
+        flushes: how many numbered flushes its journal has saved in this boot, or 2**64 - 1 without
+            a journal. None up to release 0.6.0.
     """
 
     exchange_id: int
@@ -92,7 +92,7 @@ class DigestReply:
 
 @attrs.frozen
 class RecordsRequest:
-    """Asks for records by the hashes of their keys, each with its leaf, ascending by leaf."""
+    """Requests records by leaf and key hash, sorted by leaf."""
 
     exchange_id: int
     leaves: list[int]
@@ -101,7 +101,7 @@ class RecordsRequest:
 
 @attrs.frozen
 class RecordsReply:
-    """The records for the first `covered` of the hashes, without those that are not held."""
+    """The records for the first `covered` hashes. Missing records are omitted."""
 
     exchange_id: int
     boot: int
@@ -113,17 +113,17 @@ class RecordsReply:
 
 @attrs.frozen
 class Compared:
-    """Tells the other owner the result of a comparison: these partitions are equal.
+    """Tells the other owner which partitions a comparison found equal.
 
     Attributes:
         at_ms: the sender's wall clock before the comparison began, in milliseconds.
         partitions: the partitions that were compared completely.
-        except_leaves: the leaves of these partitions that were not equal.
-        lacking_leaves: the leaves in which one of the two lacks a deleted or expired register;
-            None: the sender has not checked that.
-        root: the sum of the roots that both had, if all partitions that both own were equal. Each
-            of the two then begins the next comparison once its own sum is another. None: the
-            receiver must not rely on that.
+        except_leaves: the leaves of these partitions that differed.
+        lacking_leaves: the leaves in which either node lacks a deleted or expired register; None if
+            the sender did not check.
+        root: the common sum of the roots, if all shared partitions were equal. Each node then
+            starts the next comparison when its own sum changes. None if the receiver must not rely
+            on that.
         purges_early: whether both nodes purge tombstones early.
         flushes: the sender's last `DigestReply.flushes` in the comparison.
     """
@@ -142,7 +142,7 @@ Answer: TypeAlias = DigestReply | RecordsReply
 
 
 def shared_with_all(own: NodeId, rows: Sequence[Sequence[NodeId]]) -> dict[NodeId, list[int]]:
-    """Return, by other node, the partitions that both own, ascending; one pass finds them all.
+    """Map each other node to the partitions that it shares with `own`, in ascending order.
 
     Args:
         own: this node.

@@ -1,6 +1,6 @@
-"""Messages for clients with a near cache: partitions that they follow, and keys that changed.
+"""Invalidation messages for near caches: subscriptions to partitions, and the keys that changed.
 
-No guarantee depends on these messages: a client that gets none lets its entries expire by itself.
+No guarantee depends on these messages. If they are lost, the cached entries still expire.
 """
 
 from typing import Final
@@ -9,15 +9,15 @@ import attrs
 
 HASH_BYTES: Final = 8
 CHANGE_BYTES: Final = HASH_BYTES + 16
-"""Size of one changed key: its hash, big-endian, and a stamp."""
+"""Size of one change: the key's big-endian hash, followed by a stamp."""
 
 
 @attrs.frozen
 class Follow:
-    """A client asks to be told of changes in these partitions, and in no others, from now on.
+    """Subscribes a client to changes in these partitions, replacing any earlier subscription.
 
-    `partitions` has a bit for each partition of the ring, the lowest of the first byte first. If
-    none is set, the client follows nothing any more. The only answers are the changes.
+    `partitions` is a little-endian bitmap with one bit per partition. If no bit is set, the client
+    is unsubscribed. There is no reply other than `Changed` messages.
     """
 
     partitions: bytes
@@ -25,13 +25,12 @@ class Follow:
 
 @attrs.frozen
 class Changed:
-    """Keys have changed, in partitions that the client follows.
+    """Reports changed keys in the partitions that the client follows.
 
     Attributes:
-        number: one more than in the last such message on this connection, beginning with 1. After a
-            gap, the client has missed changes. 0: the node tells no more changes until the client
-            sends `Follow` again.
-        changes: for each key its 64-bit hash and the stamp of its newest record, 24 bytes.
+        number: a sequence number per connection, starting at 1. A gap means that the client missed
+            changes. 0 means that the node stops reporting until the client sends `Follow` again.
+        changes: 24 bytes per key: its 64-bit hash and the stamp of its newest record.
     """
 
     number: int

@@ -1,19 +1,19 @@
-"""Requests of clients to a node, and messages of coordinators to owners, as plain data.
+"""Client requests, messages from coordinators to owners, and their replies, as plain data.
 
-Every operation is a batch: a single `set` is a `Write` of one key. One request has one level, one
-deadline and one reply. Keys and their values are columns (lists of equal length), because an item
-of a batch is far cheaper than a message of its own. Stamps, records, bodies and versions are the
-bytes of `core.storage.record`.
+Every operation is a batch: a single `set` is a `Write` of one key. A request has one level, one
+deadline and one reply. Keys and values are stored as columns (lists of equal length), because a
+list item is far cheaper than a separate message. Stamps, records, bodies and versions use the byte
+formats of `core.storage.record`.
 
-Deadlines are seconds on the clock of the process that holds the object. The codec sends the time
-that is left when the frame is written, because the clocks of two machines differ. That time does
-not run while the frame waits in a socket, so writes also have a `wall_deadline_ms`.
+Deadlines are in seconds on the local process's clock. Because clocks differ between machines, the
+codec sends the time remaining when the frame is written. That does not account for time spent in
+socket buffers, so writes also have a `wall_deadline_ms`.
 
-Messages that exist for each request are not frozen, because that triples the cost of creating one.
-They must not be changed all the same once they are sent.
+Per-request messages are not frozen, because that would triple the cost of creating them. They must
+still not be modified after they are sent.
 
-The types live in the core because the quorum machines consume and produce them. They know nothing
-of encoding.
+These types are in the core because the quorum state machines consume and produce them. They are
+independent of the wire encoding.
 """
 
 import enum
@@ -25,11 +25,11 @@ import attrs
 _U64_MAX: Final = (1 << 64) - 1
 
 INQUIRY_IDS_MAX: Final = 1000
-"""Most requests that one `Inquiry` asks about; a node ignores further ones."""
+"""Maximum number of request ids per `Inquiry`. A node ignores the rest."""
 
 
 class FailureCode(enum.IntEnum):
-    """Why an operation, or one key of it, failed; the number is part of the protocol."""
+    """Why an operation, or one of its keys, failed. The numbers are part of the protocol."""
 
     UNAVAILABLE = 1
     """Too few owners are reachable for the level; nothing was attempted."""
@@ -42,58 +42,57 @@ class FailureCode(enum.IntEnum):
     DRAINING = 5
     """The node is shutting down; nothing was attempted."""
     NOT_OWNER = 6
-    """The receiver has another ring than the sender; nothing was attempted."""
+    """The receiver and the sender have different rings; nothing was attempted."""
     INVALID = 7
-    """A key, value, ttl or level is out of its limits; nothing was attempted."""
+    """A key, value, TTL or level is invalid; nothing was attempted."""
     VALUE_TOO_LARGE = 8
     """A value exceeds the node's limit; nothing was attempted."""
     INTERNAL = 9
-    """The node failed while it worked on the request; whether a write took effect is unknown."""
+    """The node failed while processing the request; whether a write took effect is unknown."""
     TOO_OLD = 10
     """A stamp is so old that later deletes may have been purged; nothing was attempted."""
     WARMING = 11
-    """The owner is recovering its replica after a restart, or is a new one; nothing was
-    attempted."""
+    """The owner is new, or is recovering its replica after a restart; nothing was attempted."""
     FULL = 12
-    """The node has no memory left for it; nothing was attempted."""
+    """The node is out of memory; nothing was attempted."""
     LEVEL_CONFLICT = 13
-    """Nodes of earlier releases refuse to write a key of level LINEARIZABLE at a lower one. An
-    owner that has no record of that level yet may have taken the write."""
+    """Nodes of earlier releases refuse to write a LINEARIZABLE key at a lower level. An owner
+    without a LINEARIZABLE record for the key may have applied the write.
+    """
     WRONG_VALUE = 14
-    """The key's value does not allow it: it is no integer, or the sum is too large. Nothing
-    changed."""
+    """The key's value is not an integer, or the sum is too large. Nothing changed."""
     UNAUTHORIZED = 15
-    """The identity behind the request is no longer valid; nothing was attempted."""
+    """The caller's identity is no longer valid; nothing was attempted."""
     FORBIDDEN = 16
-    """The identity behind the request has no permission for it; nothing was attempted."""
+    """The caller's identity lacks the required permission; nothing was attempted."""
 
 
 NOT_REFUSED: Final = 0
-"""Stands in place of a `FailureCode` if a request is accepted."""
+"""Used instead of a `FailureCode` when a request is accepted."""
 
 
 class FailureDetail(enum.IntEnum):
-    """Tells refusals with the same code apart; the number is part of the protocol."""
+    """Distinguishes refusals that share a code. The numbers are part of the protocol."""
 
     OTHER = 1
     NOT_BEGUN = 2
-    """The deadline had passed when this copy of the request was read."""
+    """The deadline had already passed when the node read this copy of the request."""
     UNKNOWN_TOPIC = 3
     UNKNOWN_ARGUMENT = 4
     LASTING = 5
-    """The reason does not pass by waiting."""
+    """The cause is permanent, so waiting will not help."""
     UNFINISHED = 6
-    """The same request continues the work."""
+    """The work is not finished. Repeat the request to continue it."""
     KEY_LENGTH = 7
     """A key is empty or too long."""
     NOT_LISTENING = 8
-    """A request could not be relayed, because nothing listens at the address of its member."""
+    """A request could not be relayed, because nothing is listening at the member's address."""
     ACTOR_STALLED = 9
     """A status topic needs an actor that is stuck or slow. It may accept the argument `partial`."""
 
 
 class Effect(enum.IntEnum):
-    """How much of a failed operation was done. Of several failures, the highest counts."""
+    """How much of a failed operation took effect. With several failures, the highest applies."""
 
     NONE = 0
     UNKNOWN = 1
@@ -101,26 +100,28 @@ class Effect(enum.IntEnum):
 
 
 class AtomicKind(enum.IntEnum):
-    """What an `Atomic` does with each key; the number is part of the protocol."""
+    """What an `Atomic` does with each key. The numbers are part of the protocol."""
 
     ADD = 1
-    """Set it if it is absent. A short value then counts as a lock, see `NO_LOCK`."""
+    """Set the key if it is absent. A short value is then treated as a lock; see `NO_LOCK`."""
     REPLACE = 2
-    """Set it if it exists and meets its condition."""
+    """Set the key if it exists and meets its condition."""
     DELETE = 3
-    """Delete it if it exists and meets its condition."""
+    """Delete the key if it exists and meets its condition."""
     INCREMENT = 4
-    """Add to its integer, or to 0 if it is absent."""
+    """Add to the key's integer value, treating an absent key as 0."""
     COMMAND = 5
-    """Execute calls of commands, see `core.commands`. Releases without them refuse it."""
+    """Run Redis commands on the key; see `core.commands`. Older releases refuse this."""
     UPDATE = 6
-    """As REPLACE, but it keeps its expiry. Releases up to 0.2.0 refuse it."""
+    """Like REPLACE, but keep the expiry. Releases up to 0.2.0 refuse this."""
     CLAIM = 7
-    """Claim it if it is absent, see `core.storage.claims`. Releases up to 0.3.0 refuse it."""
+    """Claim the key if it is absent; see `core.storage.claims`. Releases up to 0.3.0 refuse
+    this.
+    """
 
     @property
     def verb(self) -> str:
-        """The name of the client's method for it."""
+        """The name of the corresponding client method."""
         return "incr" if self is AtomicKind.INCREMENT else self.name.lower()
 
 
@@ -128,45 +129,49 @@ NO_TTL: Final = 0
 """The `ttl_ms` of a value that never expires."""
 
 STAMP_FOLLOWS: Final = b"\0"
-"""Begins a condition that is a stamp. Other conditions are bodies, which begin with an encoding."""
+"""Prefix of a condition that is a stamp. Other conditions are bodies, whose first byte is an
+encoding.
+"""
 
 NO_LOCK: Final = bytes(17)
-"""As the condition of an ADD: the value is no lock (`replicator.paxos.locks`). Nodes up to 0.4.0
-ignore it."""
+"""Condition for an ADD whose value must not be treated as a lock (`replicator.paxos.locks`). Nodes
+up to 0.4.0 ignore it.
+"""
 
 
 class Origin(enum.IntEnum):
-    """Why a record is written to a replica; the number is part of the protocol."""
+    """Why a record is written to a replica. The numbers are part of the protocol."""
 
     CLIENT = 0
-    """A client writes it now."""
+    """A new write from a client."""
     HINT = 1
-    """The replica missed it while it was unreachable."""
+    """A write that the replica missed while it was unreachable."""
     REPAIR = 2
-    """An owner holds it now, and the replica was seen to lack it, or may lack it."""
+    """A record that another owner holds, and that the replica lacks or may lack."""
     TRANSFER = 3
-    """Owners compare or hand over whole partitions."""
+    """Part of a comparison or transfer of whole partitions."""
     WRITE_BACK = 4
-    """A client waits for it, but it is no newer than the write that it comes from: a record that a
-    read found, a touch or an expire."""
+    """A record derived from an earlier write by a read, touch or expire. A client is waiting for
+    it, but it is no newer than that write.
+    """
 
 
 class NonVoting(enum.IntFlag):
-    """Where the answer of an owner does not count; the bits are part of the protocol."""
+    """The tables in which an owner's answer does not count. The bits are part of the protocol."""
 
     CURRENT = 1
-    """In the current table: the replica is being recovered."""
+    """The current table, because the replica is recovering."""
     TARGET = 2
-    """In the target table: the node has not confirmed the ring since it started."""
+    """The target table, because the node has not confirmed the ring since it started."""
 
 
 FULL_VOTE: Final = 0
-"""The empty set of `NonVoting`: the answer counts everywhere."""
+"""No `NonVoting` flags: the answer counts in both tables."""
 
 
 @attrs.frozen
 class Failure:
-    """The failure of one key of a batch."""
+    """The failure of one key in a batch."""
 
     index: int
     code: FailureCode
@@ -189,15 +194,17 @@ class Write:
     keys: list[bytes]
     bodies: list[bytes]
     ttl_ms: int = 0
-    """Time to live of all keys in milliseconds; 0: no expiry. See also `record.FIXED_EXPIRY`."""
+    """Time to live in milliseconds, or 0 for no expiry. See also `record.FIXED_EXPIRY`."""
     trace: bytes = b""
-    """The span that the request belongs to, see `telemetry.spans`; empty: it is not traced."""
+    """The request's span (see `telemetry.spans`); empty if the request is not traced."""
     tried: bytes = b""
-    """The stamps with which the client itself has sent the keys to owners, latest last: an owner
-    may have taken one of them. Empty: no node has received this write before."""
+    """The stamps with which the client has already sent this write directly to owners, oldest
+    first. An owner may have accepted one of them. Empty if no node has received the write before.
+    """
     wall_deadline_ms: int = 0
-    """The deadline on the receiver's wall clock, as the client estimates it; 0: unknown. It is set
-    when the request is sent. Releases up to 0.8.0 neither send nor read it."""
+    """The client's estimate of the deadline on the receiver's wall clock; 0 if unknown. It is set
+    when the request is sent. Releases up to 0.8.0 neither send nor read it.
+    """
 
 
 @attrs.define
@@ -209,9 +216,9 @@ class Delete:
     deadline: float
     keys: list[bytes]
     trace: bytes = b""
-    """The span that the request belongs to; empty: it is not traced."""
+    """The request's span; empty if the request is not traced."""
     tried: bytes = b""
-    """The stamps with which the client itself has sent the keys to owners; see `Write`."""
+    """The stamps of the client's earlier direct attempts; see `Write`."""
     wall_deadline_ms: int = 0
     """See `Write`."""
 
@@ -225,10 +232,11 @@ class Read:
     deadline: float
     keys: list[bytes]
     trace: bytes = b""
-    """The span that the request belongs to; empty: it is not traced."""
+    """The request's span; empty if the request is not traced."""
     known: list[bytes] = attrs.field(factory=list)
-    """For each key the stamp of a value that the client has, so that the answer may leave it out
-    (`record.without_known`); or an empty list. Releases up to 0.3.0 send every value."""
+    """For each key, the stamp of the client's cached value, which the reply may then omit
+    (`record.without_known`). The list may be empty. Releases up to 0.3.0 send every value.
+    """
 
 
 @attrs.define
@@ -244,7 +252,7 @@ class Touch:
     keys: list[bytes]
     ttl_ms: int
     trace: bytes = b""
-    """The span that the request belongs to; empty: it is not traced."""
+    """The request's span; empty if the request is not traced."""
     wall_deadline_ms: int = 0
     """See `Write`."""
 
@@ -261,9 +269,9 @@ class Expire:
     deadline: float
     keys: list[bytes]
     ttl_ms: int
-    """0: no expiry."""
+    """Time to live in milliseconds, or 0 to remove the expiry."""
     trace: bytes = b""
-    """The span that the request belongs to; empty: it is not traced."""
+    """The request's span; empty if the request is not traced."""
     wall_deadline_ms: int = 0
     """See `Write`."""
 
@@ -283,18 +291,21 @@ class Atomic:
     kind: int
     """An `AtomicKind`."""
     bodies: list[bytes]
-    """For ADD and REPLACE the new value; for INCREMENT the amount, an integer as msgpack encodes
-    it; for COMMAND the calls. Each is `encoding byte | value`, as in `Write`."""
+    """The new value for ADD and REPLACE, the msgpack-encoded amount for INCREMENT, or the calls for
+    COMMAND. Each is `encoding byte | value`, as in `Write`.
+    """
     conditions: list[bytes]
-    """For REPLACE and DELETE: a zero byte and the stamp that the key must have, or the body that it
-    must hold. Empty bytes, or an empty column: any value will do. For COMMAND: the same, and a
-    stamp of zeros for a key that must be absent. A claim's token counts as its stamp. For ADD:
-    `NO_LOCK`, or nothing."""
+    """For REPLACE and DELETE, either a zero byte followed by the expected stamp, or the expected
+    body. An empty item or column matches any value, and a claim's token counts as its stamp.
+    COMMAND also accepts an all-zero stamp, which requires the key to be absent. For ADD, either
+    `NO_LOCK` or empty.
+    """
     ttl_ms: int = 0
-    """Time to live of the new value in milliseconds; 0: no expiry. INCREMENT keeps the expiry of an
-    existing key, and uses this only for an absent one."""
+    """Time to live of the new value in milliseconds, or 0 for no expiry. INCREMENT uses this only
+    for an absent key, and keeps the expiry of an existing one.
+    """
     trace: bytes = b""
-    """The span that the request belongs to; empty: it is not traced."""
+    """The request's span; empty if the request is not traced."""
     wall_deadline_ms: int = 0
     """See `Write`."""
 
@@ -311,10 +322,10 @@ class Settled:
 
 @attrs.frozen
 class Inquiry:
-    """Which of the requests with these ids is the node not working on?
+    """Asks which of these requests the node is not processing.
 
-    The answer is an `InquiryReply`; there is none if it works on all of them. Releases up to 0.5.0
-    do not know it.
+    The answer is an `InquiryReply`, sent only if there are any. Releases up to 0.5.0 do not support
+    this message.
     """
 
     request_id: int
@@ -335,13 +346,14 @@ class DirectWrite:
     records: list[bytes]
     """Stamped by the client, see `core.storage.clock.client_boot`."""
     heard: int = 0
-    """The sum of the boots that the client last received from this node, including the node's own;
-    0: none. If the node knows other boots by now, the answer contains all of them."""
+    """The sum of the boots that the client last received from this node, including the node's own,
+    or 0. If the node's known boots have changed since, the reply lists all of them.
+    """
 
 
 @attrs.define
 class DirectRead:
-    """Answer with the local replica of each key; the client compares the replicas itself.
+    """Read each key from the local replica; the client compares the replicas itself.
 
     The answer is a `ReplicaReadReply`.
     """
@@ -354,18 +366,19 @@ class DirectRead:
     known: list[bytes] = attrs.field(factory=list)
     """The stamps of values that the answer may leave out; see `Read`."""
     is_at_one: bool = False
-    """Whether no other owner is asked; for statistics."""
+    """Whether this is the only owner being asked. Used only for statistics."""
     readers: list[bytes] = attrs.field(factory=list)
-    """For each key, the id of the owner that sends its value. Other owners leave out large values,
-    except up to release 0.6.0."""
+    """For each key, the id of the owner that should send the value. Other owners omit large values,
+    unless they run release 0.6.0 or earlier.
+    """
 
 
 @attrs.define
 class DirectMissed:
-    """These nodes have not acked the records that the receiver holds for these keys.
+    """Reports that these nodes have not acknowledged a write of these keys.
 
-    The client that wrote them does not resend them, so the receiver keeps hints for the nodes. A
-    coordinator that owns no replica sends this, too. There is no answer.
+    The client does not resend the write, so the receiver keeps hints for those nodes. A coordinator
+    that owns no replica also sends this. There is no answer.
     """
 
     keys: list[bytes]
@@ -376,8 +389,8 @@ class DirectMissed:
 class Poll:
     """A shared near cache asks which keys have changed after a position in the node's change log.
 
-    The answer is a `PollReply`, or a refusal if the node's ring does not have the digest `ring`.
-    Releases up to 0.6.0 do not know it.
+    The answer is a `PollReply`, or a refusal if `ring` is not the node's ring digest. Releases up
+    to 0.6.0 do not support this message.
     """
 
     request_id: int
@@ -395,11 +408,11 @@ class Poll:
 
 @attrs.frozen
 class CallReport:
-    """A call as the client's caller saw it, see `telemetry.calls.Call`. There is no answer.
+    """A client's view of one call; see `telemetry.calls.Call`. There is no answer.
 
-    `ago_s` and the times of steps are seconds before the report was sent. `left_out` counts the
-    failed calls before this one that the client does not report, as there were too many. Releases
-    up to 0.4.0 neither send nor read `reason` and `left_out`.
+    `ago_s` and the step times are seconds before the report was sent. `left_out` counts earlier
+    failed calls that went unreported because there were too many. Releases up to 0.4.0 neither send
+    nor read `reason` and `left_out`.
     """
 
     chain: int
@@ -416,30 +429,30 @@ class CallReport:
 
 
 def sum_of(boots: Iterable[tuple[str, int]]) -> int:
-    """The sum by which a client identifies the boots that it last received: `DirectWrite.heard`."""
+    """Return the checksum of a client's last received boots; see `DirectWrite.heard`."""
     return sum(boot for _, boot in boots) & _U64_MAX
 
 
 def chain_of(session_id: int, request_id: int) -> int:
-    """The id of one client request in the trace records of every node.
+    """Return the trace id that identifies one client request on every node.
 
-    It has the low 32 bits of the session above the low 32 bits of the request. So it is readable in
-    hexadecimal, and the client knows it without asking.
+    It is the low 32 bits of the session id followed by the low 32 bits of the request id. This is
+    easy to read in hexadecimal, and the client can compute it without asking a node.
     """
     return (session_id & 0xFFFFFFFF) << 32 | (request_id & 0xFFFFFFFF)
 
 
 def client_of(chain: int) -> int:
-    """The part of a chain that all requests of its session have in common."""
+    """Return the part of a trace id that identifies the session."""
     return chain >> 32
 
 
 ClientRequest: TypeAlias = Write | Delete | Read | Touch | Expire | Atomic
 AboutRequests: TypeAlias = Settled | Inquiry
-"""Messages of clients about their earlier requests. They have no keys."""
+"""Client messages about earlier requests. They have no keys."""
 DirectRequest: TypeAlias = DirectWrite | DirectRead | DirectMissed | Poll
 UNANSWERED: Final = (Settled, DirectMissed)
-"""Messages of clients that get no answer. They have no request id."""
+"""Client messages that get no reply, and so have no request id."""
 
 
 # --------------------------------------------------------------------------- node -> client
@@ -449,11 +462,11 @@ UNANSWERED: Final = (Settled, DirectMissed)
 class WriteReply:
     """The outcome of a `Write` or `Delete`.
 
-    A key in `failures` has failed. A key in `restamped` was written with the stamp given there.
-    Every other key was written with `stamp`.
+    Keys in `failures` failed, keys in `restamped` were written with the stamp given there, and all
+    others were written with `stamp`.
 
-    At level LINEARIZABLE, `contended` has the indices of keys that another coordinator has written
-    recently, so that this one needed a prepare.
+    At LINEARIZABLE, `contended` lists the indices of keys that needed a prepare because another
+    coordinator wrote them recently.
     """
 
     request_id: int
@@ -467,22 +480,21 @@ class WriteReply:
 
 @attrs.define
 class EarlyWriteReply(WriteReply):
-    """The keys in `restamped` are written; the reply for all keys follows.
+    """A partial reply for the keys in `restamped`, which are written. The full reply follows.
 
-    Only the Redis port of the same node gets this, whose requests have the keys of many clients.
+    Only the node's own Redis port receives this, because its requests combine many clients' keys.
     """
 
 
 @attrs.define
 class ReadReply:
-    """The outcome of a `Read`: a record per key, None where no asked owner has one.
+    """The outcome of a `Read`: one record per key, or None if no queried owner has one.
 
-    Tombstones and expired records (as GONE) are answered as records, because a session needs their
-    stamps.
+    Tombstones and expired records (as GONE) are returned too, because a session needs their stamps.
 
-    `whole_since_ms` is only for clients up to 0.4.0, which believe that all owners lack a key if it
-    is above 0 and before the stamp that they have seen. It is 1 at level ALL. In other replies it
-    is 0, and is left off the wire.
+    `whole_since_ms` exists for clients up to 0.4.0. If it is positive and earlier than the stamp
+    they have seen, they conclude that all owners lack the key. It is 1 at level ALL, and otherwise
+    0 and omitted from the wire.
     """
 
     request_id: int
@@ -512,11 +524,11 @@ class TouchReply:
 class AtomicReply:
     """The outcome of an `Atomic`.
 
-    `stamps` has for each key the stamp with which it was written. It has empty bytes if the
-    condition was not met, so that nothing was written. `records` has what the key holds now if the
-    client cannot know it: the sum, or the record that did not meet the condition (None: the key is
-    absent). For COMMAND it has a record whose value is the answers, or None if the condition was
-    not met. For CLAIM it has the key's value or claim, or None if the client has to ask again.
+    `stamps` has each key's new stamp, or empty bytes if the condition was not met and nothing was
+    written. `records` has the current record if the client cannot know it: the sum, or the record
+    that failed the condition (None for an absent key). For COMMAND it has a record containing the
+    replies, or None if the condition was not met. For CLAIM it has the key's value or claim, or
+    None if the client must retry.
     """
 
     request_id: int
@@ -529,9 +541,9 @@ class AtomicReply:
 
 @attrs.frozen
 class InquiryReply:
-    """The requests with these ids have not arrived, or were answered before this message.
+    """Lists the requests that never arrived, or were answered before this message.
 
-    So if the client has no answer to one of them, a frame was lost.
+    If the client has no answer to one of them, a frame was lost.
     """
 
     request_id: int
@@ -540,13 +552,13 @@ class InquiryReply:
 
 @attrs.frozen
 class PollReply:
-    """The versions that a replica holds of the changed and the requested keys.
+    """The versions that a replica holds for the changed and the requested keys.
 
     Attributes:
-        request_id: that of the `Poll`.
+        request_id: the `Poll`'s id.
         log: the log id for the next poll.
         position: the position for the next poll.
-        has_gap: whether changes are missing, which cancels all earlier reports.
+        has_gap: whether changes are missing, which invalidates all earlier reports.
         has_more: whether further changes did not fit into this reply.
         reports: 16 bytes per key: its hash and a fingerprint of its version, both big-endian.
     """
@@ -561,7 +573,7 @@ class PollReply:
 
 @attrs.frozen
 class Refused:
-    """The whole request has failed, for one reason."""
+    """The whole request failed, for a single reason."""
 
     request_id: int
     code: FailureCode
@@ -570,8 +582,9 @@ class Refused:
     detail: int = 0
     """A `FailureDetail`, or 0. Nodes up to release 0.2.0 send none."""
     message_count: int = 0
-    """In the last message of a connection: how many the node has sent on it after the handshake,
-    with this one. Otherwise 0, and from nodes up to release 0.5.0."""
+    """In a connection's last message, the number of messages that the node has sent since the
+    handshake, including this one. It is 0 otherwise, and from nodes up to release 0.5.0.
+    """
 
 
 ClientReply: TypeAlias = (
@@ -586,8 +599,8 @@ ClientReply: TypeAlias = (
 class ReplicaWrite:
     """Merge each record into the receiver's replica.
 
-    `round_id` is a message id of the sender, unique over all nodes; a resend has the same id and
-    the same records. `chains` has the trace ids of the client requests that this serves.
+    `round_id` is a cluster-wide unique message id; a resend has the same id and records. `chains`
+    lists the trace ids of the client requests being served.
     """
 
     round_id: int
@@ -598,16 +611,19 @@ class ReplicaWrite:
     origin: int = 0
     """An `Origin`."""
     traces: list[bytes] = attrs.field(factory=list)
-    """For each of the chains the span that it belongs to, see `telemetry.spans`; empty bytes: it
-    is not traced. The list is empty if none of them is."""
+    """The span for each of `chains` (see `telemetry.spans`), or empty bytes for an untraced
+    request. The list is empty if no request is traced.
+    """
     left_out: list[tuple[str, int]] = attrs.field(factory=list)
-    """Owners that the records were not sent to, as the coordinator could not reach them, each with
-    the milliseconds for which that matters to readers: see `core.owners.release_0_2`."""
+    """Owners that the coordinator skipped as unreachable, each with the number of milliseconds for
+    which readers must account for that; see `core.owners.release_0_2`.
+    """
     may_reread: bool = False
-    """For WRITE_BACK: whether the read begins again if the records are refused. Only owners of
-    release 0.2.0 look at it."""
+    """For WRITE_BACK, whether the read restarts if the records are refused. Only owners of release
+    0.2.0 use it.
+    """
     is_strict: bool = False
-    """Whether the sender restamps only after sure refusals; False from release 0.2.0."""
+    """Whether the sender restamps only after definite refusals. Release 0.2.0 never sets it."""
     is_recount: bool = False
     """Whether the records are guesses that a register has replaced. The receiver then answers as
     if that register were an ordinary record. Releases up to 0.3.0 answer with its ballot."""
@@ -615,11 +631,10 @@ class ReplicaWrite:
 
 @attrs.define
 class ReplicaWriteReply:
-    """Every record was merged, except those that something higher blocks.
+    """Acknowledges that all records were merged, except those blocked by a higher stamp or ballot.
 
-    `higher` has the indices of these, each with the stamp of the record that the receiver holds, or
-    with a ballot that it has promised. `boot` is the boot of the replica that answers. If `refused`
-    is not 0 (a `FailureCode`), nothing was merged.
+    `higher` lists their indices, each with the held record's stamp or the promised ballot. `boot`
+    is the responder's boot. If `refused` is nonzero (a `FailureCode`), nothing was merged.
     """
 
     round_id: int
@@ -627,21 +642,21 @@ class ReplicaWriteReply:
     higher: list[tuple[int, bytes]]
     refused: int = 0
     warming: int = 0
-    """Where this ack does not count, although the records are merged: a set of `NonVoting`."""
+    """`NonVoting` flags for the tables in which this ack does not count, despite the merge."""
     boots: list[tuple[str, int]] = attrs.field(factory=list)
-    """Boots of nodes that the receiver may not know: answers from older boots no longer count."""
+    """Node boots that the receiver may not know yet. They invalidate answers from older boots."""
     forgotten: bytes = b""
-    """With `higher`: the replica may have held refused records up to this stamp, and has forgotten
-    it. Empty from release 0.2.0, which does not know."""
+    """Accompanies `higher`: the replica cannot tell whether it once held refused records with
+    stamps up to this one. Release 0.2.0 does not track this, and leaves it empty.
+    """
 
 
 @attrs.define
 class ReplicaRead:
-    """Answer with the local replica of each key.
+    """Read each key from the local replica.
 
-    `versions` (see `core.storage.record.version`; empty bytes for absent keys) has those that the
-    sender holds. Keys with an equal version are left out of the reply. If the list is empty, none
-    are.
+    `versions` lists the sender's own versions (see `core.storage.record.version`), with empty bytes
+    for absent keys. The reply omits keys whose versions match. If the list is empty, it omits none.
     """
 
     round_id: int
@@ -650,22 +665,23 @@ class ReplicaRead:
     versions: list[bytes]
     chains: list[int]
     after: int = 0
-    """How many keys of the round come before these; repeated in the answer."""
+    """The offset of these keys within the round. It is echoed in the reply."""
     traces: list[bytes] = attrs.field(factory=list)
-    """The span of each of the chains; see `ReplicaWrite`."""
+    """The span for each of `chains`; see `ReplicaWrite`."""
     stamps_only: bool = False
-    """Whether a write asks, to make its stamp. Then one tombstone with the highest clock reading of
-    all the replicas is enough as an answer."""
+    """Whether a write is reading in order to choose its stamp. If so, the reply needs only one
+    tombstone with the highest clock reading among the keys' records.
+    """
 
 
 @attrs.define
 class ReplicaReadReply:
     """The records at the listed indices.
 
-    The other keys below `covered` have the versions that were sent.
+    The other keys below `covered` match the versions in the request.
 
-    A reply never exceeds a frame: a replica answers the first `covered` keys, and is asked again
-    for the rest.
+    A reply never exceeds a frame: it covers the first `covered` keys, and the rest are requested
+    again.
     """
 
     round_id: int
@@ -675,21 +691,24 @@ class ReplicaReadReply:
     records: list[bytes | None]
     refused: int = 0
     after: int = 0
-    """The request's `after`, so that a repeated earlier answer is not taken for the next one."""
+    """The request's `after`, so that a duplicate of an earlier reply is not mistaken for
+    the next.
+    """
     boots: list[tuple[str, int]] = attrs.field(factory=list)
-    """Boots of nodes that the receiver may not know: answers from older boots no longer count."""
+    """Node boots that the receiver may not know yet. They invalidate answers from older boots."""
     promised: list[int] = attrs.field(factory=list)
-    """Indices of keys for which a ballot above the replica is promised, so that the replica does
-    not vote."""
+    """Indices of keys with a promised ballot above the held record. The replica does not vote for
+    those keys.
+    """
     warming: int = 0
-    """Where this answer does not count: a set of `NonVoting`."""
+    """`NonVoting` flags for the tables in which this reply does not count."""
     left_out: list[tuple[str, int]] = attrs.field(factory=list)
-    """Owners that recent writes to the replica have left out, as in `ReplicaWrite`."""
+    """Owners that were skipped by recent writes to this replica; see `ReplicaWrite`."""
     room_bytes: int = 0
-    """For `stamps_only`: the memory that is left for writes of clients; 0 up to release 0.3.0."""
+    """For `stamps_only`, the memory available for client writes; 0 up to release 0.3.0."""
 
     def fits(self, asked: int) -> bool:
-        """Whether this can be the answer to a question about so many keys."""
+        """Return whether this is a well-formed reply to a request for `asked` keys."""
         named = (*self.indices, *self.promised)
         return (
             0 < self.covered <= asked
@@ -703,9 +722,9 @@ ReplicaReply: TypeAlias = ReplicaWriteReply | ReplicaReadReply
 
 
 def answer_name(reply: object) -> str:
-    """How traces name an answer: `ok`, the reason for a refusal, or `newer`.
+    """Return a reply's label in traces: `ok`, the failure code's name, or `newer`.
 
-    That means that the owner holds a higher stamp or ballot.
+    `newer` means that the owner holds a higher stamp or ballot.
     """
     if failures := getattr(reply, "failures", None):
         return _CODE_NAMES[failures[0].code]

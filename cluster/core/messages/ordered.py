@@ -1,18 +1,18 @@
-"""The message between nodes about ordered databases."""
+"""The node-to-node message for ordered databases."""
 
 import attrs
 
 
 @attrs.define
 class OrderedPart:
-    """A message about a transaction, or a part of a large one; see `redis.core.ordered.chunking`.
+    """A transaction message, or one chunk of a large one; see `redis.core.ordered.chunking`.
 
     Attributes:
-        database: its number.
-        checksum: of the whole message, so that parts of two messages are never joined.
-        index: of this part.
-        count: of all parts.
-        data: this part.
+        database: the database number.
+        checksum: covers the whole message, so that chunks of different messages are never joined.
+        index: this chunk's position.
+        count: the number of chunks.
+        data: this chunk's bytes.
     """
 
     database: int

@@ -1,7 +1,7 @@
 """Messages between proposers and acceptors, as plain data; see `core.replicator.paxos.acceptor`.
 
-The receiver owns all keys of a message. Columns have one item per key. Ballots are stamps of level
-LINEARIZABLE. Empty bytes stand for no ballot, and for no record.
+The receiver owns all keys in a message. Columns have one item per key. Ballots are LINEARIZABLE
+stamps. Empty bytes mean no ballot or no record.
 """
 
 from typing import TypeAlias
@@ -11,22 +11,19 @@ import attrs
 
 @attrs.define
 class RegisterPrepare:
-    """Asks an acceptor to refuse lower ballots, and to answer with the records that it holds.
+    """Asks an acceptor to refuse lower ballots, and to return its records.
 
     Attributes:
-        round_id: a message id of the sender, unique over all nodes; repeated in the answer.
-        deadline: seconds on the clock of the process that holds this. After it, no answer is
-            needed.
-        keys: the keys of the registers.
-        ballots: the ballots to promise; empty bytes: promise nothing, and answer with the record
-            only.
-        versions: the versions that the sender holds (see `core.storage.record.version`), empty for
-            absent keys. A record with the same version is not sent back.
-        chains: the trace ids of the client requests that this serves.
-        settles: whether this is to clear an abandoned promise
-            (`replicator.upkeep.abandoned_promises`). Even an owner with as many open promises as it
-            may have does not refuse that.
-        traces: the span for each of these trace ids; see `operations.ReplicaWrite`.
+        round_id: a cluster-wide unique message id, echoed in the reply.
+        deadline: when a reply is no longer needed, in seconds on the local process's clock.
+        keys: the register keys.
+        ballots: the ballots to promise. Empty bytes request only the record, without a promise.
+        versions: the sender's versions (see `core.storage.record.version`), empty for absent keys.
+            Records with matching versions are not returned.
+        chains: the trace ids of the client requests being served.
+        settles: whether this clears an abandoned promise (`replicator.upkeep.abandoned_promises`).
+            Owners accept such a request even at their limit of open promises.
+        traces: the span for each trace id; see `operations.ReplicaWrite`.
     """
 
     round_id: int
@@ -44,16 +41,16 @@ class RegisterPromise:
     """Answers `RegisterPrepare`.
 
     Attributes:
-        round_id: the id of the request.
-        boot: the boot in which this is promised.
-        promised: earlier promises, to any proposer, that are above the record held; empty: there is
-            none. If one is above the requested ballot, nothing was promised now.
-        records: the records held; empty bytes: none; None: the version that the request named.
-        ancestries: the ancestries of these records, see `ancestry`; empty if not known.
-        refused: a `FailureCode`, or 0. If it is set, the other columns mean nothing.
-        boots: boots of nodes that the receiver may not know: answers from older boots no longer
-            count.
-        warming: where this promise does not count: a set of `operations.NonVoting`.
+        round_id: the request's id.
+        boot: the acceptor's boot.
+        promised: each key's earlier promise, to any proposer, if it is above the held record;
+            otherwise empty. If it exceeds the requested ballot, no new promise was made.
+        records: the held records; empty bytes if absent, or None if the request's version matches.
+        ancestries: the records' ancestries (see `ancestry`); empty if unknown.
+        refused: a `FailureCode`, or 0. If it is set, the other columns are meaningless.
+        boots: node boots that the receiver may not know yet. They invalidate answers from older
+            boots.
+        warming: `operations.NonVoting` flags for the tables in which this promise does not count.
     """
 
     round_id: int
@@ -71,13 +68,13 @@ class RegisterAccept:
     """Asks an acceptor to store these records, unless it has promised a higher ballot.
 
     Attributes:
-        round_id: a message id of the sender, unique over all nodes; repeated in the answer.
-        deadline: the time after which no answer is needed; see `RegisterPrepare`.
-        keys: the keys of the registers.
-        records: the records; their stamps are the ballots.
-        ancestries: the ancestries of the records, see `ancestry`.
-        chains: the trace ids of the client requests that this serves.
-        traces: the span for each of these trace ids; see `operations.ReplicaWrite`.
+        round_id: a cluster-wide unique message id, echoed in the reply.
+        deadline: when a reply is no longer needed; see `RegisterPrepare`.
+        keys: the register keys.
+        records: the records, whose stamps are the ballots.
+        ancestries: the records' ancestries; see `ancestry`.
+        chains: the trace ids of the client requests being served.
+        traces: the span for each trace id; see `operations.ReplicaWrite`.
     """
 
     round_id: int
@@ -94,13 +91,13 @@ class RegisterAccepted:
     """Answers `RegisterAccept`.
 
     Attributes:
-        round_id: the id of the request.
-        boot: the boot in which this was accepted.
-        higher: positions at which nothing was accepted, each with the ballot that blocks it.
+        round_id: the request's id.
+        boot: the acceptor's boot.
+        higher: indices of rejected records, each with the ballot that blocks it.
         refused: a `FailureCode`, or 0. If it is set, nothing was accepted.
-        warming: where this answer does not count, although the records are stored: a set of
-            `operations.NonVoting`.
-        boots: boots of nodes that the receiver may not know; see `RegisterPromise`.
+        warming: `operations.NonVoting` flags for the tables in which this answer does not count,
+            although the records are stored.
+        boots: node boots that the receiver may not know yet; see `RegisterPromise`.
     """
 
     round_id: int

@@ -1,11 +1,11 @@
-"""The message by which owners tell each other which keys are popular."""
+"""The message with which owners share key popularity."""
 
 import attrs
 
 
 @attrs.define
 class PopularKeys:
-    """Keys whose popularity has risen at the sender: their hashes, and one count for each."""
+    """The hashes and counts of keys whose popularity has risen at the sender."""
 
     hashes: list[int]
     counts: bytes

@@ -1,4 +1,4 @@
-"""What nodes with a journal say about their replicas; docs/protocol/full-stop.md has the rules."""
+"""Replica states reported by nodes with a journal. See docs/protocol/full-stop.md for the rules."""
 
 from collections.abc import Iterable
 from typing import Final, TypeAlias
@@ -8,19 +8,19 @@ import attrs
 from cluster.core.types import BootId, NodeId
 
 ReplicaRow: TypeAlias = tuple[int, bool, list[tuple[str, int]]]
-"""A `ReplicaState` in a message or a journal."""
+"""A serialized `ReplicaState`, as used in messages and journals."""
 
 
 @attrs.frozen
 class ReplicaState:
-    """Where the records of a replica come from.
+    """The provenance of a replica's records.
 
     Attributes:
-        voted_in: the boot in which the replica had its vote last; 0: it has never been complete.
-        is_whole: whether it has the records that it had then, except for the last moments before a
-            crash.
-        supersedes: owners that were left behind, sorted, each with a fence. This replica has
-            everything that counts of their replicas from before the fence.
+        voted_in: the last boot in which the replica could vote; 0 if it has never been complete.
+        is_whole: whether it still has the records from that boot, except for any written just
+            before a crash.
+        supersedes: sorted (owner, fence) pairs for owners that were left behind. This replica has
+            all relevant records that their replicas held before the fence.
     """
 
     voted_in: BootId = 0
@@ -28,12 +28,12 @@ class ReplicaState:
     supersedes: tuple[tuple[NodeId, BootId], ...] = ()
 
     def as_row(self) -> ReplicaRow:
-        """Return the state as lists and numbers."""
+        """Serialize the state as lists and numbers."""
         return self.voted_in, self.is_whole, list(self.supersedes)
 
     @classmethod
     def from_row(cls, row: ReplicaRow) -> "ReplicaState":
-        """Read the result of `as_row`."""
+        """Parse the result of `as_row`."""
         voted_in, is_whole, supersedes = row
         return cls(voted_in, is_whole, tuple((node, fence) for node, fence in supersedes))
 
@@ -48,14 +48,14 @@ def highest_fences(pairs: Iterable[tuple[NodeId, BootId]]) -> dict[NodeId, BootI
 
 @attrs.frozen
 class DiskReport:
-    """What the source of a page says about its journal.
+    """The state of a source's journal, sent with each page.
 
     Attributes:
-        doubt_ms: since when its loaded replicas may lack writes, by the wall clock; 0: they lack
-            none.
-        ceiling: a clock reading above the tokens of all locks among these writes; 0 without doubt.
-        absent: the ring members that it cannot reach or has fenced, each with the latest boot of it
-            that the source knows, and the fence on the source's disk; 0 stands for none.
+        doubt_ms: the wall clock time after which the source's loaded replicas may be missing
+            writes; 0 if they are missing none.
+        ceiling: a clock reading above every lock token in those writes; 0 if none are missing.
+        absent: the ring members that the source cannot reach or has fenced, as (node, latest known
+            boot, fence saved on the source's disk). A missing boot or fence is 0.
     """
 
     doubt_ms: int = 0
@@ -65,17 +65,16 @@ class DiskReport:
 
 @attrs.frozen
 class DiskNews:
-    """What a node announces about its journal; bitmaps are over all partitions.
+    """The journal state that a node announces to its peers. Bitmaps have one bit per partition.
 
     Attributes:
-        supersedes: nodes and fences, each with the partitions whose saved replicas supersede that
-            node.
+        supersedes: (node, fence, partitions whose saved replicas supersede that node) triples.
         lacking: partitions whose replicas have never been complete.
-        lost: partitions that got their votes with a possible loss, in the current ring.
-        lost_before: a clock reading that the writes stay below which may be lost in them.
-        is_saving: whether it supersedes more than that, which is not on its disk yet.
-        has_saved: whether its journal has a complete flush of this boot.
-        holds_up_change: whether it has all replicas for the target, but not on its disk yet.
+        lost: partitions that regained their votes in the current ring despite possible data loss.
+        lost_before: a clock reading above all writes that those partitions may have lost.
+        is_saving: whether there are further `supersedes` entries that are not on disk yet.
+        has_saved: whether the journal has completed a flush in this boot.
+        holds_up_change: whether all replicas for the target table are pulled but not yet saved.
     """
 
     supersedes: list[tuple[str, int, bytes]] = attrs.field(factory=list)

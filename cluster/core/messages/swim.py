@@ -1,12 +1,12 @@
-"""Messages between failure detectors, and the order of their updates about a member.
+"""SWIM messages between failure detectors, and the precedence of membership updates.
 
-A member is in one of four states, in a boot (`boot`) and, within it, at a refutation count
-(`counter`). Of two updates about a member the one with the higher (boot, counter, state) wins. This
-is a total order, so that members which have received the same updates agree, whatever the order.
-Only the member itself raises its refutation count, which ends every suspicion at an older count.
+An update gives a member's state in one boot (`boot`) and at one refutation count (`counter`). Of
+two updates about a member, the one with the higher (boot, counter, state) wins. This is a total
+order, so members that receive the same updates agree, regardless of the order of arrival. Only the
+member itself raises its refutation count, which ends every suspicion with an older count.
 
-Messages are small: the updates that travel with a probe are bounded by count and bytes. `size_of`
-has the most bytes that a message takes.
+Messages are small, because the updates piggybacked on a probe are limited in number and size.
+`size_of` gives an upper bound for a message's size.
 """
 
 import enum
@@ -17,25 +17,25 @@ import attrs
 from cluster.core.types import BootId, NodeId
 
 COUNTER_MAX: Final = (1 << 32) - 1
-"""Most refutations in one boot: one a second for 136 years."""
+"""Maximum number of refutations in one boot, enough for one per second for 136 years."""
 
 MESSAGE_BYTES: Final = 45
-"""Most bytes of a message without its updates and names."""
+"""Maximum size of a message, excluding its updates and node names."""
 
 NEWS_BYTES: Final = 24
-"""Most bytes of one update without the names in it."""
+"""Maximum size of one update, excluding its node names."""
 
 
 class MemberState(enum.IntEnum):
-    """The state of a member; at the same boot and refutation count, the higher number wins."""
+    """A member's state. For the same boot and refutation count, the higher value wins."""
 
     ALIVE = 1
     SUSPECT = 2
-    """No prober can reach it, and it has time to refute that."""
+    """No prober can reach the member, but it still has time to refute the suspicion."""
     DEAD = 3
-    """It did not refute a suspicion in time. This is remembered for as long as the node runs."""
+    """The member did not refute a suspicion in time. This verdict does not expire."""
     LEFT = 4
-    """It has announced its clean shutdown."""
+    """The member has announced a clean shutdown."""
 
 
 @attrs.frozen
@@ -48,12 +48,12 @@ class SwimUpdate:
     """The refutation count in this boot."""
     state: MemberState
     by: NodeId = ""
-    """The member that suspects it, if it is suspect."""
+    """The accuser, if the state is SUSPECT."""
 
 
 @attrs.frozen
 class Ping:
-    """Asks for an `Ack`. `counter` is the refutation count of the sender, as in all messages."""
+    """Requests an `Ack`. As in all messages, `counter` is the sender's refutation count."""
 
     seq: int
     counter: int
@@ -68,16 +68,16 @@ class Ack:
     counter: int
     news: list[SwimUpdate]
     wall_ms: int = 0
-    """The clock of the sender's machine when this is sent; 0: its release does not send it."""
+    """The sender's system clock at the time of sending; 0 if its release does not send it."""
     is_degraded: bool = False
     """Whether the sender is degraded. Releases up to 0.7.0 do not send it."""
     other_peers: int = 0
-    """How many peers besides the receiver answer the sender; 0 from releases up to 0.7.0."""
+    """How many peers other than the receiver answer the sender; 0 from releases up to 0.7.0."""
 
 
 @attrs.frozen
 class PingRequest:
-    """Asks another member to ping the target, which does not answer the sender."""
+    """Asks another member to ping a target that is not answering the sender."""
 
     seq: int
     target: NodeId
@@ -87,7 +87,7 @@ class PingRequest:
 
 @attrs.frozen
 class IndirectAck:
-    """Tells that the target of a `PingRequest` has answered, in this boot and with this count."""
+    """Reports that a `PingRequest` target has answered, with its boot and refutation count."""
 
     seq: int
     target: NodeId
@@ -97,9 +97,9 @@ class IndirectAck:
 
 @attrs.frozen
 class Nack:
-    """Tells that the target of a `PingRequest` has not answered so far.
+    """Reports that the target of a `PingRequest` has not answered yet.
 
-    So the requester knows that it can still receive messages itself.
+    This shows the requester that it can still receive messages.
     """
 
     seq: int
@@ -107,7 +107,7 @@ class Nack:
 
 @attrs.frozen
 class Gossip:
-    """Updates that do not wait for the next probe."""
+    """Updates sent without waiting for the next probe."""
 
     counter: int
     news: list[SwimUpdate]
@@ -115,9 +115,9 @@ class Gossip:
 
 @attrs.frozen
 class StateDigest:
-    """All that the sender knows of all members, as one number.
+    """A hash of the sender's membership view.
 
-    A receiver that knows something else answers with its list.
+    A receiver whose view differs answers with a `StateList`.
     """
 
     digest: int
@@ -125,11 +125,11 @@ class StateDigest:
 
 @attrs.frozen
 class StateList:
-    """All that the sender knows of all members, or the part that the receiver lacks."""
+    """The sender's membership view, or the part that the receiver lacks."""
 
     members: list[SwimUpdate]
     answer: bool
-    """Whether to send back what the list lacks."""
+    """Whether the receiver should reply with the updates that this list lacks."""
 
 
 SwimMessage: TypeAlias = (
@@ -138,17 +138,17 @@ SwimMessage: TypeAlias = (
 
 
 def precedence(news: SwimUpdate) -> tuple[BootId, int, int]:
-    """The sort key of updates about the same member: the highest wins."""
+    """Return the sort key for updates about one member. The highest wins."""
     return (news.boot, news.counter, news.state)
 
 
 def update_bytes(news: SwimUpdate) -> int:
-    """Most bytes that an update takes on the wire."""
+    """Return an upper bound for an update's encoded size."""
     return NEWS_BYTES + len(news.node_id) + len(news.by)
 
 
 def size_of(message: Any) -> int:
-    """Most bytes that a message takes on the wire (msgpack), without frame and websocket."""
+    """Return an upper bound for a message's msgpack size, excluding frame and websocket headers."""
     news = getattr(message, "news", None) or getattr(message, "members", None) or ()
     names = len(getattr(message, "target", ""))
     return MESSAGE_BYTES + names + sum(map(update_bytes, news))

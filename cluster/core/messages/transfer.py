@@ -1,7 +1,7 @@
-"""The messages that move whole partitions between nodes, and say which ones a node is recovering.
+"""Messages that transfer whole partitions, and announce which partitions a node is recovering.
 
-The rebalancer of one node pulls pages, and the replicator of another one sends them
-(`core.replicator.recovery.source`, which has the rules).
+One node's rebalancer pulls pages of records from another node's replicator. See
+`core.replicator.recovery.source` for the rules.
 """
 
 from typing import Final
@@ -11,29 +11,27 @@ import attrs
 from cluster.core.messages.replicas import DiskNews, DiskReport, ReplicaRow
 
 PARTITIONS_MAX: Final = 1024
-"""Most partitions that one request may name."""
+"""Maximum number of partitions per request."""
 PAGE_KEYS_MAX: Final = 500
 PAGE_BYTES_MAX: Final = 256 * 1024
-"""Limits of one page, except that a single record may be larger: a few milliseconds of work."""
+"""Page limits, which keep a page to a few milliseconds of work. A single record may be larger."""
 HEAVY_LOAD: Final = 100
 """The highest `TransferReply.client_load`."""
 
 
 @attrs.frozen
 class TransferRead:
-    """Asks an owner for its records of these partitions.
+    """Requests an owner's records for these partitions.
 
     Attributes:
-        request_id: repeated by the answer.
-        partitions: in the order in which they are wanted.
-        roots: for each of them the digest of the requesting node's replica, 0 if it is not known.
-            Empty if none is known.
-        after: the last key received of the first partition; empty to start at its beginning.
-        bytes_max: most bytes of keys and records in the answer; a single record may be larger.
+        request_id: echoed in the reply.
+        partitions: the wanted partitions, in order of priority.
+        roots: the requester's digest for each partition, or 0 if unknown. Empty if all are unknown.
+        after: the last key received from the first partition; empty to start at its beginning.
+        bytes_max: maximum size of the reply's keys and records. A single record may be larger.
         removals: the `removals` of the page that ended with `after`.
-        sums: for the first of the partitions, the `sums_of` the requesting node's replica; empty
-            where they are not known.
-        may_withhold: whether the requesting node understands `TransferReply.withheld`.
+        sums: the requester's `sums_of` for the first few partitions; empty where unknown.
+        may_withhold: whether the requester understands `TransferReply.withheld`.
     """
 
     request_id: int
@@ -51,40 +49,35 @@ class TransferReply:
     """A page of records.
 
     Attributes:
-        request_id: that of the request.
-        boot: boot of the source.
-        done: how many of the partitions, from the first on, are complete with this page.
-        warming: bitmap over the partitions of the request: those that the source is itself
-            recovering.
-        keys: the keys of the page.
-        records: one for each key.
-        after: the last key sent of the partition that is not complete; empty if it has not begun.
-        boots: the boots of nodes that the source knows.
-        refused: a `FailureCode`, or 0. If it is set, the other fields have no meaning.
-        removals: a mark that tells the source whether it can continue at `after`; 0 without that.
-        promises: for partitions that begin with this page, the highest ballot promised in each, for
-            owners that do not know `promised`; and the promise for all keys of a partition, if
-            there is one (see `acceptor`).
-        watermarks: for partitions that are complete with this page: the partition, whether none of
-            its records were sent since both replicas are the same, and `Watermarks.of_partition`.
-            Partitions without evictions are left out.
-        uses: how popular each key is at the source, one byte each; empty if it does not count that.
-        promised: for partitions that begin with this page: keys, and the ballots promised for them
-            above the held record. They are sent first: a promise that was open when the
-            partition began may be fulfilled before it ends, by a record at a place that the
-            transfer has already passed.
-        given_up: for partitions that are complete with this page: keys, and the ballots of their
-            retired registers (see `storage.retired_registers`).
-        is_idle: whether the client load of the source is so light that pages need no pauses.
-        remembers: whether the source recovers its replicas though it has forgotten nothing, see
-            `VotingReplicas`.
-        withheld: whether the `done` partitions were left out, and have to be requested again later;
-            see `LoadedReplicas.is_held_back`.
-        copies: for the partitions that the page is about, the `ReplicaState` at the source; empty
-            if that has no journal.
-        disk: the state of its journal as one item; empty if it has none.
-        client_load: unless it `is_idle`, the percentage of the full pause that its clients need.
-            Releases up to 0.6.0 omit it, which means the full pause.
+        request_id: the request's id.
+        boot: the source's boot.
+        done: how many of the requested partitions, counting from the first, this page completes.
+        warming: a bitmap marking which requested partitions the source is itself recovering.
+        keys: the keys in the page.
+        records: one record per key.
+        after: the last key sent from the incomplete partition; empty if none was sent.
+        boots: the node boots that the source knows.
+        refused: a `FailureCode`, or 0. If it is set, the other fields are meaningless.
+        removals: a token with which the source checks whether it can resume at `after`; otherwise
+            0.
+        promises: for each partition that starts in this page, its highest promised ballot (for
+            owners that do not support `promised`), and any partition-wide promise (see `acceptor`).
+        watermarks: for each completed partition with evictions: its number, whether its records
+            were skipped because the replicas match, and `Watermarks.of_partition`.
+        uses: each key's popularity at the source, one byte each; empty if it is not tracked.
+        promised: for partitions that start in this page, keys with a promised ballot above their
+            record, and those ballots. They are sent first, because an open promise may be fulfilled
+            during the transfer by a record at a position that it has already passed.
+        given_up: for completed partitions, the keys and ballots of retired registers (see
+            `storage.retired_registers`).
+        is_idle: whether the source's client load is too light to require pauses.
+        remembers: whether the source is recovering but has lost no records; see `VotingReplicas`.
+        withheld: whether the `done` partitions were skipped and must be requested again later; see
+            `LoadedReplicas.is_held_back`.
+        copies: the source's `ReplicaState` for each partition in the page; empty without a journal.
+        disk: the source's journal state as a one-item list; empty without a journal.
+        client_load: unless `is_idle`, the percentage of the full pause that the source's clients
+            need. Releases up to 0.6.0 omit it, which means the full pause.
     """
 
     request_id: int
@@ -112,16 +105,16 @@ class TransferReply:
 
 @attrs.frozen
 class RelayedRead:
-    """A request for a page that a third node passes on, since the direct link is broken.
+    """A page request that a third node forwards because the direct link is broken.
 
     Attributes:
-        puller: the node that asks.
-        boot: its boot.
-        epoch: the epoch of its ring.
-        digest: the digest of that ring.
-        source: the owner that it asks.
-        request: its request.
-        journal_ends: the boots of the journal that it has loaded, each with its end; see `Hello`.
+        puller: the requesting node.
+        boot: the puller's boot.
+        epoch: the puller's ring epoch.
+        digest: the puller's ring digest.
+        source: the owner being asked.
+        request: the forwarded request.
+        journal_ends: the boots in the puller's loaded journal, each with its end time; see `Hello`.
         journal_position: see `Hello`.
     """
 
@@ -137,13 +130,13 @@ class RelayedRead:
 
 @attrs.frozen
 class RelayedReply:
-    """The answer to a `RelayedRead`, which goes back the same way.
+    """The answer to a `RelayedRead`, returned through the same relay.
 
     Attributes:
-        puller: the node that has asked.
-        source: the owner that answers.
-        reply: its answer.
-        journal_ends: the boots of the journal that it has loaded, each with its end; see `Hello`.
+        puller: the requesting node.
+        source: the answering owner.
+        reply: the forwarded reply.
+        journal_ends: the boots in the source's loaded journal, each with its end time; see `Hello`.
         journal_position: see `Hello`.
     """
 
@@ -159,21 +152,19 @@ class WarmBits:
     """Tells a peer which partitions the sender is recovering, and which boots it knows.
 
     Attributes:
-        version: counts up within a boot of the sender.
-        warming: bitmap over all partitions, beginning with the lowest bit of the first byte,
-            without trailing zero bytes.
-        boots: the known boots of nodes; those that the receiver has confirmed may be left out.
-        unsynced: bitmap of the partitions that the sender is to own after the ring change, and of
-            which it still lacks something.
-        epoch: epoch of the ring that is changing; 0 if none is. The message names it since it may
-            leave after a later ring was adopted, for which nothing has been pulled yet.
-        disk: the state of the sender's journal as one item; empty if it has none.
-        memory_bytes: the sender's `--memory-max`, or else the highest that fits its machine; 0 up
-            to release 0.5.0.
-        floors: nodes, each with the boot and flush that purges have relied on. Sent to a peer that
-            has confirmed nothing yet, and during a ring change.
-        needs_void: whether the sender needs the void members back, since it cannot form all
-            quorums with the remaining owners.
+        version: increases within each boot of the sender.
+        warming: a little-endian bitmap of the recovering partitions, without trailing zero bytes.
+        boots: the known node boots. Those that the receiver has confirmed may be omitted.
+        unsynced: a bitmap of the sender's partitions in the target table that are still incomplete.
+        epoch: the epoch of the ring change, or 0 if there is none. It is explicit because the
+            message may be sent after adopting a later ring, for which nothing has been pulled yet.
+        disk: the sender's journal state as a one-item list; empty without a journal.
+        memory_bytes: the sender's `--memory-max`, or else the highest value that fits its machine;
+            0 up to release 0.5.0.
+        floors: for each node, the boot and flush that purges have relied on. Sent to peers that
+            have confirmed nothing yet, and during a ring change.
+        needs_void: whether the sender needs the void members back, because the remaining owners
+            cannot form all quorums.
     """
 
     version: int
@@ -195,11 +186,11 @@ class WarmBitsHeard:
 
 
 def bitmap_of(bits: int) -> bytes:
-    """Encode a bitmap: the lowest bits in the first byte, and no more bytes than needed."""
+    """Encode a bitmap as little-endian bytes, without trailing zero bytes."""
     return bits.to_bytes((bits.bit_length() + 7) // 8, "little")
 
 
 def is_set(bitmap: bytes, at: int) -> bool:
-    """Whether a bit is set in a bitmap as encoded by `bitmap_of`."""
+    """Return whether a bit is set in a bitmap encoded by `bitmap_of`."""
     byte = at // 8
     return byte < len(bitmap) and bool(bitmap[byte] >> at % 8 & 1)
