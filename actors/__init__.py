@@ -43,9 +43,7 @@ Two actors, one of which asks the other::
 
     trio.run(main)
 
-Modules import only from the layers below their own, as listed in `.importlinter`. The one import
-cycle is in `_runtime`: a `Behaviour` gets a `Context`, which is the interface to one `Incarnation`
-of a `Cell` in an `ActorSystem`, which in turn creates cells for behaviours.
+Modules import only from the layers below their own, as listed in `.importlinter`.
 """
 
 from actors._errors import (
@@ -75,11 +73,12 @@ from actors._messaging.mailbox import MailboxSpec, Overflow
 from actors._messaging.ref import ASK_TIMEOUT_S, Ref
 from actors._messaging.reply import Askable, Reply, Request
 from actors._runtime.alarm import Alarm, new_alarm
-from actors._runtime.behaviour import Behaviour, ChildSpec, RestartLimits, Spec, SupervisorSpec
+from actors._runtime.behaviour import Behaviour
 from actors._runtime.context import Context
 from actors._runtime.incarnation import BATCH
 from actors._runtime.outcome import Outcome
 from actors._runtime.restart import Backoff, Restart, Strategy
+from actors._runtime.specs import ChildSpec, RestartLimits, Spec, SupervisorSpec
 from actors._runtime.system import ActorSystem
 from actors._trace import TraceLog
 

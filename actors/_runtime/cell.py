@@ -8,27 +8,66 @@ crashed actor stay in the cell for the next incarnation.
 import math
 import random
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 import attrs
 import trio
 
 from actors._errors import InjectedCrash
 from actors._messaging.current_actor import ACTIVE
-from actors._messaging.envelope import Directive
-from actors._messaging.hooks import CrashReport
+from actors._messaging.dead_letters import DeadLetters
+from actors._messaging.envelope import Directive, Envelope
+from actors._messaging.hooks import CrashReport, Hook, SlowHandler
 from actors._messaging.ref import Recipient, Ref
-from actors._runtime.behaviour import ChildSpec
-from actors._runtime.incarnation import Incarnation
 from actors._runtime.lifecycle import LifecycleEvent, State, advance
+from actors._runtime.specs import ChildSpec, SupervisorSpec
+from actors._runtime.supervisor import Supervisor
+from actors._runtime.timers import Timers
+from actors._trace import TraceLog
 from actors.introspection import ActorTree
-
-if TYPE_CHECKING:
-    from actors._runtime.system import ActorSystem
 
 FLIGHT_RECORDS: Final = 50  # number of the actor's trace records in a crash report
 DELAY_S: Final = 0.25
 DELAYS_KEPT_S: Final = 30.0
+
+
+class Running(Protocol):
+    """An `Incarnation`, as its cell and its system see it."""
+
+    group: Supervisor | None
+    failure: Exception | None
+    helpers: int
+
+    @property
+    def in_hand(self) -> Envelope | None: ...
+
+    async def run(self, on_ready: Callable[[], None]) -> None: ...
+
+    def crash(self, error: Exception) -> None: ...
+
+    def request_stop(self) -> None: ...
+
+    def shorten_grace(self, deadline: float) -> None: ...
+
+
+class Host(Protocol):
+    """An `ActorSystem`, as its cells and their incarnations see it."""
+
+    trace: TraceLog
+    dead_letters: DeadLetters
+    timers: Timers
+    on_crash: Hook[CrashReport]
+    on_slow: Hook[SlowHandler]
+    slow_handler_s: float
+    stop_deadline: float
+
+    def make_group(self, spec: SupervisorSpec, path: str, *, final: bool) -> Supervisor: ...
+
+    def make_cell(self, spec: ChildSpec, parent: str) -> "Cell": ...
+
+    def forget(self, cell: "Cell") -> None: ...
+
+    def stream(self, name: str) -> random.Random: ...
 
 
 class Cell(Recipient):
@@ -45,22 +84,26 @@ class Cell(Recipient):
     """
 
     __slots__ = (
-        "_rng", "_stop_early", "blocked_at", "crashes", "current", "delays_at", "frozen_at", "gate",
-        "handled", "injected_crashes", "last_error", "ref", "restart", "restarts", "slow_s", "spec",
-        "state", "system", "took_max_s", "took_total_s", "waited_max_s", "waited_total_s",
+        "_launch", "_rng", "_stop_early", "blocked_at", "crashes", "current", "delays_at",
+        "frozen_at", "gate", "handled", "injected_crashes", "last_error", "ref", "restart",
+        "restarts", "slow_s", "spec", "state", "system", "took_max_s", "took_total_s",
+        "waited_max_s", "waited_total_s",
     )  # fmt: skip
 
-    def __init__(self, system: "ActorSystem", spec: ChildSpec, path: str) -> None:
+    def __init__(
+        self, system: Host, spec: ChildSpec, path: str, launch: Callable[["Cell"], Running]
+    ) -> None:
         super().__init__(path, spec.mailbox, system.trace, system.dead_letters)
         self._rng: random.Random | None = None
         self.slow_s = system.slow_handler_s
+        self._launch = launch
         self._stop_early = False
         self.system = system
         self.spec = spec
         self.restart = spec.restart
         self.ref: Ref[Any] = Ref(self)
         self.state = State.NEW
-        self.current: Incarnation | None = None
+        self.current: Running | None = None
         self.gate: trio.Event | None = None
         self.last_error: BaseException | None = None
         self.blocked_at = self.frozen_at = math.inf
@@ -81,7 +124,7 @@ class Cell(Recipient):
         """Run one incarnation. Return the error if it crashed, or else None."""
         self.step(LifecycleEvent.LAUNCH)
         self.incarnation += 1
-        self.current = incarnation = Incarnation(self)
+        self.current = incarnation = self._launch(self)
         if self._stop_early:
             incarnation.request_stop()
         try:

@@ -8,19 +8,16 @@ started the task.
 import random
 from collections.abc import Awaitable, Callable, Hashable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar, cast
 
 from actors._errors import NotAnAsk
-from actors._messaging.current_actor import ACTIVE, Active, origin
+from actors._messaging.current_actor import ACTIVE, origin
 from actors._messaging.ref import ASK_TIMEOUT_S, Ref
 from actors._messaging.reply import Askable, Reply, Request
-
-if TYPE_CHECKING:
-    from actors._runtime.behaviour import ChildSpec
-    from actors._runtime.cell import Cell
-    from actors._runtime.incarnation import Incarnation
-    from actors._runtime.outcome import Outcome
-    from actors._runtime.system import ActorSystem
+from actors._runtime.incarnation import Incarnation
+from actors._runtime.outcome import Outcome
+from actors._runtime.specs import ChildSpec
+from actors._runtime.system import ActorSystem
 
 M_contra = TypeVar("M_contra", contravariant=True)
 R = TypeVar("R")
@@ -41,9 +38,9 @@ class Context(Generic[M_contra]):
         "_active", "_cell", "_incarnation", "_trace", "incarnation", "now", "path", "ref",
     )  # fmt: skip
 
-    def __init__(self, cell: "Cell", incarnation: "Incarnation", active: Active) -> None:
-        self._active = active
-        self._cell = cell
+    def __init__(self, incarnation: Incarnation) -> None:
+        self._active = incarnation.active
+        self._cell = cell = incarnation.cell
         self._incarnation = incarnation
         self._trace = cell.trace
         self.now: Callable[[], float] = cell.trace.clock
@@ -52,9 +49,9 @@ class Context(Generic[M_contra]):
         self.incarnation = cell.incarnation
 
     @property
-    def system(self) -> "ActorSystem":
+    def system(self) -> ActorSystem:
         """The actor's system."""
-        return self._cell.system
+        return cast("ActorSystem", self._cell.system)
 
     @property
     def rng(self) -> random.Random:
@@ -151,7 +148,7 @@ class Context(Generic[M_contra]):
         self,
         fn: Callable[..., Awaitable[T]],
         *args: object,
-        then: "Callable[[Outcome[T]], M_contra] | None" = None,
+        then: Callable[[Outcome[T]], M_contra] | None = None,
         name: str | None = None,
     ) -> None:
         """Run `fn(*args)` as a helper task, which is cancelled when the incarnation ends.
@@ -168,7 +165,7 @@ class Context(Generic[M_contra]):
 
     # Children, stopping and lookup.
 
-    def start_child(self, spec: "ChildSpec") -> Ref[Any]:
+    def start_child(self, spec: ChildSpec) -> Ref[Any]:
         """Start a child, supervised one-for-one within `Behaviour.child_limits`.
 
         The child stops before this actor stops or restarts. Raises `NameTaken` for a name in use.
@@ -191,7 +188,7 @@ class Context(Generic[M_contra]):
 
         Raises `NoSuchActor` if there is none.
         """
-        return self._cell.system.find(path, beside=self.path)
+        return self.system.find(path, beside=self.path)
 
     # Tracing.
 

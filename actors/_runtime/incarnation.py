@@ -10,7 +10,7 @@ children gracefully. An actor that exceeds its grace period is cancelled.
 
 import math
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, Final, TypeVar
 
 import trio
 
@@ -21,20 +21,18 @@ from actors._messaging.envelope import ControlItem, Directive, Envelope, FromInc
 from actors._messaging.hooks import SlowHandler
 from actors._messaging.ref import Ref
 from actors._messaging.reply import Reply
-from actors._runtime.behaviour import (
+from actors._runtime.cell import Cell
+from actors._runtime.lifecycle import LifecycleEvent
+from actors._runtime.outcome import Outcome, outcome_of
+from actors._runtime.specs import (
     HOW_TO_ANSWER,
-    Behaviour,
     ChildSpec,
+    Handler,
+    Settled,
     SupervisorSpec,
     awaitable_of,
 )
-from actors._runtime.context import Context
-from actors._runtime.lifecycle import LifecycleEvent
-from actors._runtime.outcome import Outcome, outcome_of
 from actors._runtime.supervisor import Supervisor
-
-if TYPE_CHECKING:
-    from actors._runtime.cell import Cell
 
 T = TypeVar("T")
 
@@ -50,17 +48,17 @@ class Incarnation:
     """
 
     __slots__ = (
-        "_active", "_behaviour", "_cell", "_context", "_nursery", "_scope", "_settled",
-        "failure", "group", "helpers", "stopping",
+        "_behaviour", "_context", "_nursery", "_scope", "_settled",
+        "active", "cell", "failure", "group", "helpers", "stopping",
     )  # fmt: skip
 
-    def __init__(self, cell: "Cell") -> None:
-        self._cell = cell
-        self._behaviour: Behaviour[Any]
+    def __init__(self, cell: Cell) -> None:
+        self.cell = cell
+        self._behaviour: Handler
         self._nursery: trio.Nursery
-        self._settled: Callable[[Context[object]], Awaitable[None] | None] | None = None
-        self._active = Active(cell)
-        self._context: Context[object] = Context(cell, self, self._active)
+        self._settled: Settled | None = None
+        self.active = Active(cell)
+        self._context: object
         self._scope = trio.CancelScope(shield=True)
         self.group: Supervisor | None = None
         self.failure: Exception | None = None
@@ -70,13 +68,13 @@ class Incarnation:
     @property
     def in_hand(self) -> Envelope | None:
         """The message that is being handled, or None."""
-        return self._active.in_hand
+        return self.active.in_hand
 
     # Lifecycle.
 
     async def run(self, on_ready: Callable[[], None]) -> None:
         """Run until the actor stops or crashes. A crash is stored in `failure`, not raised."""
-        ACTIVE.set(self._active)
+        ACTIVE.set(self.active)
         escaped: BaseException | None = None
         try:
             with self._scope:
@@ -103,11 +101,12 @@ class Incarnation:
                 self._nursery.cancel_scope.cancel("the incarnation of its actor is over")
 
     async def _live(self, on_ready: Callable[[], None]) -> None:
-        cell = self._cell
+        cell = self.cell
         if self.stopping:
             return  # stopped before the task first ran
         began = cell.trace.clock()
         self._behaviour = cell.spec.factory()
+        self._context, self._settled = self._behaviour._bind_to_runtime(self)  # noqa: SLF001
         try:
             with trio.fail_after(cell.spec.start_timeout_s):
                 await awaitable_of("started", self._behaviour.started(self._context))
@@ -122,7 +121,7 @@ class Incarnation:
         await awaitable_of("stopping", self._behaviour.stopping(self._context))
 
     def _end(self, error: BaseException | None) -> None:
-        cell = self._cell
+        cell = self.cell
         if error is not None:
             outcome = type(error).__name__
         else:
@@ -136,23 +135,23 @@ class Incarnation:
         """End the incarnation because a handler, a helper task or its group of children failed."""
         if self.failure is None:
             self.failure = error
-            self._cell.handle_now = None
+            self.cell.handle_now = None
             try:
-                self._cell.crashed(error)
+                self.cell.crashed(error)
             finally:  # the hook `on_crash` may raise a `BaseException`
-                self._nursery.cancel_scope.cancel(f"{self._cell.path} crashed")
-        if ACTIVE.get() is self._active:
+                self._nursery.cancel_scope.cancel(f"{self.cell.path} crashed")
+        if ACTIVE.get() is self.active:
             self._dead_letter_current(DeadReason.CRASHED)
         self._fail_deferred_asks()
 
     def _dead_letter_current(self, reason: DeadReason) -> None:
-        envelope, self._active.in_hand = self._active.in_hand, None
+        envelope, self.active.in_hand = self.active.in_hand, None
         if envelope is not None:
-            self._cell.dead_letter(envelope, reason, self.failure)
+            self.cell.dead_letter(envelope, reason, self.failure)
 
     def _fail_deferred_asks(self) -> None:
         """Fail the deferred asks now, so that their askers need not wait for a timeout."""
-        for reply in tuple(self._cell.kept.values()):
+        for reply in tuple(self.cell.kept.values()):
             reply.stop(self.failure)
 
     # Graceful stop.
@@ -162,12 +161,12 @@ class Incarnation:
         if self.stopping:
             return
         self.stopping = True
-        self._cell.step(LifecycleEvent.STOP)
+        self.cell.step(LifecycleEvent.STOP)
         self._set_grace()
-        self._cell.mailbox.put_control(Directive.STOP)
+        self.cell.mailbox.put_control(Directive.STOP)
 
     def _set_grace(self) -> None:
-        cell = self._cell
+        cell = self.cell
         grace_ends = cell.trace.clock() + cell.spec.grace_s
         self._scope.deadline = min(grace_ends, cell.system.stop_deadline)
 
@@ -179,16 +178,14 @@ class Incarnation:
     async def _stop_children(self) -> None:
         """Stop the children, then restart this actor's own grace period."""
         if self.group is not None:
-            self._scope.deadline = self._cell.system.stop_deadline
+            self._scope.deadline = self.cell.system.stop_deadline
             await self.group.shut_down()
             self._set_grace()
 
     # The message loop.
 
     async def _serve(self) -> None:
-        cell, behaviour = self._cell, self._behaviour
-        if type(behaviour).settled is not Behaviour.settled:  # skip the default no-op
-            self._settled = behaviour.settled
+        cell, behaviour = self.cell, self._behaviour
         cell.handle_now = self._handle_now if behaviour.never_waits else None
         while not self.stopping:
             if cell.gate is not None:
@@ -201,11 +198,11 @@ class Incarnation:
                 await awaitable_of("settled", waiting)
                 cell.note_delay(cell.trace.clock() - cell.blocked_at)
                 cell.blocked_at = math.inf
-            self._active.cause = 0
+            self.active.cause = 0
 
     async def _drain(self) -> None:
         """Handle one batch of queued messages. Most batches contain just one."""
-        cell, active = self._cell, self._active
+        cell, active = self.cell, self.active
         mailbox, trace = cell.mailbox, cell.trace
         began = trace.clock()
         until = began + self._behaviour.batch_s
@@ -253,7 +250,7 @@ class Incarnation:
 
     def _handle_now(self, envelope: Envelope, kind: str) -> None:
         """Handle one message as `_drain` would, but in the caller's task."""
-        cell, active, handle_now = self._cell, self._active, self._cell.handle_now
+        cell, active, handle_now = self.cell, self.active, self.cell.handle_now
         cell.handle_now = None  # one message at a time
         message, message_id, cause, chain, sent_at, _, weight = envelope
         trace, type_name = cell.trace, type(message).__name__
@@ -299,7 +296,7 @@ class Incarnation:
         self._count(took, type_name)
 
     def _count(self, took_s: float, type_name: str, waited_s: float = 0.0) -> None:
-        cell = self._cell
+        cell = self.cell
         cell.handled += 1
         cell.took_total_s += took_s
         if took_s > cell.took_max_s:  # noqa: PLR1730  # max() costs three times as much here
@@ -314,7 +311,7 @@ class Incarnation:
 
     def _valid_envelope(self, item: ControlItem) -> Envelope | None:
         """Return the envelope of a control event; None for a directive or a stale event."""
-        cell = self._cell
+        cell = self.cell
         if isinstance(item, Tick):
             valid = cell.system.timers.claim(cell, item.key, item.generation)
             return item.envelope if valid else None
@@ -326,7 +323,7 @@ class Incarnation:
         """Return whether the asker has given up or timed out. If so, trace the dropped message."""
         if reply.open and reply.deadline > now:
             return False
-        self._cell.record("drop", envelope, outcome="expired", waited=now - envelope[4])
+        self.cell.record("drop", envelope, outcome="expired", waited=now - envelope[4])
         return True
 
     # The operations behind `Context`.
@@ -339,7 +336,7 @@ class Incarnation:
         starter = ACTIVE.get()
         active = Active(in_hand=starter.in_hand, cause=starter.cause)
         self._nursery.start_soon(
-            self._run_helper, active, fn, then, name=f"{self._cell.path}#{name}"
+            self._run_helper, active, fn, then, name=f"{self.cell.path}#{name}"
         )
 
     async def _run_helper(
@@ -353,7 +350,7 @@ class Incarnation:
             outcome = await outcome_of(fn)
             if then is not None:
                 cause, chain = origin()
-                self._cell.post_control(then(outcome), cause, chain, self._cell.incarnation)
+                self.cell.post_control(then(outcome), cause, chain, self.cell.incarnation)
             elif outcome.error is not None:
                 self.crash(outcome.error)
         except Exception as error:  # noqa: BLE001  # an error in `then` crashes the actor
@@ -363,16 +360,16 @@ class Incarnation:
 
     def start_child(self, spec: ChildSpec) -> Ref[Any]:
         """Add a child to this actor's group. Its messages are queued until it has started."""
-        system = self._cell.system
+        system = self.cell.system
         if self.group is None:
             limits = self._behaviour.child_limits
             group = SupervisorSpec(
                 "", (), intensity=limits.intensity, period_s=limits.period_s,
                 backoff=limits.backoff,
             )  # fmt: skip
-            self.group = system.make_group(group, self._cell.path, final=True)
-            self._nursery.start_soon(self._run_group, self.group, name=f"{self._cell.path}/*")
-        child = system.make_cell(spec, self._cell.path)
+            self.group = system.make_group(group, self.cell.path, final=True)
+            self._nursery.start_soon(self._run_group, self.group, name=f"{self.cell.path}/*")
+        child = system.make_cell(spec, self.cell.path)
         self.group.add_now(child)
         return child.ref
 

@@ -19,10 +19,11 @@ from actors._messaging.current_actor import ACTIVE, NOBODY
 from actors._messaging.dead_letters import DeadLetters
 from actors._messaging.hooks import CrashReport, Hook, SlowHandler, log_crash
 from actors._messaging.ref import Ref
-from actors._runtime.behaviour import ChildSpec, SupervisorSpec
 from actors._runtime.cell import FLIGHT_RECORDS, Cell
+from actors._runtime.incarnation import Incarnation
 from actors._runtime.lifecycle import State
 from actors._runtime.restart import RestartPolicy
+from actors._runtime.specs import ChildSpec, SupervisorSpec
 from actors._runtime.supervisor import Supervisor
 from actors._runtime.timers import Timers
 from actors._trace import TraceLog, TraceRecord
@@ -111,7 +112,7 @@ class ActorSystem:
         path = join(parent, spec.name)
         if path in self._cells:
             raise NameTaken(f"{path} is the path of an actor that has not ended yet")
-        cell = self._cells[path] = Cell(self, spec, path)
+        cell = self._cells[path] = Cell(self, spec, path, Incarnation)
         if self._all_suspended:
             cell.suspend()
         return cell

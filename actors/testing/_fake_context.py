@@ -12,9 +12,9 @@ from actors._errors import AskError, AskFailed
 from actors._messaging.current_actor import ACTIVE, Active
 from actors._messaging.ref import ASK_TIMEOUT_S, Ref
 from actors._messaging.reply import Askable, Reply
-from actors._runtime.behaviour import ChildSpec
 from actors._runtime.context import Context
 from actors._runtime.outcome import Outcome
+from actors._runtime.specs import ChildSpec
 from actors._runtime.system import ActorSystem
 from actors._trace import Record, TraceLog
 

@@ -10,8 +10,9 @@ from collections.abc import Awaitable, Callable, Hashable, Sequence
 from typing import Any, Generic, TypeVar
 
 from actors._errors import NoReply
-from actors._runtime.behaviour import HOW_TO_ANSWER, Behaviour, awaitable_of
+from actors._runtime.behaviour import Behaviour
 from actors._runtime.outcome import Outcome
+from actors._runtime.specs import HOW_TO_ANSWER, awaitable_of
 from actors.testing._fake_context import (
     FakeContext,
     FakeRef,

@@ -9,8 +9,9 @@ import trio
 from actors._errors import single
 from actors._messaging.mailbox import MailboxSpec
 from actors._messaging.reply import Request
-from actors._runtime.behaviour import Behaviour, ChildSpec
+from actors._runtime.behaviour import Behaviour
 from actors._runtime.context import Context
+from actors._runtime.specs import ChildSpec
 from actors._runtime.system import ActorSystem
 
 M = TypeVar("M")
