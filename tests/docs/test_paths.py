@@ -26,7 +26,7 @@ FILE_ENDINGS = {"hc", "html", "json", "lock", "partial", "stat", "token", "toml"
 LOOKALIKES = {
     # files that users write or build
     *("conftest.py", "crash.py", "dist/", "drain.env", "old_shop.py", "shop.py"),
-    *("costs/jobs.py", "manage.py", "sales/jobs.py"),
+    *("costs/jobs.py", "manage.py", "sales/jobs.py", "cluster/services/census.py"),
     # an attribute of FastAPI
     "app.state",
     # IDs of Django checks

@@ -76,7 +76,7 @@ def test_no_actor_has_a_way_of_its_own(bypass, example, allowed):
 def test_each_actor_that_is_told_the_ring_follows_it():
     followers = {name: text for name, text in sources().items() if "case RingChanged(" in text}
     assert followers
-    assert [name for name, text in followers.items() if "ring.catch_up(" not in text] == []
+    assert [name for name, text in followers.items() if "ring.subscribe(" not in text] == []
 
 
 def test_each_timer_that_goes_by_its_due_time_learns_that_it_has_fired():

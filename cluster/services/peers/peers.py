@@ -39,7 +39,6 @@ from cluster.services.messages.peers import (
     MembersHeard,
     MemberStatus,
     PeerDown,
-    PeerNews,
     PeersReset,
     PeerUp,
     ReplyOverdue,
@@ -157,8 +156,8 @@ class Peers(Behaviour[PeersMessage]):
 
     async def started(self, ctx: _Context) -> None:
         """Publish that no peer is reachable yet, and ask for the current ring and connections."""
-        self._publish(PeersReset())
-        self._ring.catch_up(ctx, self._node.refs)
+        self._node.peer_changes.publish(PeersReset())
+        self._ring.subscribe(ctx, self._node)
         self._node.refs.front_door.tell_control(Republish(ctx.ref))
         self._tell_detector(PeersReset())
         self._introduce_timer.restart(ctx, INTRODUCE_INTERVAL_S)
@@ -402,14 +401,14 @@ class Peers(Behaviour[PeersMessage]):
             self._transitions.labels("unreachable").value += 1
             why = "its link is down, or it does not answer"
             has_left = any(each.id == node and each.state == "left" for each in self._statuses())
-            self._publish(PeerDown(node, boot, why, has_left))
+            self._node.peer_changes.publish(PeerDown(node, boot, why, has_left))
         for node, boot, address in output.up:
             self._up[node] = _peer_up(self._accepted[node], boot, self._links[address])
             self._node.log("info", f"{node} can be reached", peer=node)
             if self._ring.view is not None:  # else this node starts, and meets all others
                 record_decision(self._node.trace, ctx, "reaches", [node])
             self._transitions.labels("alive").value += 1
-            self._publish(self._up[node])
+            self._node.peer_changes.publish(self._up[node])
         if output.up or output.down or self._ring.view is None:
             self._tell_members()
         if output.news and self._members is not None:
@@ -420,10 +419,8 @@ class Peers(Behaviour[PeersMessage]):
             self._tell_links(self._members)
 
     def _tell_members(self) -> None:
-        for port in (self._node.refs.resp, self._node.refs.http):
-            if port is not None:
-                changed = MembersChanged(self._statuses(), tuple(self._up.values()))
-                port.tell_control(changed)
+        if subscribers := self._node.member_changes:
+            subscribers.publish(MembersChanged(self._statuses(), tuple(self._up.values())))
 
     def _tell_links(self, members: PeerDirectory) -> None:
         """Send changes of members and links to the failure detector."""
@@ -455,22 +452,6 @@ class Peers(Behaviour[PeersMessage]):
                 ),
             )
         )
-
-    def _publish(self, message: PeerNews) -> None:
-        """Send a notice to all subscribers on the control lane: in order, and never lost."""
-        refs = self._node.refs
-        subscribers: tuple[Ref[PeerNews] | None, ...] = (
-            refs.replicator,
-            refs.front_door,
-            refs.rebalancer,
-            refs.ring_keeper,
-            refs.hint_queue,
-            refs.anti_entropy,
-            refs.ordered,
-        )
-        for subscriber in subscribers:
-            if subscriber is not None:
-                subscriber.tell_control(message)
 
     def _send(self, link: Ref[Outgoing], update: MembersUpdate) -> None:
         link.hand_over(Outgoing(self._ring.header, [update], urgent=True))

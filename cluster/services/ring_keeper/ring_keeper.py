@@ -2,7 +2,7 @@
 
 This actor wraps `core.ring_keeper.ring_machine`, which contains the logic and defines the terms.
 The actor passes in member introductions, frame headers that identify a different ring, and the
-rings and votes of peers. It logs each new ring and publishes it to the actors that use it.
+rings and votes of peers. It logs each new ring and publishes it to its subscribers.
 """
 
 from typing import Any, Final, TypeAlias, assert_never
@@ -193,7 +193,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         refs = self._node.refs
         refs.front_door.tell_control(Republish(ctx.ref))
         refs.replicator.tell_control(Republish(ctx.ref))
-        self._peers.catch_up(ctx, refs)
+        self._peers.subscribe(ctx, self._node)
         if refs.journal is not None:
             refs.journal.tell_control(Republish(ctx.ref))
 
@@ -381,20 +381,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         changed = _ring_changed(ring)
         self._confirmed = changed.confirmed
         self._idle_warning.follow(ring.view, self._address, is_confirmed=changed.confirmed)
-        refs = self._node.refs
-        subscribers: tuple[Ref[RingChanged] | None, ...] = (
-            refs.replicator,
-            refs.front_door,
-            # The failure detector precedes `peers`, so that its frames never name an older ring.
-            refs.failure_detector,
-            refs.peers,
-            refs.hint_queue,
-            refs.anti_entropy,
-            refs.ordered,
-        )
-        for subscriber in subscribers:
-            if subscriber is not None:
-                subscriber.tell_control(changed)
+        self._node.ring_changes.publish(changed)
 
     # ------------------------------------------------------------------ logs and traces
 

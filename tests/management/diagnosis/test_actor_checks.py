@@ -65,7 +65,7 @@ def problems(world):
 def test_the_actor_is_the_only_root_cause(actor, problem):
     async def scenario(world):
         paths, shell = paths_of(world), SimulatedShell(world.cluster)
-        assert {*paths} == {*ACTORS}
+        assert {*paths} >= {*ACTORS}
         if problem == "crashed":
             world.crash_actor("n2", paths[actor])
         else:

@@ -51,6 +51,7 @@ class World:
             ),
             path="/n1/peers",
         )
+        context.peer_changes.add(self.ref("subscriber"))
         self.harness.start()
 
     def current_time(self):
@@ -89,11 +90,7 @@ def test_it_starts_with_nobody_and_asks_for_what_was_published():
     world = World("h2:1")
     me = world.ref("peers")
     assert world.told() == [
-        ("replicator", PeersReset()),
-        ("front_door", PeersReset()),
-        ("rebalancer", PeersReset()),
-        ("ring_keeper", PeersReset()),
-        ("ordered", PeersReset()),
+        ("subscriber", PeersReset()),
         ("ring_keeper", Republish(me)),
         ("front_door", Republish(me)),
     ]
@@ -123,11 +120,7 @@ def test_a_peer_that_can_be_reached_is_told_to_all_who_send():
     told = world.up()
     up = PeerUp("n2", 200, world.link(1))
     assert [each for each in told if isinstance(each[1], PeerUp)] == [
-        ("replicator", up),
-        ("front_door", up),
-        ("rebalancer", up),
-        ("ring_keeper", up),
-        ("ordered", up),
+        ("subscriber", up),
     ]
 
 
@@ -140,11 +133,7 @@ def test_a_peer_that_cannot_be_reached_any_more_is_told_too(loss):
     told = world.deliver(loss)
     down = PeerDown("n2", 200, "its link is down, or it does not answer")
     assert [each for each in told if isinstance(each[1], PeerDown)] == [
-        ("replicator", down),
-        ("front_door", down),
-        ("rebalancer", down),
-        ("ring_keeper", down),
-        ("ordered", down),
+        ("subscriber", down),
     ]
     assert ("warning", "n2 cannot be reached") in world.log
     assert world.links() == ["link-1"], "the link goes on dialling"
@@ -191,7 +180,7 @@ def test_invalid_member_entries_are_counted_and_start_no_link():
 def test_peer_events_are_sent_on_the_unbounded_control_lane():
     world = World("h2:1")
     controls = [each.control for each in world.harness.world.told]
-    assert controls == [True] * 7, "five times `PeersReset`, and twice `Republish`"
+    assert controls == [True] * 3, "`PeersReset`, and twice `Republish`"
     for event in (world.up, lambda: world.deliver(LinkDown("h2:1", "lost"))):
         event()
         lanes = [e.control for e in world.harness.world.told if isinstance(e.message, PEER_EVENTS)]

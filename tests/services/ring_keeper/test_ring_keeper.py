@@ -46,6 +46,8 @@ class World:
         )
         keeper = RingKeeper(context, core, IdleWarning(context, CommandAccess(), joins=False))
         self.harness = SettlingHarness(keeper, path="/n1/ring_keeper")
+        for name in SUBSCRIBERS:
+            context.ring_changes.add(self.ref(name))
         self.harness.start()
         if bound:
             self.deliver(Bound("h1:1"))

@@ -1,0 +1,30 @@
+"""The actors that have subscribed to a node's ring and membership changes."""
+
+from typing import Final, Generic, TypeVar
+
+from actors import Ref
+
+News = TypeVar("News")
+
+
+class Subscribers(Generic[News]):
+    """The receivers of one kind of message.
+
+    This belongs to the node, so that subscriptions survive a crash of the publisher. It holds only
+    refs: all state still travels as messages.
+    """
+
+    def __init__(self) -> None:
+        self._refs: Final[dict[str, Ref[News]]] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._refs)
+
+    def add(self, ref: Ref[News]) -> None:
+        """Subscribe an actor. This replaces any earlier subscription with the same path."""
+        self._refs[ref.path] = ref
+
+    def publish(self, message: News) -> None:
+        """Send a message to all subscribers on the control lane: in order, and never lost."""
+        for ref in self._refs.values():
+            ref.tell_control(message)
