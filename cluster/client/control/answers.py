@@ -1,4 +1,4 @@
-"""Reads answers to control topics, from nodes of any release."""
+"""Parses answers to control requests from nodes of any release."""
 
 import base64
 from collections.abc import Mapping
@@ -6,20 +6,20 @@ from typing import Any
 
 
 def partitions_of(ring: Mapping[str, Any]) -> int:
-    """Return the number of partitions by the answer to `ring`; 0 while there is no ring."""
+    """Return the number of partitions in a `ring` answer, or 0 if there is no ring yet."""
     return sum(each["primaries"] for each in ring["nodes"])
 
 
 def replicas_per_key(ring: Mapping[str, Any]) -> int:
-    """Return how many nodes own each key; 0 while there is no ring."""
+    """Return how many nodes own each key, or 0 if there is no ring yet."""
     return sum(each["copies"] for each in ring["nodes"]) // max(1, partitions_of(ring))
 
 
 def bytes_of(shown: Any) -> bytes:
-    """Return bytes that a node has sent as text, or as `{"b64": ...}`.
+    """Decode bytes that a node has sent as a string or as `{"b64": ...}`.
 
     Raises:
-        ValueError: it is neither.
+        ValueError: the value has neither form.
     """
     if isinstance(shown, str):
         return shown.encode()

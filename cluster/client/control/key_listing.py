@@ -1,16 +1,17 @@
-"""Lists the keys of a whole cluster, a page at a time: for HTTP, `SCAN`, exports and clients.
+"""Lists a whole cluster's keys one page at a time, for HTTP, `SCAN`, exports and clients.
 
-Every node lists its own keys in the same order: by partition, then by key. So the owners are asked
-for the keys after one cursor, and the page ends where the first of them has stopped.
+Every node lists its own keys in the same order: by partition, then by key. All owners are therefore
+asked for the keys after the same cursor, and the page ends where the earliest of their lists ends.
 
-* An owner may have missed writes. So a majority of the owners of each key has to answer. Replicas
-  that are being recovered, or pulled for a ring change, do not count.
-* Owners drop their replicas when the ring changes. So if one of them knows a newer ring, the page
-  is listed again by the owners of that ring.
-* An owner may have missed a delete. So a key that few owners list may not exist any more.
-* Owners of release 0.1.0 list reserved keys, too. These are left out here.
+* An owner may have missed writes, so a majority of each key's owners must answer. Replicas that are
+  recovering, or being pulled for a ring change, do not count.
+* Owners drop replicas when the ring changes. If one of them knows a newer ring, the page is listed
+  again with the owners of that ring.
+* An owner may have missed a delete, so a key that few owners list may no longer exist.
+* Owners on release 0.1.0 also list reserved keys, which are filtered out here.
 
-Then every key that exists during the whole listing is on a page. This module does without trio.
+As a result, every key that exists throughout the listing appears on a page. This module does not
+depend on trio.
 """
 
 import math
@@ -40,31 +41,31 @@ from cluster.errors import (
 )
 
 Control: TypeAlias = Callable[..., Awaitable[Any]]
-"""Asks a node a control topic, as `Cache.control` does."""
+"""Sends a control request to a node, as `Cache.control` does."""
 
 AskOwner: TypeAlias = Callable[[str], Awaitable[None]]
 Poll: TypeAlias = Callable[
     [Sequence[str], int, AskOwner], Awaitable[tuple[list[str], dict[str, ClusterError]]]
 ]
-"""Asks owners, of which so many may be silent; returns those that answered, and errors."""
+"""Queries owners, of which a given number may fail. Returns those that answered, and errors."""
 
 Place: TypeAlias = tuple[float, int, bytes]
-"""What a cursor names: one of the prefixes that an identity may see, a partition and a key."""
+"""A cursor position: the index of a prefix that the identity may see, a partition and a key."""
 END: Final[Place] = (math.inf, 0, b"")
 
 
 @attrs.frozen
 class ListedPage:
-    """A part of the keys.
+    """One page of a listing.
 
     Attributes:
-        lists: the keys of each owner that has answered, in order; some may lie behind `after`.
+        lists: the ordered keys of each owner that answered. Some may lie beyond `after`.
         ends: where each of these lists ends.
-        after: the cursor of the next page; None: this is the last one.
-        partitions: in the ring.
-        witnesses: a key that so many owners list has not been deleted.
-        silent: the owners that have not answered or are recovering, with the reason.
-        gap: why keys may be missing; empty: none is.
+        after: the cursor of the next page, or None on the last page.
+        partitions: the number of partitions in the ring.
+        witnesses: how many owners must list a key to prove that it has not been deleted.
+        silent: the owners that did not answer or are recovering, with the reason.
+        gap: why keys may be missing, or empty if the page is complete.
     """
 
     lists: Sequence[Sequence[bytes]]
@@ -77,40 +78,40 @@ class ListedPage:
 
     @property
     def keys(self) -> list[bytes]:
-        """All listed keys; the next page may have some of them again."""
+        """All listed keys. The next page may repeat some of them."""
         return list(dict.fromkeys(chain(*self.lists)))
 
     @property
     def partition(self) -> int:
-        """The partition in which the next page begins; `partitions` after the last page."""
+        """The partition in which the next page begins, or `partitions` after the last page."""
         if self.after is None:
             return self.partitions
         _, partition, _ = place_of(self.after)
         return partition
 
     def place(self, key: bytes) -> Place:
-        """Return the place of a key in a listing of one prefix."""
+        """Return a key's position in a single-prefix listing."""
         return 0, partition_of(key, partition_shift(self.partitions)), key
 
     def counts(self) -> Counter[bytes]:
-        """Count the owners that list each key up to `after`, in a listing of one prefix."""
+        """Count the owners that list each key up to `after`, in a single-prefix listing."""
         return Counter(chain(*self.up_to(END)))
 
     def up_to(self, end: Place) -> list[Sequence[bytes]]:
-        """The lists without the keys behind `after` or `end`, in a listing of one prefix."""
+        """Return the lists truncated at `after` and `end`, in a single-prefix listing."""
         end = min(end, place_of(self.after))
         return [keys[: bisect_right(keys, end, key=self.place)] for keys in self.lists]
 
 
 class KeyListing:
-    """One listing, which keeps the ring from page to page.
+    """One listing, which caches the ring between pages.
 
     Args:
-        control: reaches every node.
-        poll: asks the owners.
-        prefix: of the wanted keys.
-        match: a glob that they match; empty for all.
-        with_claims: whether absent keys are listed, too, if a client is loading their value.
+        control: sends control requests to any node.
+        poll: queries the owners.
+        prefix: the key prefix to list.
+        match: a glob that keys must match, or empty for all keys.
+        with_claims: whether to include absent keys whose value a client is loading.
     """
 
     def __init__(
@@ -135,15 +136,15 @@ class KeyListing:
     async def page(
         self, cursor: str, limit: int = LISTED_KEYS_MAX, *, allows_gap: bool = False
     ) -> ListedPage:
-        """Return the page after a cursor. It may have no keys, although more follow.
+        """Return the page after a cursor. A page may be empty even if more keys follow.
 
         Args:
-            cursor: `after` of the page before; empty for the first page.
-            limit: most keys that each owner lists. Long pages shrink with the number of owners.
-            allows_gap: whether a page is wanted even if keys may be missing.
+            cursor: the previous page's `after`, or empty for the first page.
+            limit: the maximum number of keys per owner. It may be lowered in a large cluster.
+            allows_gap: whether to return a page even if keys may be missing.
 
         Raises:
-            InvalidValue: the cursor is of no such listing.
+            InvalidValue: the cursor is invalid.
             Unavailable: too few owners answer.
         """
         ring = self._ring or await self._control("ring")
@@ -170,8 +171,8 @@ class KeyListing:
         if has_gap and not (allows_gap and answers):
             refusals = (e for e in errors.values() if isinstance(e, Unauthorized | Forbidden))
             raise next(refusals, Unavailable(gap))
-        # An owner with an older ring may list replicas that have missed a delete. Then a key is
-        # certain only if all its owners list it. Release 0.1.0 names no epoch.
+        # An owner with an older ring may list replicas that have missed a delete. A key is then
+        # certain only if all its owners list it. Release 0.1.0 reports no epoch.
         is_behind = any(a.get("epoch", math.inf) < self._ring["epoch"] for a in answers.values())
         lists = [_counting_keys(self._ring, each) for each in answers.values()]
         return ListedPage(
@@ -185,11 +186,11 @@ class KeyListing:
         )
 
     async def _ask(self, answers: dict[str, Any], cursor: str, limit: int, owner: str) -> None:
-        """Note the answer of an owner; for the poll it is none while the owner is recovering."""
+        """Record an owner's answer. A recovering owner still counts as failed in the poll."""
         ask = partial(self._keys_of, node=owner, cursor=cursor, **self._wanted)
         try:
             answers[owner] = await ask(limit=limit)
-        except (InvalidValue, InternalError):  # its release, or a frame, may allow no long page
+        except (InvalidValue, InternalError):  # old nodes or small frames forbid long pages
             if limit <= LISTED_KEYS_MAX:
                 raise
             self._limit_max = LISTED_KEYS_MAX
@@ -209,14 +210,14 @@ class KeyListing:
         return await self._control("keys", **arguments)
 
     async def _newer_ring(self, answers: Mapping[str, Any], *, has_gap: bool) -> Any:
-        """Fetch a later ring if there may be one; None if none is found.
+        """Fetch a newer ring if the answers suggest one, or return None.
 
         Args:
-            answers: by node. Release 0.1.0 names no epoch, so such a node may always be ahead.
-            has_gap: whether answers are lacking, perhaps of owners that have left the ring.
+            answers: the answers by node. Release 0.1.0 reports no epoch, so it may always be ahead.
+            has_gap: whether answers are missing, perhaps because owners have left the ring.
 
         Raises:
-            Unavailable: an answer names a later epoch, but no node has given a later ring.
+            Unavailable: an answer reports a later epoch, but no node returned a newer ring.
         """
         epoch = self._ring["epoch"]
         failure = None
@@ -239,7 +240,7 @@ class KeyListing:
 
 
 def _is_covered(ring: Any, answers: Mapping[str, Any]) -> bool:
-    """Whether a majority of the replicas of each partition votes, at the owners that answered."""
+    """Return whether the answers include a majority of voting replicas for every partition."""
     every = (1 << partitions_of(ring)) - 1
     at_least = [every] + [0] * quorum(replicas_per_key(ring))  # partitions with 0, 1, ... votes
     for each in answers.values():
@@ -252,7 +253,7 @@ def _counting_keys(ring: Any, answer: Mapping[str, Any]) -> list[bytes]:
     """Return the keys of an answer, without those of replicas that do not vote."""
     keys: list[Any] = answer["keys"]
     types = set(map(type, keys))
-    if types == {str}:  # the same as `bytes_of`, but quicker
+    if types == {str}:  # a fast path for `bytes_of`
         keys = [*map(str.encode, keys)]
     elif types != {bytes}:  # a node gets its own keys as bytes
         keys = [*map(bytes_of, keys)]
@@ -263,10 +264,10 @@ def _counting_keys(ring: Any, answer: Mapping[str, Any]) -> list[bytes]:
 
 
 def place_of(cursor: str | None) -> Place:
-    """Return the place that a cursor names; None stands for the end.
+    """Parse a cursor into a position. None means the end.
 
     Raises:
-        InvalidValue: it is no cursor.
+        InvalidValue: the cursor is invalid.
     """
     if cursor is None:
         return END

@@ -1,8 +1,8 @@
-"""Sends one control request to one node, over a connection of its own.
+"""Sends one control request to one node over a dedicated connection.
 
-The client library picks a node for each request, but administration needs the answer of one
-particular node. This module dials it, does the handshake, asks, reads the answer and closes the
-connection.
+The client library picks a node for each request, but administration needs the answer of a specific
+node. This module dials it, performs the handshake, sends the request, reads the answer and closes
+the connection.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -59,7 +59,7 @@ _ERRORS: Final[Mapping[str, type[ClusterError]]] = {
 
 
 class OtherNode(Unavailable):
-    """An address leads to another node than the one that should answer."""
+    """An address leads to a different node than expected."""
 
 
 async def ask_node(
@@ -74,15 +74,15 @@ async def ask_node(
     accepts: Callable[[Welcome], bool] = lambda _: True,
     streams: StreamTransport | None = None,
 ) -> Any:
-    """Send a control request to the node at `address`; with TLS if `trust` is given.
+    """Send a control request to the node at `address`, with TLS if `trust` is given.
 
-    `token` identifies the client; None: it is anonymous. `node_id` is the node that should answer,
-    for an address that may lead to several; empty: any node. `accepts` tells whether the node is of
-    the right cluster. `streams` carries the bytes; None: TCP does.
+    `token`, if given, identifies the client. `node_id`, if given, is the node that must answer, for
+    an address that may lead to several. `accepts` checks that the node belongs to the right
+    cluster. `streams` replaces TCP as the transport.
 
     Raises:
-        OtherNode: the address leads to another node, which got no request.
-        Unavailable: the node cannot be reached, or refused the connection.
+        OtherNode: the address leads to another node. The request was not sent.
+        Unavailable: the node is unreachable or refused the connection.
         Unauthorized: the node does not accept the token.
         Forbidden: the client lacks the permission.
         Timeout: the node did not answer in time. It has a `__cause__` if the request was not sent.
@@ -126,18 +126,18 @@ async def ask_node(
 
 
 def is_stranger(found: Welcome, cluster_ids: Sequence[int]) -> bool:
-    """Whether a node serves another cluster than the one with these cluster ids.
+    """Return whether a node serves a different cluster from the one with these ids.
 
-    A node without a ring serves none. It may be a member that can say why it waits.
+    A node without a ring is not a stranger: it may be a member that can explain why it is waiting.
     """
     return found.ring is not None and are_strangers(found.roots, cluster_ids)
 
 
 class _RelayRace:
-    """Dials a member, and looks for a relay if that fails or takes long.
+    """Dials a member, and looks for a relay if that fails or is slow.
 
-    A request may change something. So it is sent directly only if no relay has been found, and no
-    relay is chosen after it was sent.
+    A request may have side effects, so it must not be sent twice. It is sent directly only if no
+    relay has been found, and no relay is chosen after it was sent.
     """
 
     def __init__(self, find_relay: Callable[[], Awaitable[str | None]]) -> None:
@@ -183,10 +183,10 @@ class _RelayRace:
 
 
 class TargetsAsker:
-    """Asks the nodes that a user has named, and other nodes only if they are of their clusters.
+    """Queries the nodes that a user has named (the targets), and other members of their clusters.
 
-    If a member cannot be reached at its own address, as from behind a tunnel or a load balancer, a
-    target relays the requests for it.
+    If a member is unreachable at its own address, for example from behind a tunnel or a load
+    balancer, a target relays the requests to it.
     """
 
     def __init__(
@@ -202,9 +202,9 @@ class TargetsAsker:
             ask_node, environment=environment, trust=trust, token=token, streams=streams
         )
         self._answered: Final[dict[str, Welcome]] = {}
-        """By target: how it has described itself last."""
+        """The latest `Welcome` from each target."""
         self._relays: Final[dict[str, str]] = {}
-        """By member: the target that has relayed its last request."""
+        """Maps each member to the target that relayed its last request."""
 
     async def __call__(
         self,
@@ -234,7 +234,7 @@ class TargetsAsker:
             raise
 
     async def _find_relay(self, node_id: str, timeout_s: float) -> str | None:
-        """Return a target through which a member answers; None if there is none."""
+        """Return a target that can relay requests to a member, or None."""
         with trio.move_on_after(max(0.0, timeout_s - RELAY_AFTER_S)):
             for target in list(self._answered)[:RELAYS_MAX]:
                 with suppress(ClusterError):  # the caller reports why the member's address failed
@@ -265,7 +265,7 @@ async def _answer(connection: Connection, codec: Codec) -> Any:
 
 
 def _checked(body: Any) -> Any:
-    """Return the body of an answer; raise the error if it describes one."""
+    """Return an answer's body, or raise the error that it describes."""
     if isinstance(body, dict) and body.keys() == {"error", "message"}:
         kind = _ERRORS.get(str(body["error"]), InternalError)
         raise kind(str(body["message"]))

@@ -1,4 +1,4 @@
-"""Asks the owners for a page of their keys at the same time, on trio; see `key_listing`."""
+"""Queries the owners for a page of keys concurrently, on trio; see `key_listing`."""
 
 import math
 from collections import deque
@@ -13,30 +13,30 @@ from cluster.errors import ClusterError, Timeout
 HEDGE_S: Final = 0.25
 """How long the first owners may take before the spare ones are asked as well."""
 PATIENCE_S: Final = 1.0
-"""How long the last owners may take once enough of them have answered, by default."""
+"""The default time to wait for the remaining owners once enough have answered."""
 HUNG_S: Final = 10.0
-"""How long later pages skip the wait for an owner that missed one. It scales with the patience."""
+"""How long later pages do not wait for an owner that timed out. It scales with `patience_s`."""
 
 
 class OwnerPoll:
-    """A `Poll` that remembers late owners from one page to the next.
+    """A `Poll` that remembers slow owners between pages.
 
     Args:
-        first: ask this owner, and as few others as are needed; None: ask all, which also finds
-            keys that only a minority has.
-        patience_s: how long the last owners may take once enough of them have answered.
+        first: query this owner and as few others as possible. If None, query all owners, which also
+            finds keys that only a minority has.
+        patience_s: how long to wait for the remaining owners once enough have answered.
     """
 
     def __init__(self, first: str | None = None, patience_s: float = PATIENCE_S) -> None:
         self._first: Final = first
         self._patience_s: Final = patience_s
         self._late: Final[dict[str, float]] = {}
-        """When owners have last failed to answer in time."""
+        """When each owner last failed to answer in time."""
 
     async def __call__(
         self, owners: Sequence[str], spared: int, ask: AskOwner
     ) -> tuple[list[str], dict[str, ClusterError]]:
-        """Return the owners that have answered, and why others that were asked have not."""
+        """Return the owners that answered, and the errors of those that failed."""
         late = self._late
         asks_all = self._first is None
         # The preferred owner comes first, and those that were late most recently come last.
@@ -45,7 +45,7 @@ class OwnerPoll:
         hung_s = HUNG_S * self._patience_s / PATIENCE_S
         hung = {n for n, at in late.items() if trio.current_time() < at + hung_s}
 
-        # These two refer to each other, so they must not hold `ask`, which holds the keys.
+        # These closures form a reference cycle, so they must not capture `ask`, which holds keys.
         def ask_next(count: int, ask: AskOwner) -> None:
             for _ in range(min(count, len(left))):
                 owner = left.popleft()

@@ -4,6 +4,6 @@ A cached value was current at some point in the last `lease` seconds, and is nev
 this session has written or seen. `store` holds the entries and is pure, `near_cache` updates it
 after the client's operations, and `machine.near_feed` handles invalidations from nodes.
 
-With `Near(shared=True)`, the processes of a host share one cache and poll the nodes instead.
+With `Near(shared=True)`, the processes on a host share one cache and poll the nodes instead.
 `shared_store` has the pure logic, and `shared_cache` connects it to a client.
 """

@@ -14,7 +14,9 @@ from math import inf
 from typing import Final
 
 BLOCKS_MAX: Final = 64
-"""Open blocks that a context remembers. A framework may never end one, so the oldest is dropped."""
+"""The maximum number of open blocks per context. Frameworks may leak them, so old ones are
+dropped.
+"""
 
 _blocks: Final = ContextVar[tuple["FreshReads", ...]]("fresh_reads", default=())
 
@@ -34,7 +36,9 @@ class FreshReads:
         self.label: Final = label
         self.is_open = True
         self.first_read_at: Final[dict[object, float]] = {}
-        """Stands in for the start of the block, because each near cache has its own clock."""
+        """Each near cache's first read time, used as the block's start because their clocks
+        differ.
+        """
 
     def __enter__(self) -> None:
         _blocks.set((*_open_blocks(), self)[-BLOCKS_MAX:])

@@ -1,8 +1,8 @@
-"""The near cache of a client, which is updated by each of its operations.
+"""A client's near cache, which is updated by each of the client's operations.
 
-Every operation passes through `run`. Before a write is sent, the entries of its keys are removed.
-An answer updates the entries before the caller gets it. So a later read never returns anything
-older than what any caller in this process has already got.
+Every operation passes through `run`. The entries for a write's keys are removed before it is sent,
+and an answer updates the entries before the caller receives it. A later read therefore never
+returns anything older than what any caller of this client has already seen.
 
 | operation | when sent | when answered |
 |---|---|---|
@@ -10,12 +10,12 @@ older than what any caller in this process has already got.
 | read at ONE | | removes an older entry |
 | set, delete | entry removed | cached, if it was at QUORUM or above |
 | add, replace, incr, delete(expected=) | entry removed | cached: the key's current record |
-| touch | | unchanged: the entry still ends when the value would have expired before |
+| touch | | unchanged: the entry keeps the value's previous expiry |
 | expire | entry removed | nothing |
-| any write that failed | | entry removed; answers to reads under way are not cached |
+| any write that failed | | entry removed; answers to reads in flight are not cached |
 
-Threads read without a lock, and take it for changes. If a change is interrupted, for instance by a
-signal handler that calls the cache itself, the next change starts with an empty store.
+Threads read without a lock, and take it only for changes. If a change is interrupted, for example
+by a signal handler that calls the cache, the next change starts with an empty store.
 """
 
 import threading
@@ -55,14 +55,14 @@ if TYPE_CHECKING:
 
 
 CATCH_UP_S: Final = 0.01
-"""Seconds between two checks for invalidations, in clients that do not get them by themselves."""
+"""The interval between checks for invalidations, in clients without an event loop."""
 
 
 R = TypeVar("R")
 
 
 class _Entries(Protocol):
-    """What the rules for outcomes need from a store; see `NearStore`."""
+    """The store methods that the outcome handlers need; see `NearStore`."""
 
     def saw(self, key: bytes, stamp: bytes, /) -> None: ...
 
@@ -73,14 +73,14 @@ S = TypeVar("S", bound=_Entries)
 
 
 class BaseNearCache(ABC, Generic[S]):
-    """The interface of private and shared near caches, and what outcomes mean for their entries.
+    """The base of private and shared near caches, which applies operation outcomes to entries.
 
     Args:
         near: the options.
         driver: runs the operations.
         decode: returns the value of a record.
-        now: returns the seconds on a clock that also counts while the machine sleeps.
-        rest_every: hits in a row after which other tasks run; 0: there are no other tasks.
+        now: returns seconds on a clock that also counts system sleep.
+        rest_every: yield to other tasks after this many hits. It is 0 without an event loop.
     """
 
     def __init__(
@@ -98,7 +98,7 @@ class BaseNearCache(ABC, Generic[S]):
         self._now = now
         self._rest_every = rest_every
         self._rest_at = 0
-        """The number of hits at which other tasks run next."""
+        """The hit count at which to yield to other tasks next."""
         self._hits = self._misses = 0
         self._age_s = self._oldest_s = 0.0
         self._rules: Final[dict[type, Callable[[S, Any, Asked], None]]] = {
@@ -123,12 +123,12 @@ class BaseNearCache(ABC, Generic[S]):
     def get(
         self, key: bytes, fresh_s: float = 0.0, decode: Callable[[bytes], Any] | None = None
     ) -> Any:
-        """Return the value of a key, or `ABSENT`; `MISSED`: nodes must be asked.
+        """Return a key's value, `ABSENT`, or `MISSED` if the nodes must be queried.
 
         Args:
             key: the key.
             fresh_s: seconds that must remain until the key expires.
-            decode: returns the value of a record; None: as for all reads of the client.
+            decode: returns the value of a record. Defaults to the client's decoder.
 
         Raises:
             WrongContext: the client does not work in this thread, process or event loop.
@@ -136,11 +136,11 @@ class BaseNearCache(ABC, Generic[S]):
 
     @abstractmethod
     async def run(self, operation: BatchOperation, name: str = "") -> None:
-        """Replace `Driver.run`, and update the entries of the operation's keys."""
+        """Run an operation like `Driver.run`, and update the entries for its keys."""
 
     @abstractmethod
     def note_clear(self, prefix: bytes, /) -> None:
-        """Stop serving the keys that a `clear` has skipped, since another client deleted them."""
+        """Stop serving keys that a `clear` skipped because another client had deleted them."""
 
     def join(self) -> None:
         """Subscribe to the session's invalidations, if this cache uses them."""
@@ -160,7 +160,7 @@ class BaseNearCache(ABC, Generic[S]):
 
     def _after_read(self, store: S, operation: ReadOperation, asked: Asked) -> None:
         answers = zip(operation.keys, operation.outcomes, strict=True)
-        # Absent keys come last, or they would keep other keys of the batch out of the store.
+        # Handle absent keys last, or they would keep the batch's other keys out of the store.
         for key, record in sorted(answers, key=lambda answer: answer[1] is None):
             if record is not None and type(record) is not bytes:  # an error
                 continue
@@ -207,7 +207,7 @@ class BaseNearCache(ABC, Generic[S]):
                 self._failed(store, key, outcome)
                 continue
             stamp, record = outcome
-            if record is not None or not stamp:  # the answer has the state; None: absent
+            if record is not None or not stamp:  # the answer gives the state, and None means absent
                 self._keep(store, key, record, asked)
             elif operation.kind is AtomicKind.DELETE:
                 self._keep(store, key, tombstone(stamp), asked)
@@ -222,7 +222,7 @@ class BaseNearCache(ABC, Generic[S]):
     ) -> None:
         """Cache a value that this client has written.
 
-        Its time to live began when the write was sent, or later.
+        Its TTL started no earlier than when the write was sent.
         """
         expiry_ms = (wall_ms_of(stamp)) + ttl_ms if ttl_ms else 0
         life_s = ttl_ms / MS_PER_S if ttl_ms else inf
@@ -238,13 +238,13 @@ class BaseNearCache(ABC, Generic[S]):
         life_s: float | None = None,
         /,
     ) -> None:
-        """Cache an answer of a majority, at most until the key expires."""
+        """Cache a quorum answer, at most until the key expires."""
 
     def _life_s(self, record: bytes | None) -> float:
         """Return the seconds from the request until a record that was just read expires."""
         if not has_value(record) or not (expiry_ms := expiry_of(record)):
             return inf
-        # This is the time of the nodes at some moment since the request was sent.
+        # The nodes' time is read after the request was sent, so the result errs on the short side.
         return (expiry_ms - self._driver.core.time.wall_ms(self._driver.now())) / MS_PER_S
 
     def _failed(self, store: S, key: bytes, outcome: Any) -> None:
@@ -260,8 +260,8 @@ class NearCache(BaseNearCache[NearStore]):
     """The private near cache of one client.
 
     Args:
-        catch_up: handles the messages of nodes, in clients where this only happens during
-            operations; None: it happens at any time.
+        catch_up: handles pending node messages, for clients that otherwise do so only during
+            operations. It is None if an event loop handles them.
     """
 
     def __init__(
@@ -288,9 +288,9 @@ class NearCache(BaseNearCache[NearStore]):
     # ---------------------------------------------------------------- reading
 
     def is_upkeep_due(self, key: bytes) -> bool:
-        """Whether other tasks should run before this key is served from the near cache.
+        """Return whether to yield to other tasks before serving this key.
 
-        If so, the count of hits until the next rest begins again.
+        If so, the count of hits until the next yield starts again.
         """
         every = self._rest_every
         if not every or self._hits < self._rest_at or key not in self._store.entries:
@@ -340,7 +340,7 @@ class NearCache(BaseNearCache[NearStore]):
         return value
 
     def _missed(self, entry: NearEntry, now: float) -> Any:
-        """Make this caller ask the nodes; others are served from here until the lease ends."""
+        """Send this caller to the nodes, while others keep getting hits until the lease ends."""
         if now < entry.ends_at:
             entry.renew_at = entry.ends_at
             self._renewed += 1
@@ -381,17 +381,17 @@ class NearCache(BaseNearCache[NearStore]):
         """See `BaseNearCache.note_clear`."""
         self._change(NearStore.cleared, prefix, self._now())
 
-    # ---------------------------------------------------------------- what nodes tell
+    # ---------------------------------------------------------------- invalidations
 
     def join(self) -> None:
-        """Connect a feed to the session; there is a new session after a thread was interrupted."""
+        """Attach a feed to the current session, which changes after a thread is interrupted."""
         if self._core is self._driver.core:
             return
         with self._lock:
             core = self._driver.core
             if self._core is core:  # another thread was faster
                 return
-            if self._core is not None:  # no invalidations come for what the last session read
+            if self._core is not None:  # the old session's reads get no more invalidations
                 self._store = self._new_store(self._now())
             if self._near.follow:
                 core.feed = Feed(self._changed, self._may_have_changed, self._partitions)
@@ -406,7 +406,7 @@ class NearCache(BaseNearCache[NearStore]):
     def _partitions(self, count: int) -> set[int]:
         return self._change(NearStore.partitions, count)
 
-    # ---------------------------------------------------------------- what operations say
+    # ---------------------------------------------------------------- changing the store
 
     def _change(self, what: Callable[..., R], *arguments: Any) -> R:
         """Call `what(store, *arguments)` under the lock."""
@@ -432,7 +432,6 @@ class NearCache(BaseNearCache[NearStore]):
         asked: Asked,
         life_s: float | None = None,
     ) -> None:
-        """Cache an answer of a majority, at most until the key expires."""
         session = self._driver.core.session
         store.keep(
             key,
@@ -450,7 +449,7 @@ def _predates(entry: NearEntry | None, since: float) -> bool:
 
 
 def _nothing() -> None:
-    """Do nothing: the messages of nodes are handled elsewhere."""
+    """Do nothing, because node messages are handled elsewhere."""
 
 
 _HARMLESS: Final = frozenset((ReadOperation, TouchOperation))

@@ -15,7 +15,7 @@ AGE_S: Final = 0.1
 AGE_S_MIN: Final = 0.01
 LEASE_S: Final = 1.0
 LEASE_S_MAX: Final = 86_400.0
-"""Longest lease: a day."""
+"""The maximum lease, which is one day."""
 ENTRIES: Final = 10_000
 BYTES: Final = 32 * 1024 * 1024
 ABSENT_SHARE: Final = 5
@@ -24,24 +24,23 @@ ABSENT_SHARE: Final = 5
 
 @attrs.frozen
 class Near:
-    """Options of the near cache, which serves reads from local memory; see `connect`.
+    """Options for the near cache, which serves reads from local memory; see `connect`.
 
     Attributes:
-        lease: seconds for which a value may be served, counted from when it was requested from the
-            nodes.
+        lease: seconds for which a value may be served, counted from when it was requested.
         entries: maximum number of cached keys.
         bytes: memory limit for values, keys and the index. The least recently used entries are
             evicted first.
-        absent: seconds for which the near cache may answer that a key is absent; None: a fifth of
-            the lease; 0: absent keys are not cached.
+        absent: seconds for which a key's absence is cached. The default is a fifth of the lease,
+            and 0 disables this.
         follow: whether nodes send invalidations when other clients change keys, so that most
             changes are visible at once. No guarantee depends on them.
-        shared: True or a name selects a cache that the processes of this host share. Its entries
-            last for as long as the nodes confirm them, so `lease`, `entries` and `follow` cannot be
-            set, `absent` is unlimited by default, and `bytes` is the size of the file. Simulated
-            clients pass the memory that they share.
-        age: with `shared`, the maximum number of seconds for which a read can miss a write that was
-            made without this cache.
+        shared: True or a name selects a cache shared by this host's processes. Its entries last as
+            long as the nodes confirm them, so `lease`, `entries` and `follow` cannot be set,
+            `absent` is unlimited by default, and `bytes` is the file size. Simulated clients pass
+            their shared memory.
+        age: with `shared`, the maximum number of seconds for which a read can miss a write that
+            bypassed this cache.
 
     Raises:
         InvalidValue: an argument is invalid.
@@ -95,10 +94,10 @@ class Near:
 
     @classmethod
     def of(cls, given: Any) -> Self:
-        """Turn the `near` argument of `connect` into options; a number is the lease in seconds.
+        """Convert the `near` argument of `connect` to options. A number is the lease in seconds.
 
         Raises:
-            InvalidValue: the argument is neither a `Near` nor a number that is allowed as a lease.
+            InvalidValue: the argument is neither a `Near` nor a valid lease.
         """
         if isinstance(given, cls):
             return given

@@ -1,17 +1,16 @@
-"""The answers of the near cache: for keys without a value, and those that it keeps decoded."""
+"""The near cache's sentinel results, and the types that it stores in decoded form."""
 
 from typing import Final
 
 MISSED: Final = object()
-"""The near cache does not know the key: ask the nodes."""
+"""The key is not cached, so the nodes must be queried."""
 
 ABSENT: Final = object()
 """The key is absent."""
 
 KEPT_DECODED: Final = frozenset((bytes, str, int, float, bool, type(None)))
-"""Values of these types are decoded once. All others are decoded for each caller, which may change
-its copy.
+"""Immutable types, which are decoded only once. Other values are decoded for each caller.
 
-Texts that take more memory than is counted for them are also decoded for each caller: a single
-emoji makes each letter take four bytes.
+So are strings that would take more memory than is accounted for: a single emoji makes every
+character take four bytes.
 """

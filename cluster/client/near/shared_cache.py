@@ -38,11 +38,12 @@ if TYPE_CHECKING:
 
 POLLS_PER_AGE: Final = 2
 POLL_WAIT_S_MAX: Final = 0.25
-"""A reader waits for a poll no longer than this, than `age`, or than half of its timeout."""
+"""A reader waits for a poll for the shortest of this time, `age` and half of its timeout."""
 
 CHECK_S: Final = 0.01
-"""A client notices within this time that its file was deleted or truncated. Operations wait as long
-after a file is opened, so that its predecessor is no longer in use."""
+"""A client notices within this time that its file was deleted or truncated. After a file is opened,
+operations wait for this long, so that other clients have stopped using the previous one.
+"""
 REOPEN_S: Final = 1.0
 """Seconds between attempts to create the file, or to find a usable ring."""
 
@@ -91,7 +92,9 @@ class SharedCache(BaseNearCache[_Request]):
         """The key of the read that calls `upkeep` next. A race only affects whether it waits."""
         self._used: Final = deque[bytes](maxlen=USED_MAX)
         self._threads = None if rest_every else Background()
-        """Polls without an event loop. Unlike the driver's threads, these end before a fork."""
+        """Runs polls without an event loop. Unlike the driver's, these threads end before a
+        fork.
+        """
         self._polls = self._failed_polls = 0
         self._cleared = 0, -inf
         """The id of the last `clear` on this host, and when this client noticed it."""
@@ -110,7 +113,7 @@ class SharedCache(BaseNearCache[_Request]):
         return SharedStore(SharedTable(memory, rng), rng)
 
     def _current_store(self) -> SharedStore | None:
-        """Return the store, after following the other processes if its file was deleted."""
+        """Return the store, reopening the file first if it was deleted."""
         file, now = self._file, self._now()
         if now >= self._file_check_at and not self._driver.is_closed:
             if self._store is None or (file is not None and not file.is_current()):
@@ -199,7 +202,7 @@ class SharedCache(BaseNearCache[_Request]):
     async def _poll(
         self, store: SharedStore, view: RingView, wait_s: float
     ) -> Callable[[], Awaitable[None]]:
-        """Poll until a majority has replied; returns a function that applies the other replies."""
+        """Poll until a majority has replied. Return a function that applies the other replies."""
         plan = store.plan(view, list(self._used.copy()), self._now())
         self._used.clear()
         deadline = self._driver.deadline(wait_s)

@@ -75,7 +75,7 @@ class SharedFile:
         self._in_use: Final = [_join(home)]
         """The descriptor that keeps the file from being removed; empty after `close`."""
         self._lockers: Final[dict[int, _Descriptor]] = {}
-        """By process id, since a descriptor that a child inherits shares its parent's locks."""
+        """One descriptor per process id, since an inherited one shares the parent's locks."""
         self._finalizer: Final = weakref.finalize(self, _leave, root, self._in_use, self._lockers)
         try:
             mapped = self._in_use[0].reopen()  # a mapping would keep the locks of its descriptor
@@ -133,7 +133,7 @@ class _Descriptor:
     def __init__(self, path: Path, flags: int = 0) -> None:
         self.number: Final = os.open(path, os.O_RDWR | flags, 0o600)
         self.holders: Final[dict[int, object]] = {}
-        """The holder of each locked byte; the kernel does not tell threads apart."""
+        """The holder of each locked byte, because the kernel does not distinguish threads."""
         weakref.finalize(self, os.close, self.number).atexit = False
 
     def reopen(self) -> "_Descriptor":

@@ -134,7 +134,7 @@ class _Cursors:
 
 @attrs.frozen
 class PollPlan:
-    """The request for each node, and the end of the queue of new entries that they cover."""
+    """The request for each node, and how much of the queue of new entries the requests cover."""
 
     view: RingView
     sent_at: float
@@ -155,7 +155,7 @@ class SharedStore:
     def get(
         self, key: bytes, view: RingView, since: float, until: float, absent_since: float = -inf
     ) -> tuple[bytes, float] | None:
-        """Return a key's record and the time at which it was current; None for a miss.
+        """Return a key's record and the time at which it was current, or None for a miss.
 
         Args:
             key: the key.
@@ -245,7 +245,7 @@ class SharedStore:
     # ---------------------------------------------------------------- polls
 
     def claim_poll(self, now: float, every_s: float) -> float:
-        """Return the seconds until the next poll; 0 if it is due, and the caller must send it."""
+        """Return the seconds until the next poll, or 0 if the caller must send it now."""
         hints = self._table.hints
         now_us = int(now * _US_PER_S) & _COUNTER_MASK
         elapsed_s = (now_us - hints[_POLLED_AT]) / _US_PER_S
@@ -287,7 +287,7 @@ class SharedStore:
         return PollPlan(view, now, polls, queued)
 
     def apply(self, plan: PollPlan, replies: Mapping[NodeId, PollReply]) -> bool:
-        """Apply some replies to a poll; returns False if another client is applying one."""
+        """Apply some replies to a poll. Return False if another client is applying its own."""
         return self._table.with_state_lock(partial(self._apply, plan, replies))
 
     def _apply(self, plan: PollPlan, replies: Mapping[NodeId, PollReply]) -> bool:
@@ -317,7 +317,7 @@ class SharedStore:
 
 
 def _merge(held: _Entry | None, result: _Entry, ticket: Ticket, current: Ticket) -> _Entry | None:
-    """Return the entry after a result has arrived; None if the held one is newer.
+    """Merge a new result into the held entry, or return None if the held entry is newer.
 
     A result is at least as new as those received before its request was sent. Concurrent results
     are ordered by their stamps. If that is impossible, neither is served until the next read.

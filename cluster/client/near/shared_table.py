@@ -32,7 +32,7 @@ WAYS: Final = 8
 """Maximum number of entries per bucket."""
 SIZE_PER_BUCKET: Final = 2048
 ENTRY_SHARE: Final = 8
-"""An entry may take the size of the memory divided by this."""
+"""The maximum size of an entry is the memory size divided by this."""
 
 _WORD: Final = 8
 _RING_HEAD: Final = HINTS
@@ -63,10 +63,10 @@ class TableMemory(Protocol):
 
     @property
     def buffer(self) -> mmap.mmap:
-        """The bytes."""
+        """The shared memory mapping."""
 
     def run_locked(self, at: int, change: Callable[[], bool]) -> bool:
-        """Call a function under the lock of a position; False if that lock is unavailable."""
+        """Call a function under a position's lock, or return False if the lock is unavailable."""
 
 
 class PlainMemory:
@@ -96,7 +96,7 @@ class SharedTable:
 
     Args:
         memory: holds the table.
-        rng: draws fences, and must differ for each user of the memory; None: the system's.
+        rng: generates fences, and must differ for each user. Defaults to system randomness.
 
     Attributes:
         hints: `HINTS` shared words without a checksum, on which correctness must not depend.
@@ -150,7 +150,7 @@ class SharedTable:
         return _BUCKETS_AT + hashed % self._buckets * _BUCKET_BYTES
 
     def read_state(self) -> bytes | None:
-        """Return a state that was written, normally the last; None: there is no intact one.
+        """Return an intact copy of the state, normally the latest, or None if there is none.
 
         While the state is unchanged, this returns the same object.
         """
@@ -179,7 +179,7 @@ class SharedTable:
             self._buffer[at : at + len(sealed)] = sealed
 
     def with_state_lock(self, change: Callable[[], bool]) -> bool:
-        """Call a function under the lock of the state; False if another caller holds that."""
+        """Call a function under the state lock, or return False if another caller holds it."""
         return self._memory.run_locked(_STATES_AT[0], change)
 
     def _update(self, at: int, hashed: int, change: Change) -> bool:

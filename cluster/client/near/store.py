@@ -1,23 +1,22 @@
-"""The entries of a near cache: answers of nodes, each with a lease.
+"""The entries of a near cache: answers from the nodes, each with a lease.
 
-The guarantee of the near cache (`cluster.client.near`) follows from three rules:
+The near cache's guarantee (`cluster.client.near`) follows from three rules:
 
-* **A lease begins when the request was sent.** The answer of a majority was the newest record at
-  some moment after that, however late the answer came.
-* **Only the newest record stays.** A record with a higher stamp replaces an entry, and one with a
+* **A lease begins when the request was sent.** A quorum answer was the newest record at some moment
+  after that, however late the answer arrived.
+* **Only the newest record is kept.** A record with a higher stamp replaces an entry, and one with a
   lower stamp does not. If two answers cannot be ordered ("absent" has no stamp), neither is kept:
   removing an entry is always correct, and costs one request.
-* **Answers to requests from before a change are not cached after it.** After a write with an
-  unknown outcome, an invalidation or the answer "absent", a read that is still under way may return
-  the old value. Changes are noted by a part of the key's hash. So this needs a fixed amount of
-  memory, but a few unrelated keys are requested once more.
+* **Answers to requests sent before a change are not cached after it.** After a write with an
+  unknown outcome, an invalidation or an "absent" answer, a read in flight may still return the old
+  value. Changes are tracked per slot of the hash space. This needs a fixed amount of memory, at the
+  cost of requesting a few unrelated keys again.
 
-A removed entry cannot be compared with an answer any more. Then the stamps that the session has
-seen are used. If the session may have forgotten them, too, the answer to such an old request is not
-cached.
+Once an entry is removed, later answers are compared with the stamps that the session has seen. If
+the session may have forgotten those too, the answer to such an old request is not cached.
 
-Times are seconds on a clock that also counts while the machine sleeps. This module does not read
-the clock, wait or lock: `near_cache` does.
+Times are seconds on a clock that also counts system sleep. This module does not read the clock,
+wait or lock, which is left to `near_cache`.
 """
 
 from collections import OrderedDict
@@ -33,17 +32,17 @@ from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, has_value, is_l
 from cluster.core.types import NO_STAMP, hash_of, partition_shift
 
 ENTRY_BYTES: Final = 580
-"""Approximate bytes that an entry takes in addition to its key and record."""
+"""The approximate memory overhead of an entry, excluding its key and record."""
 
 SLOTS: Final = 1024
-"""Parts of the hash space, for each of which the time of the last change is noted."""
+"""The number of hash ranges for which changes are tracked separately."""
 _SLOT_SHIFT: Final = partition_shift(SLOTS)
 
 RENEWED_IN_LAST: Final = 0.2
-"""The last part of a lease in which an entry that is in use is refreshed, at a random moment.
+"""An entry in use is refreshed at a random moment in this final fraction of its lease.
 
-So a single caller asks the nodes, and not all at once. The owners also see that the key is in use,
-which matters for eviction.
+One caller then queries the nodes instead of all at once. The owners also see that the key is in
+use, which matters for eviction.
 """
 
 
@@ -53,23 +52,23 @@ class Asked:
 
     at: float
     sequence: int = 0
-    """The `sequence` of the store at that time; later events in the store have higher ones."""
+    """The store's `sequence` at that time. Later events have higher numbers."""
     ages: int = 0
-    """The `ages` of the session at that time: how often it has forgotten old stamps."""
+    """The session's `ages` at that time, which counts how often it has forgotten old stamps."""
 
 
 class NearEntry:
-    """The entry of one key.
+    """The cache entry for one key.
 
     Attributes:
-        record: as it came over the wire; None: `value` has the decoded value, which is immutable.
-        value: the decoded value, if `record` is None.
-        stamp: of the record; empty: the key has been absent for an unknown time.
+        record: the record as received, or None once it has been decoded into `value`.
+        value: the decoded, immutable value, if `record` is None.
+        stamp: the record's stamp, or empty if the key has been absent for an unknown time.
         asked_at: when the read or write was sent.
-        renew_at: from then on the next reader asks the nodes.
+        renew_at: the time after which the next reader queries the nodes.
         ends_at: when the lease ends.
-        over_at: when the key expires; inf: never.
-        size: bytes that are counted for it.
+        over_at: when the key expires, or inf if it does not.
+        size: the bytes counted against the memory limit.
     """
 
     __slots__ = ("asked_at", "ends_at", "over_at", "record", "renew_at", "size", "stamp", "value")
@@ -103,21 +102,20 @@ class Ended:
 
 
 class NearStore:
-    """The entries of one client.
+    """One client's near cache entries.
 
     Args:
         lease_s: seconds for which a value is served.
-        absent_s: seconds for which the near cache answers that a key is absent; 0: absent keys are
-            not cached.
-        entries_max: most entries.
-        bytes_max: most bytes of all entries.
-        since: answers to requests sent until then are not cached.
+        absent_s: seconds for which a key's absence is cached. Zero disables this.
+        entries_max: the maximum number of entries.
+        bytes_max: the maximum total size of the entries.
+        since: answers to requests sent up to this time are not cached.
         ended: counts removed entries by reason.
 
     Attributes:
-        entries: by key, the most recently used last. Other modules must not add or remove entries.
-        bytes: size of all entries.
-        sequence: number of events in the store.
+        entries: the entries by key, most recently used last. Other modules must not add or remove.
+        bytes: the total size of the entries.
+        sequence: a counter of events in the store.
     """
 
     def __init__(
@@ -140,11 +138,9 @@ class NearStore:
         self._bytes_max = bytes_max
         self._distrusted_until = [since] * SLOTS
         self._invalidations = [(-inf, NO_STAMP)] * SLOTS
-        """For each part of the hash space the time of the last invalidation, and the highest stamp
-        in one.
-        """
+        """For each slot, the time of the last invalidation and the highest invalidated stamp."""
         self._absent_sequence = [0] * SLOTS
-        """For each part of the hash space the `sequence` of the last answer "absent"."""
+        """For each slot, the `sequence` of the last "absent" answer."""
         self._keys: dict[int, bytes] = {}
         """The cached keys by hash."""
         self._left_sequence = 0
@@ -165,12 +161,11 @@ class NearStore:
 
         Args:
             key: the record's key.
-            record: as nodes return it; None: the key is absent.
+            record: the record as nodes return it, or None if the key is absent.
             asked: when the request was sent.
             life_s: seconds from then until the key expires.
-            is_newest: whether the session has seen no newer record of the key.
-            has_forgotten: whether the session may have seen one since the request, and forgotten
-                it.
+            is_newest: whether the session has seen no newer record for the key.
+            has_forgotten: whether the session may have seen and forgotten one since the request.
             chance: a random number from 0 to 1, which decides when the entry is refreshed.
         """
         self.sequence += 1
@@ -188,7 +183,7 @@ class NearStore:
                 if asked_at <= known.asked_at:
                     return
             elif stamp <= known.stamp:
-                is_newest = False  # perhaps: it is unknown which one is older
+                is_newest = False  # the order is unknown, so keep neither
             if asked_at >= known.ends_at:
                 self.ended.by_lease += 1
             self._drop(key, known)
@@ -203,7 +198,7 @@ class NearStore:
         self._make_room()
 
     def _is_overtaken(self, slot: int, stamp: bytes, asked: Asked, *, has_forgotten: bool) -> bool:
-        """Whether something has happened since a request that may have outdated its answer."""
+        """Return whether an event since the request may have made its answer stale."""
         if asked.at <= self._distrusted_until[slot]:  # invalidations may have been missed
             return True
         if stamp and asked.sequence < self._absent_sequence[slot]:  # a key was found absent
@@ -214,7 +209,7 @@ class NearStore:
         return has_forgotten and asked.sequence < self._left_sequence
 
     def saw(self, key: bytes, stamp: bytes) -> None:
-        """Note that the session has seen a record with this stamp; empty: that the key is absent.
+        """Note that the session has seen this stamp for a key. An empty stamp means absent.
 
         A majority may have a newer record, so this one is not cached. An entry that it may have
         replaced is removed.
@@ -249,11 +244,11 @@ class NearStore:
         self.end(key for key in list(self.entries) if key.startswith(prefix))
 
     def changed(self, changes: bytes, now: float) -> int:
-        """Handle invalidations; returns for how many of them the key was cached.
+        """Apply invalidations, and return how many of them concerned cached keys.
 
         Args:
-            changes: in the form of `Changed`.
-            now: older records from requests sent until now are not cached.
+            changes: the invalidations, encoded as in `Changed`.
+            now: older records from requests sent up to this time are not cached.
         """
         held = 0
         for at in range(0, len(changes), CHANGE_BYTES):
@@ -291,7 +286,7 @@ class NearStore:
         shift = partition_shift(count)
         return {hashed >> shift for hashed in self._keys}
 
-    # ---------------------------------------------------------------- inside
+    # ---------------------------------------------------------------- internals
 
     def _put(
         self,
@@ -302,10 +297,10 @@ class NearStore:
         life_s: float,
         chance: float,
     ) -> bool:
-        """Add an entry for an answer; returns False if it cannot be cached."""
+        """Add an entry for an answer, or return False if it cannot be cached."""
         if has_value(record):
             lease_s = min(self._lease_s, life_s)
-            if is_lease(record):  # of a lock: readers need its current holder
+            if is_lease(record):  # readers of a lock need its current holder
                 return False
         else:
             record, lease_s = NOTHING, self._absent_s
@@ -315,7 +310,7 @@ class NearStore:
         entry = NearEntry(record, stamp, asked_at, asked_at + life_s, size)
         entry.ends_at = asked_at + lease_s
         entry.renew_at = entry.ends_at
-        if lease_s < life_s:  # the key outlives the lease, so an early refresh is of use
+        if lease_s < life_s:  # an early refresh helps only if the key outlives the lease
             entry.renew_at -= lease_s * RENEWED_IN_LAST * chance
         self.entries[key] = entry
         self.bytes += size
@@ -342,4 +337,4 @@ class NearStore:
 
 
 NOTHING: Final = bytes(STAMP_BYTES + 1)
-"""Stands for the record of an absent key."""
+"""A placeholder record for an absent key."""
