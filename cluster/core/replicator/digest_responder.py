@@ -1,12 +1,12 @@
-"""Answers questions about the digests and records of the local replicas.
+"""Answers anti-entropy questions about the digests and records of the local replicas.
 
-Other owners ask them, and this node's own anti-entropy. Answers cover only partitions that both
-nodes own in the current ring (if it is changing, as current or target owners), and only nodes with
-the same ring get any. A question that asks for too much, or for partitions that are not shared, is
-refused as a whole and counted. An answer covers as many of the items as fit its limits of bytes and
-of records looked at, but at least one.
+Questions come from other owners and from this node's own anti-entropy. Both nodes must have the
+same ring, and answers cover only partitions that both own (during a ring change, as current or
+target owners). A question that is too large, or names a partition that is not shared, is refused
+entirely and counted. An answer covers as many items as its size and scan limits allow, but at least
+one.
 
-This module does not know what follows from a comparison.
+The asker compares the answers and decides what to repair.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -41,30 +41,28 @@ from cluster.core.types import ITEM_BYTES, BootId, NodeId, bytes_for_bits, has_b
 REPLY_BYTES_MAX_DEFAULT: Final = 2 << 20
 
 QUESTION_WORK: Final = 50
-"""Fixed cost of a question, even if it is refused, in records looked at. Each item adds one."""
+"""Fixed cost of a question, even a refused one, in records scanned. Each item adds one."""
 
 LOOKED_MAX: Final = 1_250
-"""Records looked at for one answer, 0.2 to 0.6 us each. When this is reached, the answer ends with
-the partition."""
+"""Scan limit per answer, in records (0.2 to 0.6 us each). It is checked between partitions."""
 
 _SUMS_BYTES: Final = DIGEST_BYTES * FAN_OUT
 _ITEM_WORK: Final = {ROOT_LEVEL: 1, INNER_LEVEL: 16, LEAF_LEVEL: 4}
-"""By level: the cost of the sums of one item (a root, 16 inner digests, or 16 leaves), in records
-looked at."""
+"""Cost of one item (a root, 16 inner digests or 16 leaves) at each level, in records scanned."""
 _PER_PARTITION: Final = {INNER_LEVEL: 1, LEAF_LEVEL: FAN_OUT, KEY_LEVEL: LEAVES}
-"""Number of items of each level in one partition."""
+"""Number of items per partition at each level."""
 
 
 @attrs.define
 class ResponderCounters:
-    """Counts of events since the start; the names are those of the statistics.
+    """Event counts since the node started. The attribute names appear in the statistics.
 
     Attributes:
-        digests_answered: requests for digests that were answered, for other nodes and for this
-            node's own comparisons.
-        digests_refused: requests for digests and records that were refused.
-        digest_records_answered: records sent in answer to the requests of comparisons.
-        digest_records_scanned: records scanned to answer the requests of comparisons.
+        digests_answered: digest requests answered, both for other nodes and for this node's own
+            comparisons.
+        digests_refused: digest and record requests refused.
+        digest_records_answered: records sent in reply to comparison requests.
+        digest_records_scanned: records scanned to answer comparison requests.
     """
 
     digests_answered: int = 0
@@ -76,11 +74,11 @@ class ResponderCounters:
 class DigestResponder:
     """Answers questions about the replicas of one node.
 
-    Before it answers, the digests of the partitions that `needs` returns must be exact.
+    Before calling `answer`, update the digests of the partitions that `needs` returns.
 
     Attributes:
-        view: the current ring; None if there is none, and everything is refused.
-        work: cost of all answers so far, as records looked at, 0.2 to 0.6 us each.
+        view: the current ring. While it is None, all questions are refused.
+        work: total cost of all answers, in records scanned (0.2 to 0.6 us each).
     """
 
     def __init__(
@@ -99,15 +97,15 @@ class DigestResponder:
         """Set up the responder.
 
         Args:
-            node_id: this node.
-            boot: its boot.
-            table: its records.
-            reply_bytes_max: most bytes of one answer, at most half a frame.
-            recovering: returns the partitions whose local replica is not complete yet, as a bitmap.
-            is_behind: whether the journal or memory of this node lacks too much for purging.
+            node_id: this node's id.
+            boot: this node's boot id.
+            table: the local records.
+            reply_bytes_max: maximum size of an answer, at most half a frame.
+            recovering: returns a bitmap of the partitions whose local replica is incomplete.
+            is_behind: returns whether this node's journal or memory lacks too much for purging.
             flushes: returns `DigestReply.flushes`.
-            interval_ms: the interval of this node's own comparisons; 0: it begins none.
-            purges_early: whether this node purges tombstones early if all owners do.
+            interval_ms: the interval between this node's own comparisons, or 0 if it starts none.
+            purges_early: whether this node purges tombstones early, provided that all owners do.
         """
         self._node_id: Final = node_id
         self._boot: Final = boot
@@ -125,29 +123,29 @@ class DigestResponder:
 
     @property
     def view(self) -> RingView | None:
-        """The current ring."""
+        """The current ring, or None before the first `set_view`."""
         return self._view
 
     def set_view(self, view: RingView) -> None:
-        """Answer by this ring from now on."""
+        """Use this ring for all further answers."""
         self._view = view
         self._shared = shared_with_all(self._node_id, view.rows)
 
     def shared(self, other: NodeId) -> Sequence[int]:
-        """Return the partitions that this node and another one own, ascending."""
+        """Return the partitions that both this node and `other` own, in ascending order."""
         return self._shared.get(other, ())
 
     def judge(self, asker: NodeId, question: Question, *, same_ring: bool) -> int:
-        """Decide whether a question is refused; call this once for each question.
+        """Decide whether to refuse a question. Call this once per question.
 
         Args:
-            asker: the other owner: the node that asks, or the one that this node's own anti-entropy
-                compares with.
-            question: a question of any level.
-            same_ring: whether the other owner has the same ring as this node.
+            asker: the node that asks or, for this node's own anti-entropy, the peer with which it
+                is comparing.
+            question: a question at any level.
+            same_ring: whether `asker` has the same ring as this node.
 
         Returns:
-            A `FailureCode` if it is refused, else `NOT_REFUSED`.
+            A `FailureCode` if the question is refused, otherwise `NOT_REFUSED`.
         """
         self.work += QUESTION_WORK
         if not same_ring or self._view is None:
@@ -174,7 +172,7 @@ class DigestResponder:
     def needs(self, asker: NodeId, question: Question) -> Sequence[int]:
         """Return the partitions whose digests are needed to answer an accepted question."""
         if isinstance(question, RecordsRequest) or question.level == KEY_LEVEL:
-            return ()  # these read the records themselves
+            return ()  # these questions need only the records
         if question.level == ROOT_LEVEL:
             return self.shared(asker)
         items_per_partition = _PER_PARTITION[question.level]
@@ -189,7 +187,7 @@ class DigestResponder:
         return self._digests(asker, question)
 
     def refuse(self, question: Question, code: int) -> Answer:
-        """Return an answer that refuses the question."""
+        """Count a refusal, and return an answer that carries its `code`."""
         self.counters.digests_refused += 1
         if isinstance(question, DigestRequest):
             return self._reply(question, refused=code)
@@ -218,7 +216,7 @@ class DigestResponder:
         return self._reply(question, items=answered, sums=packed(sums))
 
     def _records(self, question: RecordsRequest) -> RecordsReply:
-        """Answer with the records of the wanted key hashes, as far as they are held and fit."""
+        """Answer with the records for the requested key hashes, up to the size limit."""
         leaves, hashes = question.leaves, question.key_hashes
         covered = size = 0
         keys: list[bytes] = []
@@ -238,7 +236,7 @@ class DigestResponder:
         return RecordsReply(question.exchange_id, self._boot, covered, keys, records)
 
     def _roots(self, asker: NodeId, question: DigestRequest) -> DigestReply:
-        """Answer with the roots of the shared partitions, unless their sum is the asker's."""
+        """Answer with the shared partitions' roots, omitted if their sum matches the asker's."""
         shared = self.shared(asker)
         self.work += len(shared) * _ITEM_WORK[ROOT_LEVEL]
         roots = self._table.digests.roots(shared)
@@ -263,7 +261,7 @@ class DigestResponder:
         return bits.to_bytes(bytes_for_bits(len(shared)), "little") if bits else b""
 
     def _pairs(self, question: DigestRequest) -> DigestReply:
-        """Answer with key hash and version of each record, for as many leaves as fit."""
+        """Answer with each record's key hash and version, for as many leaves as fit."""
         counts: list[int] = []
         pairs: list[tuple[int, bytes]] = []
         for held in self._leaves(question.items):
@@ -277,7 +275,7 @@ class DigestResponder:
         )
 
     def _leaves(self, leaves: Sequence[int]) -> Iterator[Sequence[Held]]:
-        """Yield the records of each leaf, a partition at a time, until the limit is reached."""
+        """Yield each leaf's records, stopping between partitions once `LOOKED_MAX` is reached."""
         digests = self._table.digests
         looked = 0
         for partition, some in groupby(leaves, lambda leaf: leaf // LEAVES):
@@ -293,7 +291,7 @@ class DigestResponder:
                 yield held.get(leaf, ())
 
     def _reply(self, question: DigestRequest, **answered: Any) -> DigestReply:
-        """Return an answer with these fields; all others are empty."""
+        """Build a `DigestReply` with the given fields, leaving the others empty."""
         head = question.exchange_id, self._boot, question.level
         empty = DigestReply(*head, items=[], sums=b"", counts=[], pairs=[], warming=b"", hinted=[])
         return attrs.evolve(empty, flushes=self._flushes(), **answered)

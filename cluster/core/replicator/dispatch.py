@@ -1,8 +1,8 @@
-"""The dispatcher: joins the cores of one node, and passes each frame of a peer to them.
+"""The dispatcher, which connects a node's core components and routes peer frames to them.
 
-The replicator and the explorer both use it, so that the explorer searches the
-checks that a real node makes, in their order. The caller passes the header of a frame to `hear`,
-and then each message to `serve`, `serve_recovery` or `Coordinator.on_reply`.
+The replicator and the explorer both use it, so the explorer tests the same checks, in the same
+order, as a real node makes. The caller passes a frame's header to `hear`, and then each message to
+`serve`, `serve_recovery` or `Coordinator.on_reply`.
 """
 
 from typing import Final
@@ -28,11 +28,11 @@ from cluster.core.replicator.requests.replica import TOMBSTONE_TTL_MS_DEFAULT, R
 from cluster.core.types import BootId, NodeId
 
 OTHER_RING_AGAIN_S: Final = 0.1
-"""Seconds between two reports that a peer uses the same other ring."""
+"""Minimum interval between reports of the same ring mismatch with a peer."""
 
 
 class Dispatcher:
-    """The cores that serve the peers and the direct clients of one node."""
+    """Holds the components that serve a node's peers and direct clients."""
 
     def __init__(
         self,
@@ -71,15 +71,16 @@ class Dispatcher:
             settings, time, replicas, counters, coordinator.acceptor, self.replica
         )
         self._other_rings: Final[dict[NodeId, tuple[tuple[int, int], float]]] = {}
-        """By peer: the digests of its last ring that differed from this node's, and of this node's
-        ring then; and when to report it again."""
+        """For each peer with a different ring, the (peer, local) ring digests that were last
+        reported, and the earliest time to report them again.
+        """
 
     def hear(self, sender: NodeId, boot: BootId, reading: int, same_ring: bool) -> bool:
-        """Take the boot, clock reading and ring of a peer's frame.
+        """Process the boot, clock reading and ring in a peer's frame header.
 
         Returns:
-            Whether its messages count. A fenced node may have writes that the other owners have
-            gone on without.
+            Whether to handle the frame's messages. Those from a fenced node are ignored, because it
+            may have writes that the other owners lost when they continued without it.
         """
         refused = self._clock.observe(reading, self._time.wall_ms)
         if refused is not None or self._clock.ahead:
@@ -87,23 +88,23 @@ class Dispatcher:
         self.coordinator.learn_boot(sender, boot)
         if same_ring and sender in self._other_rings:
             del self._other_rings[sender]
-            self.coordinator.ring_matches(sender)  # it will accept the requests that it refused
+            self.coordinator.ring_matches(sender)  # it will now accept what it refused
         return sender not in self._routes.fences
 
     def hear_relayed_read(self, read: RelayedRead, *, same_ring: bool) -> bool:
-        """Take a request for a page that a third node passed on. Returns whether it counts."""
+        """Check a page request that another node relayed. Return whether to handle it."""
         if not self._accept_journal(read.puller, read.boot, read):
             return False
         return self.hear(read.puller, read.boot, reading=0, same_ring=same_ring)
 
     def hear_relayed_reply(self, page: RelayedReply) -> bool:
-        """Take a page that a third node passed on. Returns whether it counts."""
+        """Check a page that another node relayed. Return whether to handle it."""
         return self._accept_journal(page.source, page.reply.boot, page)
 
     def _accept_journal(
         self, origin: NodeId, boot: BootId, told: RelayedRead | RelayedReply
     ) -> bool:
-        """Check a node's journal as a handshake would: an old one could bring purged keys back."""
+        """Check a node's journal as a handshake would. A stale one could revive purged keys."""
         claim = JournalClaim.from_wire(dict(told.journal_ends), told.journal_position)
         known = self._routes.known_boots
         verdict = known.journals.judge(origin, boot, claim)
@@ -113,9 +114,9 @@ class Dispatcher:
         return is_current
 
     def note_other_ring(self, sender: NodeId, digest: int, own_digest: int) -> bool:
-        """Note that a peer's frame names another ring. Returns whether to report that now.
+        """Record that a peer has a different ring, and return whether to report it now.
 
-        A report is answered with a whole ring, so there is not one for every frame.
+        Reports are rate-limited, because each one causes a whole ring to be sent.
         """
         seen = (digest, own_digest)
         now = self._time.now
@@ -127,23 +128,22 @@ class Dispatcher:
         return True
 
     def _weigh_clock(self, sender: NodeId, reading: int, *, is_refused: bool) -> None:
-        """Tell the clock whether a peer's reading was refused, if the peer is a ring member."""
+        """Report to the clock whether it refused a ring member's reading."""
         view = self.coordinator.view
         if view is not None and view.member(sender) is not None:
-            # While this node recovers replicas, it has no vote about clocks either, and does not
-            # count as a member.
+            # A node that is recovering replicas has no vote on clocks, so it is not counted.
             members = len(view.members) - bool(self.voting.recovering_bits)
             self._clock.note_refusal(sender, reading, members, is_refused=is_refused)
 
     def hear_client(self, reading: int) -> bool:
-        """Take the clock reading of a client. Returns False if the own clock may be wrong."""
+        """Observe a client's clock reading. Return False if the local clock may be wrong."""
         if not self.coordinator.is_clock_sure:
             return False
         self._clock.observe_client(reading, self._time.wall_ms)
         return True
 
     def serve(self, sender: NodeId, message: NodeRequest, *, same_ring: bool) -> NodeReply | None:
-        """Answer the request of a coordinator; None for the reasons of `Replica.write`."""
+        """Answer a coordinator's request. See `Replica.write` for when the result is None."""
         self._time.asked_at = self._time.now
         answer: NodeReply | None
         if isinstance(message, ReplicaWrite):
@@ -164,7 +164,7 @@ class Dispatcher:
         *,
         same_ring: bool,
     ) -> list[TransferReply | WarmBitsHeard]:
-        """Handle a peer's message about the recovery of replicas. Returns the answers."""
+        """Handle a peer's recovery message, and return the replies."""
         recovery = self.recovery
         if isinstance(message, TransferRead):
             if recovery.giver.is_in_transit(message):
@@ -178,8 +178,8 @@ class Dispatcher:
         return [*recovery.on_bits(sender, boot, message)]
 
     def merge_page(self, sender: NodeId, page: TransferReply, epoch: int) -> str:
-        """Merge a page that was pulled at this epoch. Returns why it was not; empty if it was."""
-        if self.recovery.has_trimmed_replicas:  # their watermarks would evict the pulled records
+        """Merge a page pulled at `epoch`. Return why it was rejected, or an empty string."""
+        if self.recovery.has_trimmed_replicas:  # their watermarks would evict pulled records
             return (
                 "the journal of this node does not fit into its --memory-max, and it has yet to "
                 "hear how much memory the other owners have"
@@ -190,13 +190,13 @@ class Dispatcher:
         return reason
 
     def peer_up(self, node: NodeId, boot: BootId) -> None:
-        """Add a peer that can be reached, in this boot."""
+        """Record that a peer is reachable with the given boot."""
         self.coordinator.peer_up(node, boot)
         self._announcer.peer_up(node, boot)
         self.recovery.compare_sizes()
 
     def peer_down(self, node: NodeId) -> None:
-        """Remove a peer that can no longer be reached."""
+        """Record that a peer has become unreachable."""
         self._other_rings.pop(node, None)
         self._announcer.peer_down(node)
         self.coordinator.peer_down(node)

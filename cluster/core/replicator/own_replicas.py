@@ -1,4 +1,4 @@
-"""The replicas that a node holds itself: their records, promises, room and votes."""
+"""A node's local replicas: their records, promises, memory limit and votes."""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, TypeAlias
@@ -20,7 +20,7 @@ from cluster.core.telemetry.metrics import Counter
 from cluster.core.types import Stamp
 
 KeepReplaced: TypeAlias = Callable[[bytes, bytes, bytes], None]
-"""Takes a key, its ordinary record, and the record of a register that is about to replace that."""
+"""Called with a key, its ordinary record, and the register record that will replace it."""
 
 
 class OwnReplicas:
@@ -37,26 +37,28 @@ class OwnReplicas:
         self.table: Final = table
         self.promises: Final = Promises(table)
         self.memory_limit = memory_limit
-        """A node without a limit gets one when the memory of its container runs short."""
+        """A node without a configured limit gets one when its container runs low on memory."""
         self.ceiling: int | None = None
-        """The ceiling on this node's disk: a clock reading that the tokens of locks must stay
-        below. None if the disk needs none, or there is no disk."""
+        """The ceiling saved on disk: a clock reading that lock tokens must not exceed. None if
+        there is no disk, or no ceiling is needed.
+        """
         self.is_disk_stuck = False
-        """Whether the disk fails or hangs. Then no local replica of a reserved key votes in the
-        rounds of this node, whose replies thus need not wait for that disk."""
+        """Whether the disk is failing or hung. If so, local replicas of reserved keys do not vote
+        in this node's rounds, so that replies need not wait for the disk.
+        """
         self._routes: Final = routes
         self._counters: Final = counters
         self._keep_replaced: Final = keep_replaced
 
     def limit_by_spare(self, spare: Spare, refusals: Counter) -> None:
-        """Update the container's limit. It is made only once memory runs low: it slows writes."""
+        """Update the container limit. It slows writes, so create it only once memory is low."""
         if isinstance(self.memory_limit, ContainerLimit):
             self.memory_limit.follow(spare)
         elif is_near(spare):
             self.memory_limit = ContainerLimit(self.table, spare, refusals)
 
     def note_disk(self, *, is_stuck: bool) -> None:
-        """Note the state of the disk, for the requests that begin from now on."""
+        """Record whether the disk is stuck. This affects only new requests."""
         self.is_disk_stuck = is_stuck
 
     @property
@@ -67,18 +69,18 @@ class OwnReplicas:
     def write(
         self, keys: Sequence[bytes], records: Sequence[bytes], origin: int, *, is_recount: bool
     ) -> list[tuple[int, Stamp]]:
-        """Merge the records of a write into the table: every set and delete ends here.
+        """Merge the records of a write into the table. Every set and delete ends here.
 
         Args:
-            keys: the keys that are written.
-            records: one for each key.
-            origin: why they are written, an `Origin`.
+            keys: the keys to write.
+            records: one record per key.
+            origin: the reason for the write, as an `Origin`.
             is_recount: see `WriteKind.RECOUNT`.
 
         Returns:
-            For each record that has lost, its index and the higher stamp or promised ballot.
+            The index of each rejected record, with the stamp or promised ballot that blocked it.
         """
-        if origin != Origin.CLIENT:  # a register among these may replace an ordinary write
+        if origin != Origin.CLIENT:  # the records may include a register that replaces a write
             self.check_replaced(keys, records)
         if is_recount:
             return self.promises.recount(keys, records)
@@ -87,17 +89,17 @@ class OwnReplicas:
         return self.table.apply_many(keys, records)
 
     def route_for(self, key: bytes, route: Route) -> Route:
-        """The route of a key, without the vote of the local replica if that abstains."""
+        """Return a key's route, without the local vote if a stuck disk suspends it."""
         if self.is_disk_stuck and key.startswith(PREFIX):
             return attrs.evolve(route, votes=False, is_stable=False)
         return route
 
     def votes_on(self, key: bytes) -> bool:
-        """Whether the local replica of a key votes, if this node is an owner."""
+        """Return whether the local replica of a key votes, assuming that this node owns it."""
         return self.route_for(key, self._routes.of_key(key)).votes
 
     def non_voting_in(self, keys: Sequence[bytes]) -> int:
-        """Where an answer of the local replicas would not count now: a set of `NonVoting`."""
+        """Return the `NonVoting` flags of the quorums in which a local answer would not count."""
         routes = self._routes
         own = routes.node_id
         if routes.confirmed and not (routes.recovering_of(own) or self.is_disk_stuck):
@@ -108,7 +110,7 @@ class OwnReplicas:
         return NonVoting.CURRENT if is_recovering else FULL_VOTE
 
     def is_above_ceiling(self, records: Iterable[bytes]) -> bool:
-        """Whether one of these records is a lock whose token could be forgotten in a power cut."""
+        """Return whether any record is a lock whose token a power failure could lose."""
         ceiling = self.ceiling
         if ceiling is None:
             return False
@@ -119,7 +121,7 @@ class OwnReplicas:
         return False
 
     def check_replaced(self, keys: Sequence[bytes], records: Sequence[bytes]) -> None:
-        """Report the ordinary records that registers among these are about to replace here."""
+        """Report the local ordinary records that registers in `records` are about to replace."""
         if not records or not is_ballot(max(records)):
             return
         replicas = self.table.peek_many(keys)

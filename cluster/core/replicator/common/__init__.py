@@ -1,1 +1,1 @@
-"""State and helpers shared by the parts of a coordinator, such as settings, counters and output."""
+"""A node's local replicas, and the requests, settings, counters and output of its coordinator."""

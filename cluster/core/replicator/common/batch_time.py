@@ -1,4 +1,4 @@
-"""The time of the batch of mail that a node is handling. The cores read no clock themselves."""
+"""The time of the current message batch. Core code never reads a clock itself."""
 
 from math import inf
 from typing import Final
@@ -9,18 +9,18 @@ from cluster.core.replicator.common.client_load import ClientLoad
 from cluster.core.types import MS_PER_S
 
 IDLE_AFTER_S: Final = 1.0
-"""After this time without clients, background work need not leave room for them."""
+"""After this long without client requests, background work no longer yields to clients."""
 
 
 @attrs.define(eq=False)
 class BatchTime:
-    """The clocks of a node, as its shell has read them for the current batch of mail.
+    """A node's clock readings, taken by the actor for the current message batch.
 
     Attributes:
         now: seconds on the node's clock.
         wall_ms: the wall clock in milliseconds.
-        asked_at: when this node last worked for a client, either its own or one of another node.
-        load: measures that work.
+        asked_at: when this node last served a client request, as coordinator or as replica.
+        load: measures the time spent on those requests.
     """
 
     now: float = 0.0
@@ -30,9 +30,9 @@ class BatchTime:
 
     @property
     def is_idle(self) -> bool:
-        """Whether this node has not worked for any client for `IDLE_AFTER_S`."""
+        """Whether this node has served no client request for `IDLE_AFTER_S`."""
         return self.now > self.asked_at + IDLE_AFTER_S
 
     def wall_ms_at(self, earlier: float) -> int:
-        """The wall clock at an earlier time of the node's clock."""
+        """Convert an earlier time on the node's clock to wall clock milliseconds."""
         return self.wall_ms - int(MS_PER_S * (self.now - earlier))

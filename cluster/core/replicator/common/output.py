@@ -1,7 +1,8 @@
 """The output of a coordinator: messages to owners, replies to clients, and reports.
 
-Output is gathered until the caller takes it: one list of messages per node and one list of replies
-per session. So everything that one batch of mail causes is sent as one batch.
+Output is buffered until the caller takes it, in one list of messages per node and one list of
+replies per session. The output for one batch of incoming messages is therefore also sent as a
+batch.
 """
 
 from collections.abc import Iterable, Sequence
@@ -21,62 +22,60 @@ NodeRequest: TypeAlias = ReplicaRequest | RegisterRequest
 """A message from a coordinator to owners."""
 
 NodeReply: TypeAlias = ReplicaReply | RegisterReply
-"""The answer of an owner."""
+"""An owner's reply to a coordinator."""
 
 HELD_S: Final = 0.01
-"""Longest time for which a message waits for others to the same node; see `hold`."""
+"""Maximum time that a message is delayed to batch it with others; see `hold`."""
 
 
 @attrs.define
 class UnackedWrites:
-    """Completed writes that one owner has not acked: the keys, and the records as written."""
+    """The keys and records of completed writes that one owner has not acknowledged."""
 
     keys: list[bytes] = attrs.field(factory=list)
     records: list[bytes] = attrs.field(factory=list)
     chains: list[int] = attrs.field(factory=list)
-    """Of the requests that wrote them, as far as this node has coordinated these; for the trace."""
+    """The trace ids of these writes, for those that this node coordinated."""
 
 
 @attrs.define
 class Effects:
-    """The actions that the caller of the coordinator has to take now, besides sending replies."""
+    """The actions that the coordinator's caller must take, apart from sending replies."""
 
     sends: dict[NodeId, list[NodeRequest]] = attrs.field(factory=dict)
-    """Messages per node."""
     finished: list[PendingRequest] = attrs.field(factory=list)
-    """Requests that are answered now, for metrics and trace."""
+    """Requests that have just been answered, for metrics and tracing."""
     delivered: list[PendingRequest] = attrs.field(factory=list)
     """Background deliveries that have ended, successful or not."""
     missed: dict[NodeId, UnackedWrites] = attrs.field(factory=dict)
     """Completed writes that an owner has missed, by owner."""
     doubtful: list[bytes] = attrs.field(factory=list)
-    """Keys of writes that ended without being done: their owners may differ."""
+    """Keys of writes that ended without completing, so their replicas may differ."""
     contention: dict[int, float] = attrs.field(factory=dict)
-    """Seconds that requests have just waited for others on their keys, by chain; for the trace."""
+    """Seconds that requests waited for other requests on the same keys, by trace id."""
     stale: list[tuple[NodeId, bytes, bytes]] = attrs.field(factory=list)
-    """Replicas that reads repair: the node, the key and the record that it lacks; for the trace."""
+    """Stale replicas found by reads, as (node, key, missing record), for tracing."""
 
 
 class Output:
-    """The output of one node that its shell has not taken yet."""
+    """Buffers a node's output until the actor takes it."""
 
     def __init__(self, time: BatchTime, routes: Routes, counters: Counters) -> None:
         self._time: Final = time
         self._routes: Final = routes
         self._counters: Final = counters
         self.effects = Effects()
-        """Output since the shell last took it, without the replies."""
+        """Buffered output other than replies."""
         self._held: dict[NodeId, list[NodeRequest]] = {}
         self.held_until: float | None = None
-        """When `send_held` is due; None if it is not."""
+        """When `send_held` is due, or None if it is not scheduled."""
         self.replies: dict[int, list[ClientReply | ReplicaReply]] = {}
-        """Replies since the shell last took them, per session. It replaces the dict by an empty
-        one."""
+        """Buffered replies by session id. The actor takes them by swapping in an empty dict."""
         self.early_sessions: Final[set[int]] = set()
         """The sessions that want an `EarlyWriteReply` if some keys of a write take longer."""
 
     def send(self, nodes: Iterable[NodeId], message: NodeRequest) -> None:
-        """Queue a message for each of these nodes."""
+        """Queue a message for each of the given nodes."""
         sends = self.effects.sends
         for node in nodes:
             if node in sends:
@@ -85,7 +84,7 @@ class Output:
                 sends[node] = [*self._held.pop(node, ()), message]
 
     def hold(self, node: NodeId, message: NodeRequest) -> None:
-        """Queue a message that leaves with the next one to this node, or else within `HELD_S`."""
+        """Delay a message until the next one is sent to the node, for at most `HELD_S`."""
         if node in self.effects.sends:
             self.effects.sends[node].append(message)
             return
@@ -95,8 +94,8 @@ class Output:
             self.held_until = self._time.now + HELD_S
 
     def send_held(self) -> None:
-        """Send the messages that wait for others."""
-        self.effects.sends.update(self._held)  # no node is in both
+        """Send all messages that `hold` has delayed."""
+        self.effects.sends.update(self._held)  # no node is in both dicts
         self._held = {}
         self.held_until = None
 
@@ -111,10 +110,10 @@ class Output:
         records: Sequence[bytes],
         chains: Sequence[int] = (),
     ) -> None:
-        """Report completed writes that an owner has not acked.
+        """Report completed writes that an owner has not acknowledged.
 
-        If this node itself has missed them, its replicas are compared instead: a node keeps no
-        hints for itself. The placeholder of a void member gets none either.
+        A node keeps no hints for itself, so writes that it missed are left to anti-entropy. The
+        placeholder of a void member gets no hints either.
         """
         if node == self._routes.node_id:
             self.effects.doubtful.extend(keys)
@@ -127,7 +126,7 @@ class Output:
         found.chains.extend(filter(None, chains))
 
     def take_effects(self) -> Effects | None:
-        """Take the output since the last call, without the replies; None if there is none."""
+        """Remove and return the buffered effects, or None if there is nothing to act on."""
         out = self.effects
         if not (out.sends or out.finished or out.delivered or out.missed or out.doubtful):
             return None
@@ -135,6 +134,6 @@ class Output:
         return out
 
     def check_invariants(self) -> None:
-        """Assert that held messages will leave, and that none overtakes them."""
+        """Assert that held messages have a timer, and that no later message overtakes them."""
         assert self.held_until is not None or not self._held, "held messages have a timer"
         assert self._held.keys().isdisjoint(self.effects.sends), "no message overtakes held ones"

@@ -1,8 +1,8 @@
-"""One client request on its way through a node, and its reply.
+"""The state of a client request at its coordinator, and its reply.
 
-A request may travel in several rounds, because it is large, or some of its keys need special
-treatment. Each of these rounds has a `RequestPart` of the request. The request is complete when no
-part is open. Then it goes on to its next `RequestStage`, or is answered.
+A request may be split across several rounds, because it is large or some keys need special
+treatment. Each of these rounds holds a `RequestPart`. Once no part is open, the request moves to
+its next `RequestStage` or is answered.
 """
 
 from collections.abc import Sequence
@@ -36,59 +36,60 @@ EXPIRE: Final = "expire"
 ATOMIC: Final = "atomic"
 DELIVER: Final = "deliver"
 UPKEEP: Final = "upkeep"
-"""The names of operations in errors, metrics and traces. No client asks for the last two."""
+"""Operation names for errors, metrics and traces. The last two are internal operations."""
 
 OK: Final = "ok"
 LEVEL_NAMES: Final = ("", *(level.name for level in Level))
 
 EVER_SINCE_MS: Final = 1
-"""The `whole_since_ms` with which clients up to 0.4.0 believe "absent"; see `ReadReply`."""
+"""A `whole_since_ms` that makes clients up to 0.4.0 trust a miss; see `ReadReply`."""
 
 NO_SESSION: Final = 0
-"""The session id of a request that the node makes by itself."""
+"""The session id of the node's internal requests."""
 
 _BEFORE_ANY_EXPIRY_MS: Final = 0
 
 REPLY_ITEM_BYTES: Final = 8
-"""Added to the size of each record of a reply, for its encoding."""
+"""Encoding overhead per record in a reply."""
 
 
 class RequestStage(Enum):
-    """What a request waits for. That decides what follows when its last part is closed.
+    """What a request is waiting for, which determines what happens when its last part closes.
 
-    In each stage single keys may take a detour: they are read or written again, or go on as
-    registers.
+    In any stage, individual keys may be reread, rewritten or continued as registers.
     """
 
     WRITING = auto()
-    """A set or delete waits for the acks of owners."""
+    """A set or delete is waiting for the owners' acks."""
     ASKING_FIRST = auto()
-    """The same, but some of its keys are written only after owners have told their stamps."""
+    """Like WRITING, but some keys are written only after their owners have reported their
+    stamps.
+    """
     READING = auto()
-    """A get waits for the records, and then for the seals of expired registers among them."""
+    """A get is waiting for the records, and then for any expired registers to be sealed."""
     READING_VALUES = auto()
-    """A touch or expire reads the values that are to get a new expiry."""
+    """A touch or expire is reading the values that will get a new expiry."""
     WRITING_EXPIRIES = auto()
-    """It writes them with that expiry."""
+    """A touch or expire is writing the values with their new expiry."""
     READING_GAPS = auto()
-    """A fill reads which of its keys have no value; see `fills`. It also gets watermarks."""
+    """A fill is reading its keys and their watermarks to find the absent ones; see `fills`."""
     FILLING = auto()
-    """It writes those keys."""
+    """A fill is writing the absent keys."""
     PROPOSING = auto()
-    """An operation of level LINEARIZABLE, other than a get, waits for the results of its steps."""
+    """A LINEARIZABLE operation other than a get is waiting for the results of its steps."""
     CHECKING_GUESSES = auto()
-    """The node reads keys whose owners cannot decide a guess; see `undecided_guesses`."""
+    """The node is reading keys to resolve undecided guesses; see `undecided_guesses`."""
     DELIVERING = auto()
-    """The node sends existing records to one peer; see `push`."""
+    """The node is sending existing records to one peer; see `push`."""
     MAINTAINING = auto()
-    """The node changes a register by itself (`upkeep`), or passes on `stray_writes`."""
+    """The node is maintaining a register (`upkeep`) or forwarding `stray_writes`."""
     DONE = auto()
-    """The request has ended. Rounds may still bring its records to stragglers."""
+    """The request has ended. Rounds may still be delivering its records to stragglers."""
 
 
 @attrs.define(eq=False)
 class PendingRequest:
-    """A request of a client, or of the node itself, from its start to its end.
+    """The state of a client request or an internal request.
 
     `deadline` and `started` are seconds on the node's clock.
     """
@@ -102,60 +103,60 @@ class PendingRequest:
     keys: list[bytes]
     stage: RequestStage
     size_bytes: int = 0
-    """Size of the records that it writes; for a delivery, with their keys."""
+    """Size of the records to write. For a delivery, this includes the keys."""
     expiry_ms: int = NO_EXPIRY
-    """For touch and expire: the new expiry, in milliseconds on the wall clock; 0: none."""
+    """For touch and expire, the new expiry in wall clock milliseconds, or 0 for no expiry."""
     ttl_ms: int = 0
     """The requested TTL, for the trace."""
     kind: AtomicKind | None = None
     """The operation of an `atomic` request."""
     stamp: bytes = NO_STAMP
     open_parts: int = 0
-    """How many rounds, and steps on registers, it waits for."""
+    """Number of rounds and register steps that the request is waiting for."""
     asked: int = 0
     answered: int = 0
-    """How many owners a key has, and how many of them have answered; for the reply."""
+    """Number of owners per key, and how many of them have answered. The reply reports both."""
     refusers: tuple[str, ...] = ()
-    """For a read that begins again: the owners that have a newer record than it had found."""
+    """For a reread, the owners that have a newer record than the previous read found."""
     unsent: Sequence[bytes] = ()
-    """For ASKING_FIRST and fills: its records by index, to be stamped after the answers."""
+    """For ASKING_FIRST and fills, the records by key index. They are stamped after the read."""
     took_s: float = 0.0
-    """From reading the request to answering it; set when it is answered."""
+    """Time from receiving the request to answering it. Set when it is answered."""
     records: list[bytes | None] = attrs.field(factory=list)
-    """The records that were found, by index of the key; for get, touch, expire and atomic."""
+    """For get, touch, expire and atomic, the records found, by key index."""
     restamped: dict[int, bytes] | None = None
-    """Stamps of keys that had to be written again, by index; None: there are none."""
+    """The new stamps of restamped keys, by key index, or None if there are none."""
     earlier: dict[int, list[bytes]] | None = None
-    """The earlier stamps under which keys were tried, by index; None: there are none."""
+    """The stamps of earlier write attempts, by key index, or None if there are none."""
     failures: dict[int, Failure] | None = None
-    """Failures by index of the key; None: there are none so far."""
+    """Failures by key index, or None if there are none yet."""
     contended: list[int] = attrs.field(factory=list)
     """Indices of keys that another coordinator has written recently; see `WriteReply`."""
     known: Sequence[bytes] = ()
-    """For get: the stamps of values that the reply leaves out; see `Read`."""
+    """For get, the stamps of values that the reply may omit; see `Read`."""
 
     @property
     def chain(self) -> int:
-        """The id of this request in the trace. The ids of a node's own requests are unique."""
+        """The request's trace id. Internal requests use their request id, which is unique."""
         return chain_of(self.session_id, self.request_id) if self.session_id else self.request_id
 
     @property
     def verb(self) -> str:
-        """The name of the operation in errors: `add`, not `atomic`."""
+        """The operation name for error messages, such as `add` rather than `atomic`."""
         return self.op if self.kind is None else self.kind.verb
 
     @property
     def level_name(self) -> str:
-        """The name of the level."""
+        """The name of the consistency level, such as `QUORUM`."""
         return LEVEL_NAMES[self.level]
 
     def open_part(self, start: int, indices: Sequence[int]) -> "RequestPart":
-        """Wait for a round that has these keys from the position `start` on."""
+        """Open a part for the keys at `indices`, beginning at position `start` of a round."""
         self.open_parts += 1
         return RequestPart(self, start, indices)
 
     def fail(self, indices: Sequence[int], code: FailureCode, message: str) -> None:
-        """Fail these keys; only the first failure of a key is reported."""
+        """Fail the keys at `indices`. Only the first failure of each key is reported."""
         if self.failures is None:
             self.failures = {}
         for index in indices:
@@ -163,17 +164,17 @@ class PendingRequest:
                 self.failures[index] = Failure(index, code, message)
 
     def has_failed(self, index: int) -> bool:
-        """Whether a key has failed."""
+        """Return whether the key at `index` has failed."""
         return self.failures is not None and index in self.failures
 
     def tried(self, index: int, stamp: bytes) -> None:
-        """Note the earlier stamp of a key that is written again: some owner may have taken it."""
+        """Record a key's previous stamp before it is rewritten. An owner may have stored it."""
         if self.earlier is None:
             self.earlier = {}
         self.earlier.setdefault(index, []).append(stamp)
 
     def restamp(self, indices: Sequence[int], stamp: bytes) -> None:
-        """Report another stamp for these keys."""
+        """Set the stamp that the reply reports for the keys at `indices`."""
         self.restamped = self.restamped or {}
         self.restamped.update(dict.fromkeys(indices, stamp))
         if len(indices) == len(self.keys):
@@ -181,23 +182,23 @@ class PendingRequest:
 
     @property
     def outcome(self) -> str:
-        """`ok`, or the lower-case name of the first failure: the label of metrics and traces."""
+        """The label for metrics and traces: `ok`, or the first failure's code in lower case."""
         if not self.failures:
             return OK
         return next(iter(self.failures.values())).code.name.lower()
 
     @property
     def reason(self) -> str:
-        """The text of the first failure, which names no key or value; empty if there is none."""
+        """The first failure's message, or an empty string. It contains no keys or values."""
         return next(iter(self.failures.values())).message if self.failures else ""
 
     def reply(self, wall_ms: int, reply_bytes_max: int) -> ClientReply:
-        """The reply; `Refused` if all keys failed for the same reason.
+        """Build the reply, which is `Refused` if all keys failed for the same reason.
 
         Args:
-            wall_ms: the wall clock in milliseconds, which decides what has expired.
-            reply_bytes_max: most bytes of records. Those that do not fit are left out, and their
-                keys fail as `OVERLOADED`.
+            wall_ms: the wall clock in milliseconds, used to decide what has expired.
+            reply_bytes_max: maximum total size of the records. Those that do not fit are omitted,
+                and their keys fail as `OVERLOADED`.
         """
         if self.op in (GET, ATOMIC):
             self._trim_records(reply_bytes_max)
@@ -219,7 +220,7 @@ class PendingRequest:
         if self.op == ATOMIC:
             return self._atomic_reply(failures, wall_ms)
         restamped: list[tuple[int, bytes]] = []
-        if self.restamped:  # at LINEARIZABLE all keys are, and `stamp` is that of the last one
+        if self.restamped:  # at LINEARIZABLE this has every key, and `stamp` is the last key's
             restamped = [(at, stamp) for at, stamp in self.restamped.items() if stamp != self.stamp]
         return WriteReply(
             self.request_id,
@@ -232,7 +233,7 @@ class PendingRequest:
         )
 
     def _atomic_reply(self, failures: list[Failure], wall_ms: int) -> AtomicReply:
-        """The stamps that an atomic operation has written, and the records that it has seen."""
+        """Build an atomic operation's reply from the stamps written and the records seen."""
         written = self.restamped or {}
         stamps = [written.get(index, NO_STAMP) for index in range(len(self.keys))]
         seen: list[bytes | None] = []
@@ -246,7 +247,7 @@ class PendingRequest:
         return AtomicReply(self.request_id, stamps, seen, failures, self.asked, self.answered)
 
     def _version_found(self, index: int, wall_ms: int) -> bytes:
-        """The version of a key that existed when it got a new expiry; empty: it did not exist.
+        """Return the version of a key whose expiry was changed, or `NO_STAMP` if it was absent.
 
         A key that was written did exist, even if it has expired since.
         """
@@ -259,7 +260,7 @@ class PendingRequest:
         return written
 
     def _trim_records(self, reply_bytes_max: int) -> None:
-        """Keep the reply smaller than a frame; the client asks again for the rest."""
+        """Drop records so that the reply fits into a frame. The client requests them again."""
         if self.known:
             self.records = rec.without_known(self.records, self.known)
         size = 0
@@ -267,7 +268,7 @@ class PendingRequest:
         written = self.restamped or {}
         for index, record in enumerate(records):
             if index in written:
-                continue  # a failure would make the client write it again; its record is short
+                continue  # its record is short, and a failure would make the client write again
             more = REPLY_ITEM_BYTES + (0 if record is None else len(record))
             if size + more > reply_bytes_max and index > 0:  # the first record always fits
                 text = "the reply is full: ask again for this key, and for fewer keys at once"
@@ -279,7 +280,7 @@ class PendingRequest:
 
 
 def _if_visible(record: bytes | None, wall_ms: int) -> bytes | None:
-    """The record as a client sees it; None if it is absent, deleted or expired."""
+    """Return the record as a client sees it, or None if it is absent, deleted or expired."""
     if record is None or not rec.is_visible(record, wall_ms):
         return None
     return rec.as_seen(record, wall_ms)
@@ -287,7 +288,7 @@ def _if_visible(record: bytes | None, wall_ms: int) -> bytes | None:
 
 @attrs.define(eq=False)
 class RequestPart:
-    """The keys of one request that travel in one round.
+    """The keys of one request that are sent in one round.
 
     Their positions in the round are `start`, `start + 1`, ...
     """
@@ -295,18 +296,15 @@ class RequestPart:
     request: PendingRequest
     start: int
     indices: Sequence[int]
-    """Index in the request of each key, in the order of the round."""
+    """Each key's index in the request, in round order."""
     open: bool = True
 
     @property
     def positions(self) -> range:
-        """The positions of its keys in the round."""
+        """The positions of this part's keys in the round."""
         return range(self.start, self.start + len(self.indices))
 
     def index_at(self, position: int) -> int | None:
-        """Index in the request of the key at a position of the round.
-
-        None if the key belongs to another part.
-        """
+        """Convert a round position to a request index, or None if it is outside this part."""
         offset = position - self.start
         return self.indices[offset] if 0 <= offset < len(self.indices) else None

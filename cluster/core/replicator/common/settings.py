@@ -13,26 +13,26 @@ class Settings:
     """The part of the node's configuration that the coordinator needs.
 
     Attributes:
-        node_id: this node.
-        boot: the boot of this node.
-        value_max: longest new value of a client, in bytes; held values may be longer.
-        requests_max: says how many client requests may be pending now; more fail as `OVERLOADED`.
-        round_bytes_max: most bytes of keys and records in one round, at most half a frame. Larger
-            batches are split; only a single key may exceed it.
-        timeout_max_s: longest time until the deadline of a client's request.
-        reply_bytes_max: most bytes of records in one reply to a node, at most half a frame.
-        client_reply_bytes_max: the same for a client. A single record may exceed either.
+        node_id: this node's id.
+        boot: this node's boot id.
+        value_max: maximum size of a new client value, in bytes. Stored values may be larger.
+        requests_max: returns the limit on pending client requests. More fail as `OVERLOADED`.
+        round_bytes_max: maximum size of the keys and records in a round, at most half a frame.
+            Larger batches are split; only a single key may exceed it.
+        timeout_max_s: maximum timeout of a client request.
+        reply_bytes_max: maximum size of the records in a reply to a node, at most half a frame.
+        client_reply_bytes_max: the same limit for clients. A single record may exceed either limit.
         small_record_bytes: up to this size, every owner in a direct read sends the whole record.
-        memory_max: most bytes that records may take, see `MemoryLimit`; 0: there is no limit.
+        memory_max: memory limit for records in bytes, or 0 for no limit; see `MemoryLimit`.
         evicts: whether the node evicts records when that limit is reached.
-        resend_first_s: pause before the first resend.
-        hedging: whether a read asks one more owner when those it has asked take long.
-        hedge_max_s: longest time before such a hedge.
-        read_repair: whether owners that a read finds behind are repaired in the background.
-        repair_keys: most keys in one batch of such repairs.
-        clock_doubt: says why this node should not use its clock yet; empty: it may.
-        is_clock_learned: says whether its time rests on the clock of another member, too.
-        commands: executes the commands of Redis; None: they are refused.
+        resend_first_s: delay before the first resend.
+        hedging: whether a read asks an additional owner when the first ones are slow.
+        hedge_max_s: maximum delay before a hedge.
+        read_repair: whether stale replicas found by reads are repaired in the background.
+        repair_keys: maximum number of keys per read repair batch.
+        clock_doubt: returns why this node's clock cannot be trusted yet, or an empty string.
+        is_clock_learned: returns whether this node's time is also based on another member's clock.
+        commands: executes Redis commands. If None, they are refused.
     """
 
     node_id: NodeId

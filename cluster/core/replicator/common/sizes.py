@@ -1,4 +1,4 @@
-"""The size of keys and records in a round, and how larger amounts are split."""
+"""Computes the size of a round, and splits batches that are too large for one."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -10,7 +10,7 @@ VERSION_BYTES: Final = 32
 
 
 def size_of(keys: Sequence[bytes], records: Sequence[bytes | None] | None) -> int:
-    """Bytes that keys count for in a round: all with their records, or all read if that is None."""
+    """Return the size of keys and their records in a round. For a read, `records` is None."""
     size = sum(map(len, keys)) + ITEM_BYTES * len(keys)
     if records is None:
         return size + VERSION_BYTES * len(keys)
@@ -23,13 +23,13 @@ def pieces(
     records: Sequence[bytes | None] | None,
     bytes_max: int,
 ) -> list[tuple[Sequence[int], int]]:
-    """Split indices, in their order, into pieces of limited size; a single index may exceed it.
+    """Split indices into consecutive pieces of limited size. A single key may exceed the limit.
 
     Args:
-        indices: of some of the keys.
+        indices: the indices of the keys to split.
         keys: the keys of a request or round.
-        records: one for each of the keys at `indices`; None: the keys are only read.
-        bytes_max: most bytes of keys and records in a piece.
+        records: the records by key index, or None for a read.
+        bytes_max: maximum size of the keys and records in a piece.
 
     Returns:
         The pieces, each with its size in bytes.

@@ -1,8 +1,8 @@
-"""Admission: the checks before a client's request begins, and the errors for those that fail them.
+"""Admission: the checks before a client request starts, and the errors that they produce.
 
-A refused request has had no effect, and nothing of it was sent to other nodes. That is why room for
-a set is looked for first (`room_elsewhere`). Once a write was sent, the refusal of an
-owner does not prove that nothing was done: another owner may have taken it.
+A refused request has had no effect, and none of its data was sent to other nodes. A set is
+therefore checked for free memory first (`room_elsewhere`). Once a write has been sent, one owner's
+refusal does not prove that it had no effect, because another owner may have accepted it.
 """
 
 from collections.abc import Mapping, Sequence
@@ -38,26 +38,25 @@ from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.types import KEY_BYTES_MAX, WALL_MS_MAX, Level
 
 RETRY_AFTER_MS: Final = 50
-"""How long a client should wait before it tries again after a temporary refusal, such as a limit
-that was reached."""
+"""How long a client should wait before retrying after a temporary refusal."""
 
 
 TTL_MS_MAX: Final = 1000 * 3600 * 24 * 365 * 100
-"""A hundred years: longer than any cache, short enough for every clock."""
+"""100 years, which is longer than any cache needs and within the range of every clock."""
 
 TRIED_MAX: Final = 4
-"""Most stamps under which a client has tried a write before a coordinator continues it."""
+"""Maximum number of stamps that a client may have tried before it hands a write over."""
 
 _SET_OR_DELETE: Final = (Write, Delete)
 _FIXED_EXPIRIES: Final = range(rec.FIXED_EXPIRY + 1, rec.FIXED_EXPIRY + WALL_MS_MAX + 1)
-"""Values of `ttl_ms` that name a moment on the wall clock instead of a duration."""
+"""Values of `ttl_ms` that encode an absolute wall clock time instead of a duration."""
 
 _KINDS: Final = frozenset(AtomicKind)
 _ENCODINGS: Final = frozenset(bytes((n,)) for n in range(rec.BYTES, rec.CUSTOM + 1))
 
 
 class Admission:
-    """Decides which requests of clients may begin at one node."""
+    """Decides which client requests a node accepts."""
 
     def __init__(
         self, settings: Settings, time: BatchTime, routes: Routes, counters: Counters
@@ -68,12 +67,12 @@ class Admission:
         self._counters: Final = counters
 
     def refusal(self, request: ClientRequest, pending: int, *, is_ordered: bool) -> Refused | None:
-        """The refusal of a request that may not begin; None if it may.
+        """Return the refusal for a request, or None if the request may start.
 
         Args:
-            request: of a client.
-            pending: how many requests of clients are not answered yet.
-            is_ordered: whether it comes from the node's own actor for ordered databases.
+            request: the client's request.
+            pending: the number of unanswered client requests.
+            is_ordered: whether the request comes from this node's ordered database actor.
         """
         node = self._settings.node_id
         if request.deadline <= self._time.now:
@@ -105,8 +104,8 @@ class Admission:
         if isinstance(request, Read):
             return None
         if request.wall_deadline_ms and request.wall_deadline_ms < self._time.wall_ms:
-            # Its caller has given up, and may have written the key again since. If the estimate
-            # was wrong instead, the client corrects it from this reply and asks again.
+            # The caller has given up, and may have written the key again since. If the client only
+            # misjudged this node's clock, it corrects its estimate from this reply and retries.
             self._counters.requests_expired += 1
             text = f"the request reached {node} after its deadline: nothing was done"
             detail = FailureDetail.NOT_BEGUN.value
@@ -122,7 +121,7 @@ class Admission:
     ) -> dict[int, Sequence[int]]:
         """Return the groups of a handed-over write that have enough reachable owners.
 
-        The other keys fail at once, so that the client has time to ask another node. The client
+        The other keys fail immediately, so that the client has time to try another node. The client
         knows that its own attempt may have taken effect.
         """
         served = {}
@@ -141,7 +140,7 @@ class Admission:
 
 
 def why_unavailable(request: PendingRequest, need: int, route: Route) -> str:
-    """The error text for keys of which too few owners can be reached."""
+    """Return the error message for keys with too few reachable owners."""
     nothing = "" if request.op == GET else "nothing was done, "
     needed = f"{need} of {len(route.owners)} owners and {route.reachable} can be reached"
     joint = route.joints[request.level]
@@ -162,10 +161,10 @@ def with_room(
     indices: Sequence[int],
     records: Sequence[bytes | None],
 ) -> Sequence[int]:
-    """The indices of the keys for whose records the local replica has room.
+    """Return the indices of the keys whose records fit into the local replica.
 
-    On a node that evicts, and for reserved keys, there is room for all or none. Pages begin in any
-    case: if the local replica refuses them, the other owners take them.
+    On an evicting node, and for room keys, either all keys fit or none do. Pages of ordered
+    databases always pass, because the other owners can store them if the local replica refuses.
     """
     keys = [request.keys[at] for at in indices]
     their_records = [records[at] or b"" for at in indices]
@@ -178,7 +177,7 @@ def with_room(
 
 
 def fail_as_unavailable(request: PendingRequest, indices: Sequence[int], route: Route) -> None:
-    """Fail keys of which too few owners can be reached for the level of their request."""
+    """Fail keys that have too few reachable owners for the request's level."""
     request.asked = len(route.owners)
     request.answered = 0
     text = why_unavailable(request, route.needed[request.level], route)
@@ -186,7 +185,7 @@ def fail_as_unavailable(request: PendingRequest, indices: Sequence[int], route: 
 
 
 def _invalid(request: ClientRequest, settings: Settings) -> tuple[FailureCode, str] | None:
-    """The error of a request that is invalid in itself; None if it is valid."""
+    """Return the error for a malformed request, or None if it is valid."""
     keys = request.keys
     if not Level.ONE <= request.level <= Level.LINEARIZABLE:
         known = ", ".join(f"{level.value} {level.name}" for level in Level)
@@ -216,7 +215,7 @@ def _invalid(request: ClientRequest, settings: Settings) -> tuple[FailureCode, s
 
 
 def _invalid_reserved(keys: Sequence[bytes], *, is_ordered: bool) -> tuple[FailureCode, str] | None:
-    """The error of a request with reserved keys, or None."""
+    """Return the error for an invalid use of reserved keys, or None."""
     if not is_ordered:
         return FailureCode.INVALID, WHY_CLOSED
     if len(set(map(reserved_prefix, keys))) > 1:
@@ -225,14 +224,14 @@ def _invalid_reserved(keys: Sequence[bytes], *, is_ordered: bool) -> tuple[Failu
 
 
 def _has_valid_tried_stamps(request: Write | Delete) -> bool:
-    """Whether the `tried` stamps of a request can be those of a client."""
+    """Return whether the `tried` stamps of a request could have come from a client."""
     tried = stamps_in(request.tried)
     is_whole = len(request.tried) % STAMP_BYTES == 0
     return is_whole and len(tried) <= TRIED_MAX and not any(map(is_ballot, tried))
 
 
 def _invalid_write(request: Write, value_max: int) -> tuple[FailureCode, str] | None:
-    """The error of an invalid set, or None."""
+    """Return the error for an invalid set, or None."""
     bodies = request.bodies
     if len(bodies) != len(request.keys):
         return FailureCode.INVALID, f"{len(bodies)} bodies for {len(request.keys)} keys"
@@ -244,7 +243,7 @@ def _invalid_write(request: Write, value_max: int) -> tuple[FailureCode, str] | 
 
 
 def _invalid_bodies(bodies: Sequence[bytes], value_max: int) -> tuple[FailureCode, str] | None:
-    """The error of invalid bodies, or None. A body is one byte of encoding, then the value."""
+    """Return the error for invalid bodies, or None. A body is an encoding byte and a value."""
     if not {body[: rec.ENCODING_BYTES] for body in bodies} <= _ENCODINGS:
         return FailureCode.INVALID, "a body must begin with its encoding, 1 to 4"
     longest = max(map(len, bodies)) - rec.ENCODING_BYTES
@@ -255,7 +254,7 @@ def _invalid_bodies(bodies: Sequence[bytes], value_max: int) -> tuple[FailureCod
 
 
 def _invalid_atomic(request: Atomic, settings: Settings) -> tuple[FailureCode, str] | None:
-    """The error of an invalid atomic operation, or None."""
+    """Return the error for an invalid atomic operation, or None."""
     is_fill = request.level == Level.QUORUM and request.kind == AtomicKind.ADD
     if request.level != Level.LINEARIZABLE and not (is_fill and NO_LOCK in request.conditions):
         return FailureCode.INVALID, "an atomic operation has level 4 LINEARIZABLE"
@@ -278,7 +277,7 @@ def _invalid_atomic(request: Atomic, settings: Settings) -> tuple[FailureCode, s
 
 
 def _invalid_calls(request: Atomic, settings: Settings) -> tuple[FailureCode, str] | None:
-    """The error of invalid calls of commands, or None; calls may be larger than a value."""
+    """Return the error for invalid Redis commands, or None. They may be larger than a value."""
     commands = settings.commands
     if commands is None:
         return FailureCode.INVALID, f"{settings.node_id} does not execute Redis commands"

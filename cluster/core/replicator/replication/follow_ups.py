@@ -1,11 +1,11 @@
-"""What comes next after reads and writes have done their part.
+"""Follow-ups: the actions that the read and write paths ask the coordinator to take next.
 
-A part of the coordinator never calls the coordinator, and reads, writes and Paxos never call each
-other. A part appends a follow-up to the agenda instead. When it has returned, the coordinator
-carries the follow-ups out in their order. Those of Paxos are in `paxos.follow_ups`.
+The coordinator's components never call the coordinator, and reads, writes and Paxos never call each
+other. Instead, a component appends a follow-up to the agenda. After the component returns, the
+coordinator executes the follow-ups in order. The Paxos follow-ups are in `paxos.follow_ups`.
 
-The order matters: a key that moves on gets its new part before its old part is done. Otherwise its
-request would end in between. Indices are those of keys in a request.
+The order matters: a key that moves to another round must get its new part before its old part
+closes, or its request would end in between. All indices refer to a request's keys.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -28,15 +28,15 @@ FollowUpT_contra = TypeVar("FollowUpT_contra", contravariant=True)
 
 
 class Agenda(Protocol[FollowUpT_contra]):
-    """The one list of a coordinator's open follow-ups, as its parts see it."""
+    """The coordinator's queue of pending follow-ups, as its components see it."""
 
     def append(self, follow_up: FollowUpT_contra, /) -> None:
-        """Have this carried out after those that are there."""
+        """Queue a follow-up to run after those already queued."""
 
 
 @attrs.define
 class PartDone:
-    """A request no longer waits for a round, in which so many owners were asked and answered."""
+    """Close one part of a request, and record how many owners were asked and answered."""
 
     request: PendingRequest
     asked: int
@@ -45,7 +45,7 @@ class PartDone:
 
 @attrs.define
 class ReadAgain:
-    """Read a key once more. `refusers` are the owners that are known to have a newer record."""
+    """Reread a key. `refusers` are the owners known to have a newer record."""
 
     request: PendingRequest
     index: int
@@ -54,7 +54,7 @@ class ReadAgain:
 
 @attrs.define
 class ReadApart:
-    """Read keys that a mixed round has not settled, in rounds of their own owners."""
+    """Reread the keys that a mixed round left unsettled, in one round per set of owners."""
 
     request: PendingRequest
     indices: Sequence[int]
@@ -62,7 +62,7 @@ class ReadApart:
 
 @attrs.define
 class WriteFinal:
-    """Write keys that have asked first: the clock has observed the stamps of their owners."""
+    """Write keys with a final stamp, now that the clock has observed their owners' stamps."""
 
     request: PendingRequest
     indices: Sequence[int]
@@ -70,7 +70,7 @@ class WriteFinal:
 
 @attrs.define
 class Restamp:
-    """Write records, by index, under a new and final stamp."""
+    """Write records, given by key index, under a new final stamp."""
 
     request: PendingRequest
     records: Mapping[int, bytes]
@@ -78,7 +78,7 @@ class Restamp:
 
 @attrs.define
 class WriteAgain:
-    """Write records, by index, in new rounds and under the same stamps."""
+    """Write records, given by key index, in new rounds with the same stamps."""
 
     request: PendingRequest
     records: Mapping[int, bytes]
@@ -90,20 +90,20 @@ class WriteAgain:
 
 @attrs.define
 class PushRecords:
-    """Send owners existing records, or markers that evict their keys, at once. Stamps are kept.
+    """Send existing records or eviction markers to owners immediately, keeping their stamps.
 
     Attributes:
-        owners: the owners of the keys, or a single one of them. The ack of a single owner counts
-            even if it is recovering its replica.
-        keys: about as many as a request may name.
-        records: one for each key.
+        owners: all owners of the keys, or just one. A single owner's ack counts even if its replica
+            is recovering.
+        keys: at most about as many keys as a request may contain.
+        records: one record per key.
         deadline: seconds on the node's clock.
-        need: number of acks that `parts` wait for.
-        origin: why the records are sent.
-        acked: earlier answers of the owners that have the records already.
-        tells_missed: whether owners that have not acked in the end are reported.
-        parts: parts of requests that wait for the round. They are counted as open already.
-        joint: the joint quorum that is needed while the owners change; None at other times.
+        need: the number of acks that `parts` wait for.
+        origin: the reason for sending the records.
+        acked: earlier answers from owners that already have the records.
+        tells_missed: whether to report owners that never acknowledge.
+        parts: the request parts that wait for the round. They must already be counted as open.
+        joint: the joint quorum needed during a ring change, otherwise None.
     """
 
     owners: tuple[NodeId, ...]
@@ -118,7 +118,7 @@ class PushRecords:
     joint: JointQuorum | None = None
 
     def as_round(self, round_id: int, round_class: type[WriteRoundT]) -> WriteRoundT:
-        """Make the round that sends these records."""
+        """Create the round that sends these records."""
         round_ = round_class(
             round_id,
             self.owners,
@@ -131,7 +131,7 @@ class PushRecords:
             parts=list(self.parts),
             size_bytes=size_of(self.keys, self.records),
             deadline=self.deadline,
-            done=not self.need,  # then it is open only for its stragglers
+            done=not self.need,  # if no acks are needed, it stays open only for stragglers
             joint=self.joint,
         )
         for answer in self.acked:
@@ -141,7 +141,7 @@ class PushRecords:
 
 @attrs.define
 class PushLeavingOut:
-    """Write records back, and count some owners only later; see `requests.left_out`."""
+    """Write records back, delaying the votes of some owners; see `requests.left_out`."""
 
     push: PushRecords
     left_out: LeftOut
@@ -149,7 +149,7 @@ class PushLeavingOut:
 
 @attrs.define
 class RepairLater:
-    """Bring a record that is at a write quorum to the owners that lack it, in the background."""
+    """Send a record that a write quorum holds to the remaining owners, in the background."""
 
     nodes: Sequence[NodeId]
     key: bytes
@@ -158,19 +158,19 @@ class RepairLater:
 
 @attrs.define
 class GoOnAsRegister:
-    """Continue a key at level LINEARIZABLE, since an owner reports that it is a register."""
+    """Continue a key at LINEARIZABLE, because an owner reports that it is a register."""
 
     request: PendingRequest
     index: int
     record: bytes = b""
-    """The record to write, or that a read has written back; else empty."""
+    """The record to write, or the one that a read wrote back. Otherwise empty."""
     tried: Sequence[Stamp] = ()
     """The stamps under which some owner may have stored that record."""
 
 
 @attrs.define
 class AdoptLateWrite:
-    """Take a write at level ONE into the register that it met only after it was answered."""
+    """Propose an already acknowledged write at ONE, because its key proved to be a register."""
 
     key: bytes
     record: bytes
@@ -179,14 +179,14 @@ class AdoptLateWrite:
 
 @attrs.define
 class CheckGuesses:
-    """Find out whether later writes have overtaken the refused guesses that wait in a round."""
+    """Check whether later writes have superseded a round's undecided guesses."""
 
     round_: WriteRound
 
 
 @attrs.define
 class TellEarly:
-    """Report the keys of a set that a round has written, if the request still waits for others."""
+    """Report the keys of a set that one round has written, if other keys are still pending."""
 
     round_: WriteRound
     part: RequestPart

@@ -1,8 +1,8 @@
-"""Lets a write go on without the local replica, if that is full and enough other owners have room.
+"""Lets a write skip a full local replica if enough other owners have free memory.
 
-`StoreFull` promises that nothing was done, so a full coordinator cannot simply try the write. It
-first asks the other owners for their highest stamp, and how much room they have. Nodes that evict
-make room instead (`backlog`).
+`StoreFull` guarantees that the write had no effect, so a full coordinator cannot simply attempt it.
+It first asks the other owners for their highest stamp and their free memory. Evicting nodes free
+memory instead (`backlog`).
 """
 
 from collections.abc import Sequence
@@ -29,34 +29,34 @@ from cluster.core.types import BootId, NodeId
 
 @attrs.define(eq=False)
 class RoomRound(RequestRound):
-    """The question whether other owners have `size_bytes` left for some keys of one request."""
+    """A round that asks whether other owners have `size_bytes` free for part of a request."""
 
     write: Any
-    """The follow-up that begins the write, if they have. `seek` has checked its type."""
+    """The follow-up that starts the write if enough owners have room. `seek` checks its type."""
     answers: QuorumTally[None] = attrs.field(factory=QuorumTally)
     """The owners that have room."""
 
     def awaits(self, node: NodeId) -> bool:
-        """Whether this owner has neither answered nor refused."""
+        """Return whether `node` has neither answered nor refused."""
         return node not in self.answers and node not in self.refused
 
     def message(self, _node: NodeId = "") -> ReplicaRead:
-        """The question, which is the same for all owners."""
+        """Build the message, which is the same for all owners."""
         chains = self.chains()
         return ReplicaRead(self.round_id, self.deadline, self.keys, [], chains, stamps_only=True)
 
     def answered_at(self, _position: int) -> int:
-        """How many owners have room."""
+        """Return how many owners have room."""
         return len(self.answers)
 
     def void(self, node: NodeId, boot: BootId) -> bool:
-        """Drop the answer of a boot older than `boot`; True if there was one."""
+        """Drop the node's answer if its boot is before `boot`. Return whether it was dropped."""
         return self.answers.void(node, boot)
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class RoomElsewhere(RequestHandler[RoomRound], Generic[FollowUpT_contra]):
-    """The writes of one coordinator for which its own replicas have no room."""
+    """Handles the writes that do not fit into a coordinator's local replicas."""
 
     _agenda: Agenda[ReplicationFollowUp | FollowUpT_contra]
     _output: Output
@@ -69,29 +69,30 @@ class RoomElsewhere(RequestHandler[RoomRound], Generic[FollowUpT_contra]):
         record_bytes: int,
         write: FollowUpT_contra,
     ) -> None:
-        """Begin a write once enough other owners have room, or else fail its keys as `FULL`.
+        """Start a write once enough other owners have room, or else fail its keys as `FULL`.
 
         Args:
-            request: waits for the answers.
-            route: of the keys.
-            indices: of the keys in the request.
-            record_bytes: the size of all their records.
-            write: begins the write. By then the clock has observed the stamps of those owners.
+            request: the request, which waits for the answers.
+            route: the keys' route.
+            indices: the keys' indices in the request.
+            record_bytes: the total size of their records.
+            write: the follow-up that starts the write, after the clock has observed the stamps of
+                the owners that have room.
         """
         keys = [request.keys[index] for index in indices]
-        if self._replicas.evicts or any_reserved(keys):  # such writes cannot skip the local replica
+        if self._replicas.evicts or any_reserved(keys):  # these writes need the local replica
             self._fail_as_full(request, indices)
             return
         round_ = RoomRound(self._rounds.new_id(), route.owners, route.needed[request.level], write)
         round_.joint = route.joints[request.level]
         size = record_bytes + sum(map(len, keys)) + RECORD_OVERHEAD_BYTES * len(keys)
         round_.join(request, indices, size)
-        self._rounds.gather(round_.round_id, round_)  # in a slot of its own: no request joins it
+        self._rounds.gather(round_.round_id, round_)  # unique traits, so no other request joins
 
     def start(self, round_: RoomRound) -> None:
-        """Ask the other owners for their room, or fail the keys if too few can answer.
+        """Ask the other owners for their free memory, or fail the keys if too few can answer.
 
-        Writes that were held back are sent first, so that the answers take account of them.
+        Delayed writes are sent first, so that the answers account for them.
         """
         self._counters.rounds += 1
         self._rounds.open(round_)
@@ -102,7 +103,7 @@ class RoomElsewhere(RequestHandler[RoomRound], Generic[FollowUpT_contra]):
             self._give_up(round_)
 
     def on_answer(self, round_: RoomRound, sender: NodeId, reply: NodeReply) -> bool:
-        """Count an owner that has room; False if its answer is invalid."""
+        """Record whether an owner has room. Return False if its answer is invalid."""
         if not isinstance(reply, ReplicaReadReply) or not reply.fits(len(round_.keys)):
             return False
         if reply.room_bytes < round_.size_bytes:
@@ -123,16 +124,16 @@ class RoomElsewhere(RequestHandler[RoomRound], Generic[FollowUpT_contra]):
             self._give_up(round_)
 
     def repeat(self, round_: RoomRound) -> None:
-        """Ask silent owners again, unless they have become unreachable."""
+        """Resend to overdue owners, and fail the keys if too few are still reachable."""
         super().repeat(round_)
         self.refused(round_)
 
     def restart(self, round_: RoomRound) -> None:
-        """Fail the keys, since they may have other owners now."""
+        """Fail the keys, because their owners may have changed."""
         self._give_up(round_)
 
     def _can_succeed(self, round_: RoomRound) -> bool:
-        """Whether the owners that have room, and those that may still answer, are enough."""
+        """Return whether the owners that have room or may still answer form a quorum."""
         awaited = filter(round_.awaits, self._routes.reached(round_.owners))
         return round_.answers.is_quorum(round_.need, round_.joint, [*round_.answers, *awaited])
 

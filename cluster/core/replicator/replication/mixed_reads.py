@@ -1,14 +1,14 @@
-"""Mixed reads of the coordinator: one message to each node, for keys with different owners.
+"""The coordinator's mixed reads, which send one message per node for keys with different owners.
 
-`shares.MixedRead` chooses the owners and compares. This module sends, resends and hedges. It hands
-a key back to `reads`, for a round of its own owners, if its replicas differ. So it does with all
-keys that lack an answer when an owner refuses or becomes unreachable.
+`shares.MixedRead` chooses the owners and compares their answers. This module sends, resends and
+hedges. If a key's replicas differ, it returns the key to `reads` for an unmixed round. It does the
+same with all unanswered keys when an owner refuses or becomes unreachable.
 
-Requests are answered together when the round is complete. Once a hedge is due, each is answered as
-soon as its own keys are, so that slow owners delay only the keys that need them.
+Requests are answered together when the round completes. Once a hedge is due, each request is
+answered as soon as its own keys are complete, so slow owners delay only the keys that need them.
 
-A write that must not guess its stamp reads, too (`stamps_only`): it asks the owners for their
-highest stamps, and goes on as `WriteFinal` once the clock has observed them.
+A write that must not guess its stamp also uses these rounds (`stamps_only`). It reads the owners'
+highest stamps, and continues as `WriteFinal` once the clock has observed them.
 """
 
 from collections.abc import Sequence
@@ -32,38 +32,38 @@ from cluster.core.types import BootId, NodeId
 
 @attrs.define(eq=False)
 class MixedReadRound(RequestRound):
-    """Keys with different owners, each of which is read from `need` of them."""
+    """A read of keys with different owners. Each key needs answers from `need` of its owners."""
 
     read: MixedRead
     replicas: list[bytes | None]
-    """The local replicas; None also for keys that this node does not own."""
+    """The local record of each key, or None if it is absent or this node does not own it."""
     stamps_only: bool
-    """Whether writes wait for the round, which need only the highest stamp."""
+    """Whether the round serves writes, which need only the highest stamp."""
     waits: dict[NodeId, float] = attrs.field(factory=dict)
-    """Nodes whose answer is missing, each with the time of the question."""
+    """The nodes that have yet to answer, and when each was asked."""
     boots: dict[NodeId, BootId] = attrs.field(factory=dict)
-    """The boots in which nodes have answered."""
+    """The boot id in each node's first answer."""
     hedges: list[NodeId] = attrs.field(factory=list)
-    """Nodes that were asked for more keys because others took long."""
+    """Nodes that were asked for additional keys because other owners were slow."""
     is_late: bool = False
-    """Whether a hedge has been due."""
+    """Whether a hedge or resend has become due."""
     left: set[int] = attrs.field(factory=set)
-    """Positions of the keys that have their outcome, or are read again."""
+    """Positions of the keys that have left the round, either completed or to be reread."""
 
     def answered_at(self, position: int) -> int:
-        """How many owners of a key have answered."""
+        """Return how many owners of a key have answered."""
         return self.read.votes[position]
 
     def awaits(self, node: NodeId) -> bool:
-        """Whether this node has keys left to answer."""
+        """Return whether `node` has keys left to answer."""
         return node in self.waits
 
     def asked_at(self, node: NodeId) -> float:
-        """When this node was asked for the keys that it has yet to answer."""
+        """Return when `node` was asked for the keys that it has yet to answer."""
         return self.waits.get(node, self.opened_at)
 
     def message(self, node: NodeId = "") -> ReplicaRead:
-        """The message for a node: the keys that it is asked for and has not answered."""
+        """Build the message that asks `node` for its remaining keys."""
         positions = self.read.rest(node)
         keys = [self.keys[position] for position in positions]
         versions = [
@@ -76,22 +76,22 @@ class MixedReadRound(RequestRound):
         )  # fmt: skip
 
     def void(self, node: NodeId, boot: BootId) -> bool:  # noqa: ARG002 - see the docstring
-        """Nothing: answers are merged as they arrive, and `MixedReads` checks the boots."""
+        """Do nothing. Answers are merged on arrival, and `MixedReads` checks their boots."""
         return False
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class MixedReads(RequestHandler[MixedReadRound]):
-    """Mixed read rounds of one node."""
+    """Handles the mixed read rounds of one node."""
 
     _output: Output
     _old_peers: OldPeers
     _hedging: Hedging
-    """Shared with the other reads."""
+    """Shared with unmixed reads."""
     _turn: int = attrs.field(default=0, init=False)
 
     def begin(self, gathered: ReadRound) -> None:
-        """Start a mixed round for the keys and requests that a round has gathered."""
+        """Convert a gathered round into a mixed round, and start it."""
         keys = gathered.keys
         read = MixedRead(self._routes.owners_of(keys), gathered.need)
         no_replicas: list[bytes | None] = [None] * len(keys)
@@ -103,7 +103,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         self.start(round_)
 
     def start(self, round_: MixedReadRound) -> None:
-        """Read the local replicas, and ask as few other nodes as will do."""
+        """Read the local replicas, and ask as few other nodes as possible."""
         read = round_.read
         own = self._settings.node_id
         if own in round_.owners:
@@ -116,7 +116,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         self._turn += 1
         order = self._order(round_)
         chosen = read.choose(order)
-        # Now and then a slow node is asked as well, to see whether it is quick again.
+        # Occasionally ask a slow node as well, to see whether it has recovered.
         if self._rounds.peer_latency.any_slow:
             spared = [node for node in order if node not in read.asked]
             if (slow := self._rounds.peer_latency.to_try(spared, self._time.now)) is not None:
@@ -133,7 +133,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         read = round_.read
         own = self._settings.node_id
         keys = round_.share(own, round_.keys)
-        if self._replicas.non_voting_in(keys):  # the ring has changed since the round was gathered
+        if self._replicas.non_voting_in(keys):  # the ring changed after the round was gathered
             return
         read.choose((own,))
         replicas = self._replicas.table.read_many(keys)
@@ -146,11 +146,11 @@ class MixedReads(RequestHandler[MixedReadRound]):
         round_.boots[own] = self._settings.boot
 
     def _order(self, round_: MixedReadRound) -> Sequence[NodeId]:
-        """The reachable other owners, in the order in which they are to be asked."""
+        """Return the other reachable owners in order of preference."""
         return self._rounds.peer_latency.order(self._routes.reached(round_.owners), self._turn)
 
     def _ask(self, round_: MixedReadRound, nodes: Sequence[NodeId]) -> None:
-        """Ask these nodes for their keys; one that owes an answer is asked when that arrives."""
+        """Ask nodes for their keys. A node with a pending answer is asked once that arrives."""
         for node in nodes:
             if node not in round_.waits:
                 round_.waits[node] = self._time.now
@@ -159,7 +159,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
     # ------------------------------------------------------------------ answers
 
     def on_answer(self, round_: MixedReadRound, sender: NodeId, reply: NodeReply) -> bool:
-        """Count the answer of a node, and answer the requests that are complete."""
+        """Count a node's answer, and answer completed requests. Return False if it is invalid."""
         read = round_.read
         if not isinstance(reply, ReplicaReadReply) or sender not in read.asked:
             return False
@@ -172,7 +172,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         found = [record for record in reply.records if record is not None]
         is_same_boot = round_.boots.setdefault(sender, reply.boot) == reply.boot
         if reply.warming or not is_same_boot or (found and not self._believes(found)):
-            self._finish(round_)  # the answer cannot count: rounds by owners read the open keys
+            self._finish(round_)  # the answer cannot count, so reread the open keys unmixed
             return True
         took_s = self._time.now - round_.waits.pop(sender)
         self._rounds.peer_latency.answered(sender, took_s)
@@ -183,7 +183,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
             records[index] = record
         read.answer(sender, records, reply.promised, reply.left_out)
         if read.is_complete:
-            if round_.hedges and round_.waits:  # complete without a node that was asked
+            if round_.hedges and round_.waits:  # completed before every node had answered
                 self._counters.read_hedges_won += 1
             self._finish(round_)
             return True
@@ -194,11 +194,11 @@ class MixedReads(RequestHandler[MixedReadRound]):
         return True
 
     def refused(self, round_: MixedReadRound) -> None:
-        """End the round after a refusal, which may concern only some of the node's keys."""
+        """End the round, because the refusal may apply to only some of the node's keys."""
         self._finish(round_)
 
     def _finish(self, round_: MixedReadRound) -> None:
-        """End a round; the keys that it has not settled are read again."""
+        """End a round, and reread the keys that it has not settled."""
         self._rounds.close(round_)
         for node, asked_at in round_.waits.items():
             self._rounds.peer_latency.note_unanswered(
@@ -207,21 +207,21 @@ class MixedReads(RequestHandler[MixedReadRound]):
         self._release_keys(round_, self._unsettled(round_), waiting=set())
 
     def _answer_complete(self, round_: MixedReadRound) -> None:
-        """Go on with the keys that have enough answers, and answer requests that have no others."""
+        """Release the keys that have enough answers, and answer the completed requests."""
         self._release_keys(round_, self._unsettled(round_), waiting=round_.read.unanswered())
 
     def _release_keys(self, round_: MixedReadRound, unsettled: set[int], waiting: set[int]) -> None:
-        """Take all keys out of a round, except those that wait for answers.
+        """Remove all keys from a round, except those in `waiting`.
 
-        The unsettled ones are read again. For the others, their requests get the records, or go
-        on to write if they asked only for stamps.
+        Unsettled keys are reread. For the other keys, reads get their records, and writes that
+        asked only for stamps continue.
         """
         skipped = waiting | round_.left
         found = without_watermarks(round_.read.found)
         for part in round_.parts:
             if not part.open:
                 continue
-            records = found if part.request.kind is None else round_.read.found  # a fill
+            records = found if part.request.kind is None else round_.read.found  # for fills
             to_read: list[int] = []
             to_write: list[int] = []
             for position, index in enumerate(part.indices, part.start):
@@ -239,13 +239,13 @@ class MixedReads(RequestHandler[MixedReadRound]):
                 self._counters.reads_apart += len(to_read)
                 self._agenda.append(ReadApart(part.request, to_read))
         parts = round_.parts
-        if waiting:  # the round stays open, with the parts that have such keys
+        if waiting:  # the round stays open for the parts that contain waiting keys
             round_.left = set(range(len(found))) - waiting
             parts = [part for part in parts if waiting.isdisjoint(part.positions)]
         self._settle(round_, parts=parts)
 
     def _unsettled(self, round_: MixedReadRound) -> set[int]:
-        """The keys to read again: those without an outcome, or answered by an earlier boot.
+        """Return the keys to reread: those that are undecided or answered by an earlier boot.
 
         For a write that asks only for stamps, it does not matter whether the replicas differ.
         """
@@ -257,13 +257,13 @@ class MixedReads(RequestHandler[MixedReadRound]):
                 unsettled.update(round_.read.asked[node])
         return unsettled
 
-    # ------------------------------------------------------------------ time and peers
+    # ------------------------------------------------------------------ timers and peers
 
     def early(self, round_: MixedReadRound) -> None:
-        """Ask one more owner of the keys that lack an answer, if the hedge budget allows it."""
+        """Ask one more owner for each unanswered key, if the hedge budget allows."""
         next_at = self._hedging.due_at(self._time.now)
         if self._time.now > round_.early_at + self._hedging.delay_s:
-            round_.early_at = next_at  # this node itself was busy: take its mail first
+            round_.early_at = next_at  # this node was busy, so check its mailbox first
             return
         round_.early_at = inf
         round_.is_late = True
@@ -282,12 +282,12 @@ class MixedReads(RequestHandler[MixedReadRound]):
             self._ask(round_, more)
 
     def _note_missed(self, round_: MixedReadRound) -> None:
-        """Register silent owners as slow, so that others are asked first from now on."""
+        """Mark owners that have not answered as slow, so that others are asked first."""
         for node, asked_at in round_.waits.items():
             self._rounds.peer_latency.missed(node, self._time.now - asked_at)
 
     def repeat(self, round_: MixedReadRound) -> None:
-        """Resend to nodes that are slow, and ask one more owner of their keys."""
+        """Resend to overdue nodes, and ask one more owner for their keys."""
         round_.is_late = True
         # If this node itself was busy, the delay is not the fault of its peers.
         if self._time.now <= round_.repeat_at + self._hedging.delay_s:
@@ -306,17 +306,17 @@ class MixedReads(RequestHandler[MixedReadRound]):
                 self._finish(round_)
 
     def restart(self, round_: MixedReadRound) -> None:
-        """Ask the owners of the current ring instead."""
+        """Close a round, and reread its keys from the owners in the current ring."""
         self._rounds.close(round_)
         self._release_keys(round_, unsettled=set(range(len(round_.keys))), waiting=set())
 
     def expire(self, round_: MixedReadRound) -> None:
-        """Fail the keys of due requests that lack answers; see `RequestHandler`."""
+        """Time out the unanswered keys of overdue requests; see `RequestHandler`."""
         self._answer_complete(round_)
         super().expire(round_)
 
     def _time_out(self, round_: MixedReadRound, part: RequestPart) -> None:
-        """Fail the keys of a request that too few owners have answered in time."""
+        """Fail the keys of a part that did not get enough answers in time."""
         late = [at for at in part.positions if round_.read.votes[at] < round_.need]
         text = f"{why_late(round_, part.request, late[0])}: try again"
         part.request.fail([part.indices[at - part.start] for at in late], FailureCode.TIMEOUT, text)

@@ -1,23 +1,22 @@
-"""Counts answers: a write round and a read round among the owners of some keys.
+"""Write rounds and read rounds, which count the answers from the owners of their keys.
 
-A round sends its keys to all their owners (write) or to enough of them (read), and counts the
-answers. If the keys have different owners, the round is *mixed*: each node gets its share of them
-(`shares`), and the rules below hold for each key among its own owners. This module keeps no time
-and sends nothing: `rounds` does.
+A write round is sent to all owners of its keys, and a read round to as many as its level needs. If
+the keys have different owners, the round is *mixed*: each node gets the keys that it owns
+(`shares`), and the rules below apply to each key separately. Timers and sending are in `rounds`.
 
-**Writes.** Enough acks and no refusal complete a round. For each key that an owner refuses,
-`verdict` decides. Keys that continue in another round have `moved`.
+**Writes.** A round is complete when it has enough acks and no refusal. If an owner refuses a key,
+`verdict` decides what happens to that key. Keys that continue in another round are in `moved`.
 
-**Reads.** A coordinator that is an owner sends the versions it holds, and the other owners answer
-only what differs. If all agree, the answer stands and nothing is written. If not, the newest record
-is answered only after it is at a write quorum. `resolve` says which keys need a write-back, and
-which owners hold their newest records already.
+**Reads.** A coordinator that is an owner sends its own versions, and the other owners return only
+the records that differ. If all agree, nothing is written. Otherwise the newest record is returned
+only once a write quorum holds it. `resolve` finds the keys that need a write-back, and the owners
+that already hold their newest records.
 
-`owners.tally` says where an answer counts, also after restarts and while the owners change.
+`owners.tally` decides which quorums an answer counts for, even across restarts and ring changes.
 
 A *guess* is a write that was stamped without asking the owners, and may be restamped. A *register*
-is a record of level LINEARIZABLE, whose stamp is a ballot. A *position* is the place of a key in a
-round, an *index* its place in a request or in one owner's share.
+is a LINEARIZABLE record, whose stamp is a ballot. A *position* is a key's place in a round, and an
+*index* is its place in a request or in one owner's share.
 """
 
 from abc import ABC, abstractmethod
@@ -54,7 +53,7 @@ from cluster.core.storage.record import (
 from cluster.core.types import NO_STAMP, BootId, Level, NodeId, Stamp
 from cluster.core.values import quorum
 
-if TYPE_CHECKING:  # clients count answers, too, and load no coordinator for it
+if TYPE_CHECKING:  # clients use this module too, and must not import the coordinator
     from cluster.core.replicator.common.output import NodeRequest
     from cluster.core.replicator.common.request import PendingRequest, RequestPart
 
@@ -63,7 +62,7 @@ T = TypeVar("T")
 
 @attrs.define(eq=False)
 class Round(ABC):
-    """One message to each owner of some keys, its resends and the answers; `rounds` drives it."""
+    """One message to each owner of some keys, with its resends and answers; see `rounds`."""
 
     round_id: int
     owners: tuple[NodeId, ...]
@@ -71,13 +70,13 @@ class Round(ABC):
     keys: list[bytes] = attrs.field(factory=list, kw_only=True)
     size_bytes: int = attrs.field(default=0, kw_only=True)
     deadline: float = attrs.field(default=inf, kw_only=True)
-    """When to end the round, or to check whether it ends, in seconds on the node's clock."""
+    """When to end the round or its overdue parts, in seconds on the node's clock."""
     joint: JointQuorum | None = attrs.field(default=None, kw_only=True)
-    """The joint quorum that is needed while the owners change; None at other times."""
+    """The joint quorum needed during a ring change, otherwise None."""
     refused: dict[NodeId, int] = attrs.field(factory=dict, init=False)
     """The last `FailureCode` of each owner that refused."""
     turned_away: tuple[NodeId, ...] = attrs.field(default=(), init=False)
-    """The owners that have dropped the last message: they had no room, or another ring."""
+    """The owners that dropped the last message because of overload or a different ring."""
     attempt: int = attrs.field(default=0, init=False)
     opened_at: float = attrs.field(default=0.0, init=False)
     """When the owners were first asked, in seconds on the node's clock."""
@@ -86,11 +85,11 @@ class Round(ABC):
     repeat_at: float = attrs.field(default=0.0, init=False)
     """When to resend to the owners that have not answered."""
     early_at: float = attrs.field(default=inf, init=False)
-    """When to check the round before `repeat_at`; infinity: not before."""
+    """When to check the round ahead of `repeat_at`. Infinity disables this check."""
     is_mixed: bool = attrs.field(default=False, init=False)
-    """Whether keys with other owners have joined, so that `spread` has to be called."""
+    """Whether keys with different owners have joined, in which case `spread` must be called."""
     shares: Shares | None = attrs.field(default=None, init=False)
-    """Which keys each node owns; None: all keys have the same owners."""
+    """The keys that each node owns, or None if all keys have the same owners."""
 
     def spread(self, owners: Sequence[Owners]) -> None:
         """Set the owners of each key."""
@@ -101,20 +100,20 @@ class Round(ABC):
             self.owners = self.shares.nodes
 
     def owners_at(self, position: int) -> Owners:
-        """The owners of one key."""
+        """Return the owners of the key at `position`."""
         return self.owners if self.shares is None else self.shares.owners[position]
 
     @property
     def owners_per_key(self) -> int:
-        """How many owners a key has; that is the same for all keys of a round."""
+        """The number of owners per key, which is the same for all keys in a round."""
         return len(self.owners if self.shares is None else self.shares.owners[0])
 
     def positions_of(self, node: NodeId) -> Sequence[int]:
-        """The positions of the keys that one of the owners owns."""
+        """Return the positions of the keys that `node` owns."""
         return range(len(self.keys)) if self.shares is None else self.shares.positions[node]
 
     def share(self, node: NodeId, column: list[T]) -> list[T]:
-        """Of a column with an item for each key, those for the keys that this owner owns."""
+        """Filter a list with one item per key down to the keys that `node` owns."""
         if self.shares is None:
             return column
         return [column[position] for position in self.shares.positions[node]]
@@ -122,14 +121,14 @@ class Round(ABC):
     def located(
         self, node: NodeId, items: Sequence[tuple[int, T]]
     ) -> Sequence[tuple[int, T]] | None:
-        """Turn the indices in an owner's answer into positions; None: one is out of range."""
+        """Convert the indices in an answer to positions. Return None if any is out of range."""
         positions = self.positions_of(node)
         if not all(0 <= index < len(positions) for index, _ in items):
             return None
         return items if self.shares is None else [(positions[at], each) for at, each in items]
 
     def blocked(self, node: NodeId, higher: Sequence[tuple[int, Stamp]]) -> dict[int, Stamp] | None:
-        """The stamps that block records at an owner, by position; None: the answer is invalid."""
+        """Return an owner's blocking stamps by position, or None if its answer is invalid."""
         located = self.located(node, higher)
         if located is None or any(len(held) != STAMP_BYTES for _, held in located):
             return None
@@ -137,35 +136,35 @@ class Round(ABC):
 
     @abstractmethod
     def awaits(self, node: NodeId) -> bool:
-        """Whether this owner still has to answer."""
+        """Return whether the round is still waiting for an answer from `node`."""
 
     @abstractmethod
     def message(self, node: NodeId = "") -> "NodeRequest":
-        """The message for an owner. Without `node`: the first one for all, unless it is mixed."""
+        """Build the message for `node`, or by default the first message of an unmixed round."""
 
     def question(self, node: NodeId, now: float) -> "NodeRequest":  # noqa: ARG002 - for reads
-        """The message for an owner that is asked now."""
+        """Build the message for an owner that is being asked now."""
         return self.message(node)
 
     def asked_at(self, node: NodeId) -> float:  # noqa: ARG002 - reads ask some owners later
-        """When this owner was sent the message that it has yet to answer."""
+        """Return when `node` was sent the message that it has yet to answer."""
         return self.opened_at
 
     @abstractmethod
     def void(self, node: NodeId, boot: BootId) -> bool:
-        """Drop the answers of boots older than `boot`; True if there were any."""
+        """Drop the node's answers from boots before `boot`. Return whether there were any."""
 
 
 @attrs.define(eq=False)
 class RequestRound(Round):
-    """A round that requests wait for, until `need` owners have answered."""
+    """A round on which requests wait until `need` owners have answered."""
 
     need: int
     parts: list["RequestPart"] = attrs.field(factory=list, kw_only=True)
 
     @abstractmethod
     def answered_at(self, position: int) -> int:
-        """How many owners of a key have given an answer that counts."""
+        """Return how many owners of a key have given an answer that counts."""
 
     def join(self, request: "PendingRequest", indices: Sequence[int], size_bytes: int) -> None:
         """Add some keys of a request, which then waits for this round."""
@@ -176,28 +175,28 @@ class RequestRound(Round):
         self.keys += keys if len(indices) == len(keys) else [keys[index] for index in indices]
 
     def chains(self, positions: Sequence[int] | None = None) -> list[int]:
-        """The trace ids of the requests that have a key at these positions; None: of all."""
+        """Return the trace ids of the requests with keys at `positions`, by default all."""
         parts = self.parts
         if positions is not None and len(parts) > 1:
-            # Parts are sorted by their start: a position lies in the one before where it sorts.
+            # Parts are sorted by `start`, so a position is in the part before its insertion point.
             found = dict.fromkeys([bisect_right(parts, at, key=_START_OF) for at in positions])
             parts = [parts[after - 1] for after in found]
         return [part.request.chain for part in parts]
 
 
 class Refusals(NamedTuple):
-    """The records of a round that one owner refuses; see `ReplicaWriteReply`.
+    """The records in a round that one owner has refused; see `ReplicaWriteReply`.
 
     Attributes:
-        higher: the stamp or ballot that blocks each of them, by position.
-        forgotten: the stamp up to which the owner may have held them all the same.
+        higher: the stamp or ballot that blocks each record, by position.
+        forgotten: the owner cannot tell whether it ever held records with stamps up to this one.
     """
 
     higher: Mapping[int, Stamp]
     forgotten: Stamp
 
     def about(self, position: int, record: bytes) -> Said:
-        """The owner's answer about one record of its share."""
+        """Return the owner's answer for one record in its share."""
         if position not in self.higher:
             return Said.HELD
         if is_ballot(self.higher[position]):
@@ -210,30 +209,29 @@ ACK: Final = Refusals(higher={}, forgotten=NO_STAMP)
 
 @attrs.define(eq=False)
 class WriteRound(RequestRound):
-    """Records on their way to all owners; the round is done once each has its verdict."""
+    """A round that sends records to all owners. It is done once every record has a verdict."""
 
     kind: WriteKind
     origin: int = Origin.CLIENT.value
     tells_missed: bool = False
-    """Whether to report owners that never ack; False if they are found in another way."""
+    """Whether to report owners that never ack. False if another mechanism will repair them."""
     records: list[bytes] = attrs.field(factory=list)
     answers: QuorumTally[Refusals] = attrs.field(factory=QuorumTally)
     done: bool = False
-    """Whether no key waits any more. It stays True while the stragglers get the records."""
+    """Whether all keys are decided. The round may still be sending records to stragglers."""
     contested: set[int] = attrs.field(factory=set, init=False)
-    """Positions that an owner has refused, and whose verdict is to wait."""
+    """Positions that an owner has refused, and whose verdict is WAIT."""
     moved: set[int] = attrs.field(factory=set, init=False)
-    """Positions whose keys continue elsewhere."""
+    """Positions whose keys have left this round."""
     completed: set[int] = attrs.field(factory=set, init=False)
-    """Positions that are known to be done although others are not."""
+    """Positions that were completed ahead of the rest of the round."""
     is_late: bool = attrs.field(default=False, init=False)
-    """Whether its requests no longer wait for each other."""
+    """Whether each request is now answered as soon as its own keys are complete."""
 
     def take(self, answer: QuorumAnswer[Refusals]) -> dict[WriteVerdict, list[int]]:
-        """Count the answer of an owner.
+        """Count an owner's answer, and return the positions that leave the round, by verdict.
 
-        Returns the positions that leave the round now, by their verdict. Only keys that an owner
-        has refused need a verdict; the others are done with enough acks.
+        Only keys that an owner has refused need a verdict. The others just need enough acks.
         """
         self.answers.add(answer)
         if self.done:
@@ -244,7 +242,7 @@ class WriteRound(RequestRound):
         return leaving
 
     def _judge_refused(self, answer: QuorumAnswer[Refusals]) -> dict[WriteVerdict, list[int]]:
-        """Decide about the keys in an owner's share that it, or an earlier owner, has refused."""
+        """Decide the keys in an owner's share that this or an earlier answer refused."""
         leaving: dict[WriteVerdict, list[int]] = {}
         self.contested.update(filter(self.is_open_at, answer.content.higher))
         for position in sorted(self.contested.intersection(self.positions_of(answer.node))):
@@ -267,7 +265,7 @@ class WriteRound(RequestRound):
         self.done = len(self.moved) + len(self.completed) == len(self.keys)
 
     def verdict_at(self, position: int, need: int, joint: JointQuorum | None) -> WriteVerdict:
-        """The verdict on one record, at the level with these quorums."""
+        """Return the verdict for one record, given the quorums that it needs."""
         record = self.records[position]
         owners = self.owners_at(position)
         said = QuorumTally[Said]()
@@ -277,12 +275,12 @@ class WriteRound(RequestRound):
         assert not (self.kind is WriteKind.GUESS and is_final(record)), (
             "a final stamp never changes"
         )
-        # A final record is never restamped, so its write-back need not be held by a majority.
+        # A final record is never restamped, so a majority need not have held its write-back.
         kind = WriteKind.FINAL if self.kind is WriteKind.READ and is_final(record) else self.kind
         return verdict(kind, owners, need, joint, said)
 
     def kind_at(self, position: int) -> WriteKind:
-        """The kind of a record in its next round: a guess that is done at `QUORUM` is final."""
+        """Return a record's kind for its next round. A guess that meets `QUORUM` is final."""
         if self.kind is not WriteKind.GUESS:
             return self.kind
         joint = self.joint and self.joint.at_level(Level.QUORUM)
@@ -292,10 +290,10 @@ class WriteRound(RequestRound):
         return WriteKind.GUESS
 
     def undecided_readings(self) -> dict[int, int]:
-        """Find the guesses that have enough answers, and still no verdict.
+        """Find the guesses that have enough answers but still no verdict.
 
-        Returns the highest clock reading that the answers show for each, by position. The result is
-        empty at level ALL.
+        Return the highest clock reading in the answers for each, by position. At ALL, the result is
+        empty.
         """
         owner_count = len(self.joint.current) if self.joint else self.owners_per_key
         if self.kind is not WriteKind.GUESS or self.need > quorum(owner_count):
@@ -313,19 +311,19 @@ class WriteRound(RequestRound):
         return not any(map(self.is_open_at, self._lacking()))
 
     def _lacking(self) -> Iterable[int]:
-        """The positions with fewer answers than the level needs."""
+        """Return the positions that have fewer answers than the level needs."""
         if self.shares is not None:
             return self.shares.lacking(self.answers.counted(), self.need)
         return () if self.answers.is_quorum(self.need, self.joint) else range(len(self.keys))
 
     def complete_some(self) -> set[int]:
-        """Declare the keys done that have enough acks and no refusal; returns the open ones."""
+        """Complete the keys with enough acks and no refusal. Return the open positions."""
         waiting = set(filter(self.is_open_at, (*self._lacking(), *self.contested)))
         self.completed = set(range(len(self.keys))) - waiting - self.moved
         return waiting
 
     def is_open_at(self, position: int) -> bool:
-        """Whether a key still waits for this round."""
+        """Return whether the key at `position` is still waiting for this round."""
         return not (self.done or position in self.moved or position in self.completed)
 
     def is_done_at(self, position: int) -> bool:
@@ -333,15 +331,15 @@ class WriteRound(RequestRound):
         return position not in self.moved and (self.done or position in self.completed)
 
     def done_at(self, node: NodeId) -> list[int]:
-        """The positions in an owner's share that this round has completed."""
+        """Return the positions in an owner's share that this round has completed."""
         return list(filter(self.is_done_at, self.positions_of(node)))
 
     @property
     def is_full(self) -> bool:
         """Whether so many owners are out of memory that the round cannot succeed.
 
-        False before the first resend, as an owner may be making room. False for a mixed round,
-        which the keys of full owners leave.
+        This is False before the first resend, because an owner may be freeing memory. It is also
+        False for a mixed round, because the keys of full owners move to other rounds.
         """
         if self.done or not self.attempt or self.shares is not None:
             return False
@@ -351,13 +349,13 @@ class WriteRound(RequestRound):
 
     @property
     def is_partial(self) -> bool:
-        """Whether less than a quorum is enough here, so that a later quorum may miss the write."""
+        """Whether the round needs less than a quorum, so a later quorum may miss the write."""
         if self.joint is not None:
             return self.joint.is_partial
         return self.need < quorum(self.owners_per_key)
 
     def void(self, node: NodeId, boot: BootId) -> bool:
-        """Take back the answer of a boot older than `boot`; True if there was one."""
+        """Drop the node's answer if its boot is before `boot`. Return whether it was dropped."""
         if self.done or not self.answers.void(node, boot):
             return False
         reach(Rare.ACK_VOID)
@@ -370,7 +368,7 @@ class WriteRound(RequestRound):
         return self.done and (is_delivered or len(self.moved) == len(self.keys))
 
     def answered_at(self, position: int) -> int:
-        """How many owners of a key have given an answer that counts."""
+        """Return how many owners of a key have given an answer that counts."""
         owners = self.owners_at(position)
         count = 0
         for node, _, non_voting, _ in self.answers.values():
@@ -379,11 +377,11 @@ class WriteRound(RequestRound):
         return count
 
     def awaits(self, node: NodeId) -> bool:
-        """Whether an answer of this owner would still matter: it may have got its vote since."""
+        """Whether an answer from `node` is still useful. It may have regained its vote."""
         return node not in self.answers if self.done else not self.answers.has_vote(node)
 
     def message(self, node: NodeId = "") -> ReplicaWrite:
-        """The message with the records that an owner gets; only a mixed round needs `node`."""
+        """Build the message with an owner's records. Only a mixed round needs `node`."""
         keys, records = self.share(node, self.keys), self.share(node, self.records)
         chains = self.chains(None if self.shares is None else self.shares.positions[node])
         return ReplicaWrite(
@@ -393,12 +391,12 @@ class WriteRound(RequestRound):
 
 
 class _Replicas(NamedTuple):
-    """The answer of one owner to a read.
+    """One owner's answer to a read.
 
     Attributes:
-        covered: how many of the keys it has answered.
+        covered: the number of keys answered.
         differing: the records that differ from the versions sent, by position.
-        promised: the positions at which its replica does not vote, because of a promise.
+        promised: the positions at which the owner does not vote because of an open promise.
     """
 
     covered: int
@@ -406,7 +404,7 @@ class _Replicas(NamedTuple):
     promised: Collection[int]
 
     def followed_by(self, more: "_Replicas") -> "_Replicas":
-        """This part of an answer together with the next, whose positions begin at 0 again."""
+        """Append the next part of an answer, whose positions restart at 0."""
         start = self.covered
         differing = {start + at: record for at, record in more.differing.items()}
         promised = [start + at for at in more.promised]
@@ -417,16 +415,16 @@ class _Replicas(NamedTuple):
 
 @attrs.frozen
 class ReadOutcome:
-    """What a complete read found.
+    """The result of a completed read.
 
     Attributes:
         records: the newest record of each key.
-        write_back: positions whose newest record is not at a write quorum yet, by the owners that
-            hold it.
-        repair: positions whose newest record is at a write quorum, by the owners that answered and
-            lack it.
+        write_back: positions whose newest record has not reached a write quorum, grouped by the
+            owners that hold it.
+        repair: positions whose newest record has reached a write quorum, grouped by the owners that
+            answered without it.
         unsettled: positions of registers for which no quorum votes for the same record.
-        evicted: by position, the watermarks that end the value of another owner.
+        evicted: the watermarks that supersede another owner's value, by position.
     """
 
     records: list[bytes | None]
@@ -438,52 +436,52 @@ class ReadOutcome:
 
 @attrs.define(eq=False)
 class ReadRound(RequestRound):
-    """Some keys with the same owners that are read from `need` of them.
+    """A round that reads keys with the same owners from `need` of those owners.
 
-    The local replica is the first answer if the coordinator is an owner.
+    If the coordinator is an owner, its local replica gives the first answer.
     """
 
     write_quorum: int
     stamps_only: bool = False
-    """Whether writes wait for the round, which need only the highest stamp."""
+    """Whether the round serves writes, which need only the highest stamp."""
     replicas: list[bytes | None] = attrs.field(factory=list)
     """The local replicas of the keys; empty if this node has not answered."""
     asked: dict[NodeId, float] = attrs.field(factory=dict)
-    """The owners that were asked, each with the time of that in seconds on the node's clock."""
+    """When each owner was first asked, in seconds on the node's clock."""
     hedges: list[NodeId] = attrs.field(factory=list)
-    """Those of the asked owners that were added because others took long."""
+    """The owners that were asked as hedges, because others were slow."""
     answers: QuorumTally[_Replicas] = attrs.field(factory=QuorumTally)
-    """The whole answers that count, that of this node included."""
+    """The complete answers that count, including this node's."""
     begun: QuorumTally[_Replicas] = attrs.field(factory=QuorumTally)
     """The first parts of answers that are too large for one reply."""
     found: list[bytes | None] = attrs.field(factory=list)
     """The newest record of each key, once enough owners have answered."""
     with_watermarks: Sequence[bytes | None] = ()
-    """The same, including the eviction markers that watermarks imply."""
+    """Like `found`, but including the eviction markers that watermarks imply."""
     left_out: LeftOut = attrs.field(factory=LeftOut)
     """Empty unless a coordinator of release 0.2.0 is in the cluster; see `release_0_2`."""
 
     def may_answer(self, node: NodeId) -> bool:
-        """Whether this owner can answer: it is not known to be recovering its replicas."""
+        """Return False if the owner is known to be recovering its replicas."""
         return self.refused.get(node) != FailureCode.WARMING
 
     def awaits(self, node: NodeId) -> bool:
-        """Whether this owner has keys left to answer."""
+        """Return whether `node` has keys left to answer."""
         return node not in self.answers
 
     def question(self, node: NodeId, now: float) -> ReplicaRead:
-        """The message for this owner now: the keys that it has not answered."""
+        """Record that an owner is being asked, and build the message for its remaining keys."""
         self.asked.setdefault(node, now)
         return self.message(node)
 
     def asked_at(self, node: NodeId) -> float:
-        """When this owner was first asked."""
+        """Return when `node` was first asked."""
         return self.asked.get(node, self.opened_at)
 
     def message(self, node: NodeId = "") -> ReplicaRead:
-        """The message with the keys that an owner has not answered; without `node`, all keys."""
+        """Build the message for an owner's remaining keys, or without `node`, for all keys."""
         keys = self.keys
-        after = self.covered(node)  # how many keys, from the first, it has answered
+        after = self.covered(node)  # the number of leading keys that it has answered
         versions = [
             NO_VERSION if replica is None else version(replica) for replica in self.replicas
         ]
@@ -505,7 +503,7 @@ class ReadRound(RequestRound):
         )
 
     def answer(self, node: NodeId, reply: ReplicaReadReply, wall_ms: int) -> bool:
-        """Take a reply about the next keys; False if this owner has to be asked for more."""
+        """Record a reply for the next keys. Return False if the owner has more to answer."""
         if reply.left_out:
             self.left_out.note(reply.left_out, wall_ms)
         differing = dict(zip(reply.indices, reply.records, strict=True)) if reply.indices else {}
@@ -514,25 +512,25 @@ class ReadRound(RequestRound):
         if first := self.begun.pop(node, None):  # the reply continues a large answer
             assert first.boot == reply.boot, "a newer boot voids the parts of an older one"
             told = first.content.followed_by(told)
-            non_voting |= first.non_voting  # it counts only where all its parts do
+            non_voting |= first.non_voting  # it counts for a quorum only if all its parts do
         is_whole = told.covered >= len(self.keys)
         tally = self.answers if is_whole else self.begun
         tally.add(QuorumAnswer(node, reply.boot, non_voting, told))
         return is_whole
 
     def covered(self, node: NodeId) -> int:
-        """How many keys an owner has answered that is still awaited."""
+        """Return the number of keys in an owner's partial answer, or 0 if there is none."""
         return self.begun[node].content.covered if node in self.begun else 0
 
     def void(self, node: NodeId, boot: BootId) -> bool:
-        """Drop the answer of a boot older than `boot`; True if there was one."""
+        """Drop the node's answer if its boot is before `boot`. Return whether it was dropped."""
         if not (self.answers.void(node, boot) or self.begun.void(node, boot)):
             return False
-        self.asked.pop(node, None)  # it is timed from the next message on
+        self.asked.pop(node, None)  # time its answer from the next message
         return True
 
     def answered_at(self, _position: int) -> int:
-        """How many owners, this node included, have answered all keys."""
+        """Return how many owners, including this node, have answered all keys."""
         return len(self.answers)
 
     @property
@@ -541,13 +539,13 @@ class ReadRound(RequestRound):
         return len(self.answers) >= self.need and self.answers.is_quorum(self.need, self.joint)
 
     def _is_at_quorum(self, nodes: Collection[NodeId]) -> bool:
-        """Whether every later read at `QUORUM` meets one of these owners."""
+        """Return whether every later `QUORUM` read will include one of these owners."""
         joint = self.joint and self.joint.at_level(Level.QUORUM)
         return self.answers.is_quorum(self.write_quorum, joint, nodes)
 
     @property
     def confirms_replicas(self) -> bool:
-        """Whether all owners agree with the local replicas, which leaves nothing to `resolve`."""
+        """Whether all answers match the local replicas, so that `resolve` is unnecessary."""
         for answer in self.answers.values():
             if answer.content.differing or answer.content.promised:
                 return False
@@ -564,14 +562,14 @@ class ReadRound(RequestRound):
             records=list(self.replicas) or [None] * total, write_back={}, repair={}, unsettled=[]
         )
         if not (self.replicas or promised or self.joint or self.left_out):
-            # Without a local replica the owners have sent all their records. Usually they agree.
+            # Without a local replica, the owners have sent all their records. Usually they agree.
             first, *others = answers.values()
             if all(each == first for each in others) and are_plain(first.values()):
                 outcome.records[:] = map(first.get, range(total))
                 return outcome
-        # Only keys that an answer names can differ: for the rest, all have the local record.
+        # Only keys listed in an answer can differ. For the rest, every owner has the local record.
         doubted = set[int]().union(*answers.values(), *promised.values())
-        # While release 0.2.0 leaves owners out, even equal replicas may be too few.
+        # If a 0.2.0 coordinator has skipped owners, even matching replicas may not be a quorum.
         for position in range(total) if self.left_out else sorted(doubted):
             voteless = {node for node, positions in promised.items() if position in positions}
             own = self.replicas[position] if self.replicas else None
@@ -586,13 +584,13 @@ class ReadRound(RequestRound):
         voteless: Collection[NodeId],
         outcome: ReadOutcome,
     ) -> None:
-        """Note the newest record of one key in `outcome`, and what has to follow for it.
+        """Add one key's newest record to `outcome`, along with any action that the key needs.
 
         Args:
-            position: of the key.
+            position: the key's position.
             replicas: the record of each owner that has answered.
-            voteless: those of them that have an open promise for the key.
-            outcome: of the round so far.
+            voteless: the owners in `replicas` that have an open promise for the key.
+            outcome: the outcome to update.
         """
         newest = max(replica or b"" for replica in replicas.values())
         outcome.records[position] = newest or None
@@ -609,7 +607,7 @@ class ReadRound(RequestRound):
                 return
         if not newest or self.need < self.write_quorum:
             return  # the key is absent, or the level is ONE: nothing is written back
-        if is_watermark(newest) and any(map(has_value, replicas.values())):  # evicted at one owner
+        if is_watermark(newest) and any(map(has_value, replicas.values())):  # an owner evicted it
             outcome.evicted[position] = newest
         counted = self.left_out.counted(holders, newest) if self.left_out else holders
         if not self._is_at_quorum(counted):
@@ -624,7 +622,7 @@ def _version_of(replica: bytes | None) -> bytes:
 
 
 def locate(round_: WriteRound | ReadRound, position: int) -> tuple["RequestPart", int]:
-    """The part that a position of a round belongs to, and the key's index in its request."""
+    """Return the part that contains a position, and the key's index in its request."""
     part = round_.parts[bisect_right(round_.parts, position, key=_START_OF) - 1]
     index = part.index_at(position)
     assert index is not None, f"{position} belongs to no request of round {round_.round_id}"
@@ -632,4 +630,4 @@ def locate(round_: WriteRound | ReadRound, position: int) -> tuple["RequestPart"
 
 
 _START_OF: Final = attrgetter("start")
-"""Sort key of the parts of a round: they are in the order of their positions."""
+"""The key by which a round's parts are sorted."""

@@ -1,13 +1,13 @@
-"""Read repair: sends owners the records that a read found missing there, in batches.
+"""Read repair: sends batches of records to the owners that reads found to be stale.
 
-If the newest record is at a write quorum already, a read answers at once, and the owners that lack
-the record are noted here. For each peer there is a map of key to newest record: a key that a
-thousand reads find missing is repaired once. Repairs are sent after `FLUSH_S`, or as soon as a
-batch is full. Each peer gets one batch at a time, so that a slow peer is not flooded.
+If a write quorum already holds the newest record, the read answers immediately and queues a repair
+for the stale owners. Each peer's queue keeps only the newest record per key, so a key that a
+thousand reads find stale is repaired once. Repairs are sent after `FLUSH_S`, or as soon as a batch
+is full. Each peer gets one batch at a time, so that a slow peer is not flooded.
 
-All of it is bounded. Repairs that find no room are dropped and counted, and so are those for a peer
-that can no longer be reached: the next read, or the comparison of replicas, finds them again. No
-guarantee depends on them: a record that one depends on is written back before the read answers.
+The queues are bounded. Repairs that do not fit, or whose peer is unreachable, are dropped and
+counted; the next read or anti-entropy finds them again. No guarantee depends on read repair,
+because any record that a guarantee needs is written back before the read answers.
 """
 
 from collections.abc import Callable, Iterable
@@ -27,34 +27,34 @@ from cluster.core.storage.clock import is_ballot
 from cluster.core.types import ITEM_BYTES, NodeId
 
 FLUSH_S: Final = 0.02
-"""How long a repair waits for others to the same peer."""
+"""How long a repair is delayed to batch it with others for the same peer."""
 
 BATCHES_MAX: Final = 10
-"""Most keys that wait for one peer, in batches."""
+"""Maximum queue length per peer, in batches."""
 
 BYTES_MAX: Final = 16 << 20
-"""Most bytes of keys and records that wait, for all peers together."""
+"""Maximum size of the queued keys and records, across all peers."""
 
 DEADLINE_S: Final = 2.0
-"""How long a batch is resent; a later read finds the owners that it did not reach."""
+"""How long a batch is resent. If it never arrives, a later read finds the stale owner again."""
 
 
 @attrs.define(eq=False)
 class _Queue:
-    """The repairs for one peer: the newest record by key, in the order in which keys were noted."""
+    """The repairs for one peer: the newest record of each key, in the order queued."""
 
     records: dict[bytes, bytes] = attrs.field(factory=dict)
     size_bytes: int = 0
     round_id: int = 0
-    """The round of the batch that is under way; 0: none."""
+    """The round id of the most recent batch, or 0 if none was sent."""
 
 
 class ReadRepair:
-    """Background repairs of one node.
+    """Queues and sends the background read repairs of one node.
 
     Args:
         push: starts a round that sends records, and returns its id.
-        is_under_way: whether a round has not ended yet.
+        is_under_way: returns whether the round with a given id is still running.
     """
 
     def __init__(
@@ -76,15 +76,15 @@ class ReadRepair:
         self._is_under_way: Final = is_under_way
         self._queues: dict[NodeId, _Queue] = {}
         self.size_bytes = 0
-        """Bytes of the keys and records that wait."""
+        """Size of the queued keys and records."""
         self.wake_at: float | None = None
-        """When `tick` is needed next, in seconds on the node's clock; None: nothing waits."""
+        """When `tick` is next due, in seconds on the node's clock, or None if nothing is queued."""
 
     def __len__(self) -> int:
         return sum(len(queue.records) for queue in self._queues.values())
 
     def note(self, nodes: Iterable[NodeId], key: bytes, record: bytes) -> None:
-        """Note that these owners lack this record, which is at a write quorum."""
+        """Repair owners that lack a record which a write quorum already holds."""
         if not self._settings.read_repair:
             return
         for node in nodes:
@@ -96,7 +96,7 @@ class ReadRepair:
                 self._counters.read_repairs_dropped += 1
 
     def _repair_own(self, key: bytes, record: bytes) -> None:
-        """Merge a record into the local replica, unless that is full or takes no writes yet."""
+        """Merge a record into the local replica, unless it is full or not accepting writes."""
         is_full = (
             self._replicas.memory_limit is not None
             and not self._replicas.memory_limit.has_room_for([key], [record], Origin.REPAIR)
@@ -111,7 +111,7 @@ class ReadRepair:
             self._counters.read_repairs += 1
 
     def _add(self, node: NodeId, key: bytes, record: bytes) -> None:
-        """Queue a repair for a peer, in place of an older one of that key; send a full batch."""
+        """Queue a repair, replacing an older one for the key. Send the batch if it is full."""
         queue = self._queues.get(node)
         if queue is None:
             queue = self._queues[node] = _Queue()
@@ -158,7 +158,7 @@ class ReadRepair:
         return self._is_under_way(queue.round_id)
 
     def _flush(self, node: NodeId, queue: _Queue) -> None:
-        """Send one batch: at most `repair_keys` keys, and no more bytes than a round may have."""
+        """Send one batch of at most `repair_keys` keys and `round_bytes_max` bytes."""
         settings = self._settings
         keys: list[bytes] = []
         size = 0

@@ -1,16 +1,15 @@
-"""How long to wait for the answer of a peer before a resend.
+"""Decides how long to wait for a peer's answer before resending.
 
-A resend is more work for a peer. If it did not answer because it has too much to do, resends put it
-further behind, and everything is sent several times. So the time follows the peer, like the
-retransmission timer of TCP (RFC 6298): the smoothed round trip plus 4 times its deviation.
+If a peer has not answered because it is overloaded, resends put it further behind, and everything
+ends up being sent several times. The timeout therefore adapts to each peer, like TCP's
+retransmission timer (RFC 6298): the smoothed round-trip time plus 4 times its deviation.
 
-An answer to a message that was resent says nothing about the round trip, since it may belong to any
-of the copies (Karn and Partridge, SIGCOMM 1987). But if a peer is so slow that everything is
-resent, there are no other answers. So the time is doubled whenever it has passed, until the peer
-answers a message that was sent only once. If messages are merely lost, others are answered
-meanwhile.
+An answer to a resent message is not a valid sample, because it may belong to any of the copies
+(Karn and Partridge, SIGCOMM 1987). But if a peer is so slow that everything is resent, there are no
+other samples. So the timeout doubles each time it expires, until the peer answers a message that
+was sent only once. If messages are merely being lost, such answers keep arriving.
 
-A peer that answers quickly costs nothing here: no times are kept for it.
+No state is kept for peers that answer quickly.
 """
 
 from typing import Final
@@ -27,40 +26,41 @@ DEVIATIONS: Final = 4.0
 
 @attrs.define(eq=False)
 class _Slow:
-    """A peer that does not answer quickly. Times in seconds."""
+    """The round-trip estimate for a slow peer. Times are in seconds."""
 
     round_trip_s: float
     deviation_s: float
     doubled: int = 0
-    """How often the time was doubled since the last answer to a message that was sent only once."""
+    """How many times the timeout has doubled since the last valid sample."""
     silent_since: float | None = None
-    """When the first resend since such an answer was made, or when the time was doubled last; None:
-    there was no resend since."""
+    """When the current timeout period began, or None if nothing was resent since the last
+    sample.
+    """
 
 
 class ResendTimeouts:
-    """The answer times of a node's peers, in seconds on its clock."""
+    """Tracks the resend timeout of each peer. Times are seconds on the node's clock."""
 
     def __init__(self, least_s: float, most_s: float) -> None:
-        """Take every peer for a quick one at first.
+        """Start with the assumption that every peer is fast.
 
         Args:
-            least_s: shortest time to wait, which is right for a quick peer.
-            most_s: longest time to wait.
+            least_s: the minimum timeout, which fast peers get.
+            most_s: the maximum timeout.
         """
         self._least_s: Final = least_s
         self._most_s: Final = most_s
         self._quick_s: Final = least_s / (1 + DEVIATIONS / 2)
-        """Longest first round trip after which a peer is still taken for a quick one."""
+        """A fast peer is considered slow once a round trip takes longer than this."""
         self._slow: dict[NodeId, _Slow] = {}
 
     @property
     def any(self) -> bool:
-        """Whether any peer is given more time than a quick one."""
+        """Whether any peer is being tracked as slow."""
         return bool(self._slow)
 
     def wait_s(self, node: NodeId) -> float:
-        """How long to wait for an answer of this peer, in seconds."""
+        """Return a peer's resend timeout in seconds."""
         peer = self._slow.get(node)
         if peer is None:
             return self._least_s
@@ -68,7 +68,7 @@ class ResendTimeouts:
         return min(wait_s * 2**peer.doubled, self._most_s)
 
     def answered(self, node: NodeId, took_s: float) -> None:
-        """Take the time of an answer to a message that was sent only once."""
+        """Record the round-trip time of a message that was sent only once."""
         peer = self._slow.get(node)
         if peer is None:
             if took_s > self._quick_s:
@@ -83,7 +83,7 @@ class ResendTimeouts:
             del self._slow[node]
 
     def asked_again(self, node: NodeId, now: float) -> None:
-        """Note a resend to a peer, and double its timeout if it was silent for all of that."""
+        """Record a resend, and double the peer's timeout if it was silent for a whole timeout."""
         peer = self._slow.get(node)
         if peer is None:
             peer = self._slow[node] = _Slow(round_trip_s=0.0, deviation_s=0.0)

@@ -1,15 +1,14 @@
-"""The rounds of one node: sends messages to owners, resends them and takes the answers.
+"""Tracks a node's rounds: sends messages to owners, resends them and matches the answers.
 
-A round gathers requests until `flush` starts it. From then on it is open, and is checked when a
-resend is due or its deadline has passed. An answer counts while the round is open and no newer boot
-of the answering node is known. A handler for each kind of round decides what to ask and when the
-answers are enough: `writes`, `reads`, `paxos.rounds`. The coordinator passes each round to its
-handler.
+A round gathers requests until `flush` starts it. It is then open, and is checked when a resend is
+due or its deadline has passed. An answer counts if the round is open and the sender is not known to
+have restarted. Each kind of round has a handler that decides what to ask and when there are enough
+answers: `writes`, `reads` and `paxos.rounds`. The coordinator passes each round to its handler.
 
-A round is one entry in one dict, its timer one entry in one heap. Nothing else exists per request.
+A round costs one dict entry, and its timer one heap entry. There are no per-request timers.
 
 Requests share a round if they have the same *traits*, such as the owners and the number of answers
-needed. Each handler lists the traits that matter for its rounds.
+needed. Each handler defines the traits for its rounds.
 """
 
 import heapq
@@ -42,28 +41,32 @@ from cluster.core.storage.record import check_many
 from cluster.core.types import BootId, CoreError, NodeId
 
 SPREADING: Final = ExponentialBackoff(0.01, 0.16)
-"""Pauses before a resend to an owner that refused because its ring is different: one of the two
-nodes learns the other's ring in a moment."""
+"""Backoff for resends to an owner that refused because its ring is different. It is short, because
+one of the two nodes will soon adopt the other's ring.
+"""
 
 USUAL_BYTES: Final = 1 << 20
 TRAVEL_BYTES_PER_S: Final = 16 << 20
-"""A larger round gets time for its further bytes. A resend would only queue up behind them."""
+"""Assumed bandwidth, used to extend the resend timeout of rounds larger than `USUAL_BYTES`. An
+earlier resend would only queue behind the original.
+"""
 
 RESEND_MAX_S: Final = 1.6
-"""Longest pause between two resends."""
+"""Maximum interval between a round's resend checks."""
 
 ANSWER_MAX_S: Final = 5.0
-"""Longest time to wait for the answer of a slow peer before a resend."""
+"""Maximum resend timeout for a slow peer."""
 
 QUICK_PART: Final = 0.25
-"""An answer is quick if it comes within this part of the time until the first resend."""
+"""An answer is considered fast if it arrives within this fraction of the first resend delay."""
 
 RESTART_SLICE: Final = 100
-"""Rounds that begin again between two messages after a ring change: 1 to 2 ms of work. There may be
-one round for each of tens of thousands of requests."""
+"""Number of rounds restarted per slice after a ring change, which takes 1 to 2 ms. There may be
+tens of thousands of rounds, one per request.
+"""
 
 ANY_OWNERS: Final = "any"
-"""Stands for the owners in the traits of a round that takes keys of any owners."""
+"""Replaces the owners in the traits of a round that accepts keys with any owners."""
 
 _SAME_OWNERS: Final = False
 _MIXED_OWNERS: Final = True
@@ -73,7 +76,7 @@ RequestRoundT = TypeVar("RequestRoundT", bound=RequestRound)
 
 
 class Rounds:
-    """Every round of one node that gathers or is open."""
+    """All of a node's gathering and open rounds."""
 
     def __init__(
         self,
@@ -94,31 +97,33 @@ class Rounds:
         self._first_s: Final = self._settings.resend_first_s
         self._open: dict[int, Round] = {}
         self._outdated: dict[int, Round] = {}
-        """Rounds of an earlier ring that are still to begin again. Answers to them do not count."""
+        """Rounds from an earlier ring that have yet to be restarted. Their answers are ignored."""
         self._heap: list[tuple[float, int]] = []
-        """When to check which round. An entry may outlive its round: it is skipped when its time
-        comes, which is cheaper than removing it from the middle."""
+        """Timers, as (time, round id). The entry of a closed round is skipped when it reaches the
+        top, which is cheaper than removing it from the middle.
+        """
         self._gathering: dict[Hashable, Round] = {}
-        """Rounds that still take requests, by what the requests of one round have in common."""
+        """Rounds that still accept requests, by type and traits."""
         self.gathered: list[Round] = []
         """All rounds that wait for `flush`, oldest first."""
         self.peer_latency: Final = PeerLatency()
         self.recent_refusals: Final = RecentRefusals()
         self.unresponsive: Final[dict[NodeId, None]] = {}
-        """Nodes that needed a resend, until `Coordinator.take_unresponsive` is called."""
+        """Nodes that have needed a resend since the last `Coordinator.take_unresponsive`."""
         self.progress_at: Final[dict[NodeId, float]] = {}
-        """When a large message to or from each peer last made progress. That postpones resends up
-        to a round's deadline. A `ResendTimer` would expire too early: any number of rounds can
-        queue on one link, and their copies would only lengthen that queue."""
+        """When a large message to or from each peer last made progress. Progress postpones resends,
+        up to a round's deadline. A `ResendTimer` would expire too early, because any number of
+        rounds can queue on one link, and resending them would only lengthen the queue.
+        """
         self._resend_timeouts: Final = ResendTimeouts(self._first_s, ANSWER_MAX_S)
         self._slow_s: Final = self._first_s * QUICK_PART
-        """Answers within this time are not measured while no resend timeout is raised."""
+        """Faster answers are not sampled, unless some peer is being tracked as slow."""
 
     # ------------------------------------------------------------------ gathering
 
     def gathering(self, kind: type[RoundT], traits: Hashable, more_bytes: int) -> RoundT | None:
-        """The gathering round with these traits; None if none has room for so many more bytes."""
-        # The key implies the kind; isinstance() with an abstract class would take longest here.
+        """Return the gathering round with these traits if it has room for `more_bytes`."""
+        # The key implies the type, and isinstance() with an abstract class is slow.
         round_ = cast("RoundT | None", self._gathering.get((kind, traits)))
         if round_ is None or len(round_.keys) >= ROUND_KEYS_MAX:
             return None
@@ -126,13 +131,13 @@ class Rounds:
         return round_ if fits else None
 
     def gather(self, traits: Hashable, round_: RoundT) -> RoundT:
-        """Add a new round, which takes requests until the next `flush`."""
+        """Add a new round, which accepts requests until the next `flush`."""
         self._gathering[type(round_), traits] = round_
         self.gathered.append(round_)
         return round_
 
     def take_gathered(self) -> list[Round]:
-        """Take every gathered round. The caller has to start each."""
+        """Remove and return all gathered rounds. The caller must start each one."""
         gathered = self.gathered
         self.gathered = []
         self._gathering.clear()
@@ -144,27 +149,27 @@ class Rounds:
         return round_id in self._open
 
     def of(self, kind: type[RoundT]) -> list[RoundT]:
-        """The open rounds of a kind, oldest first."""
+        """Return the open rounds of a given type, oldest first."""
         return [round_ for round_ in self._open.values() if isinstance(round_, kind)]
 
     def under_way(self) -> list[Round]:
-        """The open rounds, and those that are still to begin again in a new ring."""
+        """Return the open rounds, and those waiting to be restarted after a ring change."""
         return [*self._open.values(), *self._outdated.values()]
 
     def open(self, round_: Round) -> None:
-        """Begin to take answers to a round, and to resend it when they are late."""
+        """Start accepting answers to a round, and schedule its first resend."""
         self._open[round_.round_id] = round_
         round_.opened_at = self._time.now
         round_.repeat_at = self._time.now + self._first_s
         self.look_again(round_)
 
     def close(self, round_: Round) -> None:
-        """End a round: answers that still arrive are late."""
+        """Close a round. Any further answers are counted as late."""
         if self._open.pop(round_.round_id, None) is None and self._outdated:
             self._outdated.pop(round_.round_id, None)
 
     def send(self, round_: Round, nodes: Sequence[NodeId]) -> None:
-        """Send these owners their first message of a round."""
+        """Send a round's first message to the given owners."""
         if round_.shares is None:
             self._output.send(nodes, round_.message())
             return
@@ -172,7 +177,7 @@ class Rounds:
             self._output.send((node,), round_.message(node))
 
     def ask_again(self, round_: Round, nodes: Iterable[NodeId]) -> None:
-        """Resend to those of these nodes that are owners and have not answered."""
+        """Resend to the given nodes, if they are owners and have not answered."""
         for node in nodes:
             if node in round_.owners and round_.awaits(node):
                 self._counters.resends += 1
@@ -180,10 +185,10 @@ class Rounds:
                 self._output.send((node,), round_.question(node, self._time.now))
 
     def repeat(self, round_: Round, nodes: Iterable[NodeId]) -> bool:
-        """Resend to those of these nodes that take longer than usual, or have turned it away.
+        """Resend to the given nodes if they are overdue or have dropped the last message.
 
         Returns:
-            Whether there were any, or one got no resend only because it is busy with a transfer.
+            Whether any node needed a resend, or was skipped because of a large transfer.
         """
         now = self._time.now
         timeouts = self._resend_timeouts
@@ -205,21 +210,21 @@ class Rounds:
         return bool(late) or is_queued
 
     def is_past_timeout(self, round_: Round, node: NodeId) -> bool:
-        """Whether a round has been open for longer than this node usually needs to answer."""
+        """Return whether a round has been open for longer than the node's resend timeout."""
         wait_s = self._resend_timeouts.wait_s(node)
         return self._time.now >= round_.opened_at + wait_s + _travel_s(round_)
 
     def answered_by(self, sender: NodeId, reply: NodeReply) -> Round | None:
-        """The open round that a reply belongs to; None if the reply does not count.
+        """Return the open round that a reply belongs to, or None if the reply does not count.
 
-        The time that the reply took adjusts the resend timeout of its sender.
+        The round-trip time is used to adjust the sender's resend timeout.
         """
         round_ = self._open.get(reply.round_id)
         if round_ is None:
             self._counters.answers_late += 1
             self.peer_latency.answered_late(sender, reply.round_id, self._time.now)
             return None
-        if not round_.is_repeated:  # else it is not known which message is answered
+        if not round_.is_repeated:  # after a resend, the reply could belong to any copy
             took_s = self._time.now - round_.asked_at(sender)
             if took_s > self._slow_s or self._resend_timeouts.any:
                 self._resend_timeouts.answered(sender, max(0.0, took_s - _travel_s(round_)))
@@ -232,10 +237,10 @@ class Rounds:
         return round_
 
     def plan_after_refusal(self, round_: Round, node: NodeId, code: int) -> None:
-        """Decide when an owner that has refused is asked again.
+        """Record an owner's refusal, and decide when to ask the owner again.
 
-        Another ring (`NOT_OWNER`) passes in a moment. After any other refusal the owner is not
-        *healthy* for a while: writes ask for its stamps first, instead of guessing.
+        A ring mismatch (`NOT_OWNER`) resolves quickly. Any other refusal marks the owner as
+        unhealthy for a while, so that writes fetch stamps first instead of guessing.
         """
         self._counters.answers_refused += 1
         if code == FailureCode.NOT_OWNER:
@@ -259,19 +264,19 @@ class Rounds:
                 self.ask_again(round_, (node,))
 
     def outdate(self) -> None:
-        """Let no answer to the open rounds count any more, since the ring has changed."""
+        """Ignore further answers to the open rounds, because the ring has changed."""
         self._outdated.update(self._open)
         self._open = {}
 
     def take_outdated(self) -> Iterator[Round]:
-        """Yield the next slice of the outdated rounds. The caller has to restart each."""
-        if not self._outdated:  # a dict that was once large is slow to walk even when empty
+        """Yield the next slice of outdated rounds. The caller must restart each one."""
+        if not self._outdated:  # iterating over a once-large dict is slow even when it is empty
             return
         for round_ in list(islice(self._outdated.values(), RESTART_SLICE)):
             self._outdated.pop(round_.round_id, None)
             yield round_
 
-    # ------------------------------------------------------------------ time and peers
+    # ------------------------------------------------------------------ timers and peers
 
     def look_again(self, round_: Round) -> None:
         """Schedule the next check of a round: at its next resend, its deadline or `early_at`."""
@@ -279,7 +284,7 @@ class Rounds:
         heapq.heappush(self._heap, (at, round_.round_id))
 
     def take_due(self) -> Iterator[Round]:
-        """Yield the open rounds that are to be checked now. The caller has to `look_again`."""
+        """Yield the open rounds that are due. The caller must reschedule with `look_again`."""
         due: dict[int, None] = {}
         while self._heap:
             check_at, round_id = self._heap[0]
@@ -292,13 +297,13 @@ class Rounds:
                 yield self._open[round_id]
 
     def plan_next_resend(self, round_: Round) -> None:
-        """Set the next resend: pauses double with the age of a round, up to `RESEND_MAX_S`."""
+        """Schedule the next resend. The interval doubles each time, up to `RESEND_MAX_S`."""
         now = self._time.now
         round_.repeat_at = now + min(self._first_s + now - round_.opened_at, RESEND_MAX_S)
 
     @property
     def wake_at(self) -> float | None:
-        """When `tick` is needed next; None if nothing waits."""
+        """When `tick` is next due, or None if there are no rounds to check."""
         if self._outdated:
             return self._time.now
         heap = self._heap
@@ -315,8 +320,8 @@ class Rounds:
             self.ask_again(round_, (node,))
 
     def void(self, node: NodeId, boot: BootId) -> None:
-        """Drop the answers of a node's older boots, since a newer one is known."""
-        for round_ in self.gathered:  # proposals bring the votes of earlier rounds along
+        """Drop a node's answers from boots before `boot`, and ask the node again."""
+        for round_ in self.gathered:  # proposals carry over votes from earlier rounds
             if round_.void(node, boot):
                 self._counters.answers_void += 1
         for round_ in list(self._open.values()):
@@ -329,14 +334,14 @@ class Rounds:
 def combine_routes(
     routed: list[tuple[Route, Sequence[int]]], *, may_mix: bool
 ) -> list[tuple[Route, Sequence[int], bool]]:
-    """Put together the keys of a request that may share a round: those with stable routes.
+    """Combine the keys of a request that have stable routes, so that they can share a round.
 
     Args:
         routed: routes, each with the indices of its keys.
-        may_mix: whether keys with different owners may share a round at all.
+        may_mix: whether keys with different owners may share a round.
 
     Returns:
-        The same, and whether the keys have different owners. Then the route is that of one of them.
+        Tuples of (route, indices, is_mixed). A mixed group has the first of its keys' routes.
     """
     if len(routed) == 1 or not may_mix:
         return [(route, indices, _SAME_OWNERS) for route, indices in routed]
@@ -349,15 +354,15 @@ def combine_routes(
 
 
 def _travel_s(round_: Round) -> float:
-    """The extra time that a large round needs on the network, in seconds."""
+    """Return the extra transfer time of a large round, in seconds."""
     return max(0, round_.size_bytes - USUAL_BYTES) / TRAVEL_BYTES_PER_S
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class RoundHandler(ABC, Generic[RoundT]):
-    """Decides for one kind of round what to ask, and when the answers are enough.
+    """Decides what one kind of round asks, and when it has enough answers.
 
-    What has to happen beyond the round goes on the agenda; see `follow_ups`.
+    Actions outside the round are queued on the agenda; see `follow_ups`.
     """
 
     _rounds: Rounds
@@ -375,16 +380,16 @@ class RoundHandler(ABC, Generic[RoundT]):
 
     @abstractmethod
     def on_answer(self, round_: RoundT, sender: NodeId, reply: NodeReply) -> bool:
-        """Count the answer of an owner; False if it is invalid."""
+        """Count an owner's answer. Return False if it is invalid."""
 
     @abstractmethod
     def refused(self, round_: RoundT) -> None:
-        """React to the refusal of an owner; `Round.refused` has the reason."""
+        """Handle an owner's refusal. The reason is in `Round.refused`."""
 
     def _believes(self, records: Sequence[bytes]) -> bool:
-        """Whether an owner's records are well-formed, and not too far ahead of the clock.
+        """Return whether an owner's records are well-formed and not too far ahead of the clock.
 
-        The clock observes their stamps. A failure is counted.
+        If so, the clock advances past their stamps. If not, the failure is counted.
         """
         try:
             check_many(records)
@@ -400,14 +405,14 @@ class RoundHandler(ABC, Generic[RoundT]):
 
     @abstractmethod
     def restart(self, round_: RoundT) -> None:
-        """End a round, and begin its work again under the current ring."""
+        """Close a round, and restart its work under the current ring."""
 
     def repeat(self, round_: RoundT) -> None:
-        """Resend to owners that have not answered for long."""
+        """Resend to overdue owners."""
         self._rounds.repeat(round_, self._routes.reached(round_.owners))
 
     def early(self, round_: RoundT) -> None:
-        """Do what is due at `early_at`, and set the next such time."""
+        """Handle the `early_at` timer, and reset it."""
         round_.early_at = inf
 
     @abstractmethod
@@ -416,7 +421,7 @@ class RoundHandler(ABC, Generic[RoundT]):
 
 
 class RequestHandler(RoundHandler[RequestRoundT]):
-    """A handler of rounds that requests wait for."""
+    """Base class for handlers of rounds that requests wait for."""
 
     __slots__ = ()
 
@@ -436,12 +441,12 @@ class RequestHandler(RoundHandler[RequestRoundT]):
         tell: Callable[[RequestRoundT, RequestPart], None] | None = None,
         parts: Iterable[RequestPart] | None = None,
     ) -> None:
-        """Close the parts of requests that wait for a round.
+        """Close the request parts that are waiting for a round.
 
         Args:
             round_: the round.
-            tell: sets the outcome of a request's keys; None: the request has it already.
-            parts: the parts to close; None: all.
+            tell: sets the outcome of a part's keys. Pass None if it is already set.
+            parts: the parts to close, by default all.
         """
         asked = round_.owners_per_key
         for part in round_.parts if parts is None else parts:
@@ -453,7 +458,7 @@ class RequestHandler(RoundHandler[RequestRoundT]):
 
     @abstractmethod
     def _time_out(self, round_: RequestRoundT, part: RequestPart) -> None:
-        """Fail the keys of a request that too few owners answered in time."""
+        """Fail the keys of a part that did not get enough answers in time."""
 
     @abstractmethod
     def _end(self, round_: RequestRoundT) -> None:
@@ -461,7 +466,7 @@ class RequestHandler(RoundHandler[RequestRoundT]):
 
 
 def why_late(round_: RequestRound, request: PendingRequest, position: int = 0) -> str:
-    """The error text for a key, by position, that too few owners have answered in time."""
+    """Return the error message for a key that did not get enough answers in time."""
     answered = round_.answered_at(position)
     needed = f"{answered} of {round_.need} needed owners answered in time"
     if round_.joint is not None:
@@ -472,14 +477,14 @@ def why_late(round_: RequestRound, request: PendingRequest, position: int = 0) -
 
 
 def unanswered(awaited: Iterable[NodeId], refused: Mapping[NodeId, int]) -> str:
-    """The part of an error text that names the owners that refused, or did not answer."""
+    """Format the owners that refused or did not answer, for an error message."""
     silent = [node for node in awaited if node not in refused]
     text = f" ({names_of(silent)} did not answer{void_remark(silent)})" if silent else ""
     return text + refusals(refused)
 
 
 def refusals(refused: Mapping[NodeId, int]) -> str:
-    """The part of an error text that lists the owners that refused; empty if none did."""
+    """Format the owners that refused, for an error message. Return "" if there are none."""
     known = {code.value: code.name for code in FailureCode}
     told = [f"{node} refused: {known.get(code, code)}" for node, code in sorted(refused.items())]
     return f" ({', '.join(told)})" if told else ""

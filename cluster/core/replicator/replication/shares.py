@@ -1,11 +1,11 @@
-"""Mixed rounds: keys with different owners, of which each node gets its share in one message.
+"""Mixed rounds, whose keys have different owners. Each node gets its share in one message.
 
-Twelve nodes have 220 sets of three owners. With a round for each set, most rounds would hold one
-key. So the unit of work is the node: it gets all keys of a round that it owns, and its answer
-counts for each of them.
+Twelve nodes form 220 sets of three owners, so with one round per set, most rounds would hold a
+single key. Keys are therefore batched by node: each node gets all the keys of a round that it owns,
+and its answer counts for each of them.
 
-Keys are named by their position in the round. This module only counts; coordinators and clients
-use it alike.
+Keys are identified by their position in the round. This module only counts answers. Both
+coordinators and clients use it.
 """
 
 from collections import defaultdict
@@ -18,15 +18,16 @@ from cluster.core.types import NodeId
 Owners: TypeAlias = tuple[NodeId, ...]
 
 TOGETHER_S: Final = 0.02
-"""For so long the requests of a mixed round wait for each other: replies that leave together share
-frames. After that each is answered as soon as its own keys have enough answers."""
+"""How long the requests in a mixed round wait for each other, so that their replies can share
+frames. After that, each is answered as soon as its own keys have enough answers.
+"""
 
 
 class Shares:
-    """Which keys of a mixed round each node owns.
+    """Records which keys of a mixed round each node owns.
 
     Args:
-        owners: the owners of each key. All keys have equally many.
+        owners: the owners of each key. All keys have the same number of owners.
     """
 
     __slots__ = ("nodes", "owners", "positions")
@@ -42,9 +43,9 @@ class Shares:
         self.nodes: Final = tuple(sorted(positions))
 
     def lacking(self, answered: Collection[NodeId], need: int) -> Iterator[int]:
-        """Yield the keys of which fewer than `need` owners have answered; some come twice.
+        """Yield the keys with answers from fewer than `need` owners, possibly with duplicates.
 
-        While too few nodes are missing for any key to lack answers, no key is looked at.
+        The keys are not scanned if too few nodes are missing for any key to be affected.
         """
         missing = [node for node in self.nodes if node not in answered]
         spare = len(self.owners[0]) - need  # how many of its owners a key can do without
@@ -57,16 +58,16 @@ class Shares:
                     yield position
 
     def is_covered(self, answered: Collection[NodeId], need: int) -> bool:
-        """Whether each key has `need` owners among these nodes."""
+        """Return whether each key has `need` owners in `answered`."""
         return next(self.lacking(answered, need), None) is None
 
     def spare(self, order: Sequence[NodeId], own: NodeId, need: int) -> list[NodeId]:
-        """The nodes without which each key still has `need` owners; the last in `order` first.
+        """Return nodes that need not be asked, choosing from the end of `order` first.
 
         Args:
             order: the other nodes that can be asked, in order of preference.
             own: this node, which always answers.
-            need: how many owners of each key have to answer.
+            need: how many owners of each key must answer.
         """
         asked = {own, *order}
         spared = []
@@ -81,11 +82,11 @@ class Shares:
 class MixedRead:
     """Chooses the owners that a mixed read asks, and compares their answers.
 
-    A key is read from `need` of its owners. The nodes that come first in the given order get all
-    their keys, so that the last ones are not asked at all.
+    Each key is read from `need` of its owners. Nodes early in the given order are asked for all
+    their keys, so the last nodes may not be asked at all.
 
-    The read settles only the keys on which the owners agree. Any other key has to be read again in
-    a round of its own owners (`quorum.ReadRound`), which has the rules for replicas that differ.
+    Only keys on which the owners agree are settled. Any other key must be reread in an unmixed
+    round (`quorum.ReadRound`), which can resolve differences between replicas.
     """
 
     def __init__(self, owners: Sequence[Owners], need: int) -> None:
@@ -93,17 +94,17 @@ class MixedRead:
         self.asked: Final[dict[NodeId, list[int]]] = {}
         """The keys that each node is asked for, in the order of its answers. Hedges add to them."""
         self.covered: Final[dict[NodeId, int]] = {}
-        """How many of these keys each node has answered."""
+        """How many of its keys in `asked` each node has answered."""
         self.found: Final[list[bytes | None]] = [None] * len(owners)
         """The record of each key on which the owners agree."""
         self.votes: Final = [0] * len(owners)
         """How many answers each key has, up to `need`."""
         self._need: Final = need
         self._wanted = [need] * len(owners)
-        """How many more owners are to be asked for each key."""
+        """How many more owners must be asked for each key."""
         self._unasked: Final = dict(self.shares.positions)
         self._missing = need * len(owners)
-        """How many answers all keys together still lack."""
+        """The total number of missing answers, across all keys."""
         self._doubted: Final[set[int]] = set()
         """The keys whose replicas differ, or have an open promise."""
         self._left_out: Final[set[NodeId]] = set()
@@ -114,9 +115,9 @@ class MixedRead:
         return not self._missing
 
     def choose(self, order: Iterable[NodeId]) -> list[NodeId]:
-        """Assign to these nodes, in turn, their keys that need more owners.
+        """Assign keys that need more owners to the given nodes, in order.
 
-        Returns the nodes that got any keys.
+        Return the nodes that were assigned any keys.
         """
         wanted = self._wanted
         chosen = []
@@ -138,13 +139,13 @@ class MixedRead:
         return self.choose(order)
 
     def add(self, node: NodeId) -> None:
-        """Ask a node that is not needed for one of its keys, to see how quickly it answers."""
+        """Assign one key to a node that is not needed, in order to measure its latency."""
         first, *others = self._unasked[node]
         self.asked[node] = [first]
         self._unasked[node] = others
 
     def rest(self, node: NodeId) -> list[int]:
-        """The keys that a node is asked for and has not answered."""
+        """Return the keys that a node has been assigned but has not answered."""
         return self.asked.get(node, [])[self.covered.get(node, 0) :]
 
     def answer(
@@ -154,15 +155,15 @@ class MixedRead:
         promised: Iterable[int] = (),
         left_out: Iterable[tuple[NodeId, int]] = (),
     ) -> None:
-        """Count the replicas that a node holds of the first keys of its `rest`.
+        """Count a node's records for the first keys in `rest(node)`.
 
         Args:
             node: the owner.
-            records: its replicas; None or an eviction marker where it has none.
-            promised: the indices of the replicas with an open Paxos promise. They count as answers,
-                but their keys have to be read again.
-            left_out: the owners that a write of release 0.2.0 has skipped. Their answers count,
-                too, but all their keys have to be read again.
+            records: its records, with None or an eviction marker for absent keys.
+            promised: the indices of the records with an open Paxos promise. They count as answers,
+                but their keys must be reread.
+            left_out: the owners that a write by release 0.2.0 has skipped. Their answers also
+                count, but all their keys must be reread.
         """
         positions = self.rest(node)
         found = self.found
@@ -174,7 +175,7 @@ class MixedRead:
         for position, record in zip(positions, records, strict=False):
             count = votes[position]
             if count == need:
-                continue  # enough other owners were quicker
+                continue  # the key already has enough answers
             votes[position] = count + 1
             self._missing -= 1
             known = found[position]
@@ -183,18 +184,18 @@ class MixedRead:
             elif record == known:
                 continue
             elif record and known and version(record) == version(known):
-                found[position] = max(record, known)  # one has dropped the expired value
+                found[position] = max(record, known)  # one replica dropped the expired value
             else:
                 self._doubted.add(position)
 
     def unanswered(self) -> set[int]:
-        """The keys that lack an answer."""
+        """Return the keys that have too few answers."""
         if not self._missing:
             return set()
         return {position for position, votes in enumerate(self.votes) if votes < self._need}
 
     def unsettled(self) -> set[int]:
-        """The keys that lack an answer, or have to be read again."""
+        """Return the keys that have too few answers or must be reread."""
         unsettled = self._doubted | self.unanswered()
         for node in self._left_out.intersection(self.covered):
             unsettled.update(self.asked[node])

@@ -15,12 +15,13 @@ from cluster.core.replicator.replication.rounds import Rounds
 
 KEPT_MAX: Final = 4096
 KEPT_BYTES_MAX: Final = 32 << 20
-"""Most completed rounds that are kept for stragglers, and most bytes in them; beyond either limit
-the oldest round is dropped."""
+"""Maximum number and total size of the completed rounds that are kept for stragglers. The oldest
+round is dropped when either limit is exceeded.
+"""
 
 
 class Stragglers:
-    """Keeps the completed write rounds of one node open, and ends its write rounds."""
+    """Keeps a node's completed write rounds open for stragglers, and reports missed writes."""
 
     def __init__(self, routes: Routes, output: Output, counters: Counters, rounds: Rounds) -> None:
         self._routes: Final = routes
@@ -46,7 +47,7 @@ class Stragglers:
             self._stop_waiting(oldest)
 
     def have_all_answered(self, round_: WriteRound) -> bool:
-        """Whether every reachable owner has answered, so that a resend would reach no other."""
+        """Return whether every reachable owner has answered, so that resending is pointless."""
         return all(map(round_.answers.__contains__, self._routes.reached(round_.owners)))
 
     def peer_down(self) -> None:
@@ -75,7 +76,7 @@ class Stragglers:
         self.report_missed(round_)
 
     def report_missed(self, round_: WriteRound) -> None:
-        """Report the completed records of a round for each owner that has not answered."""
+        """Report a round's completed records as missed by each owner that has not answered."""
         if not round_.tells_missed:
             return
         for node in round_.owners:
@@ -85,7 +86,7 @@ class Stragglers:
                 self._output.missed(node, keys, records, round_.chains(positions))
 
     def check_invariants(self, under_way: AbstractSet[int]) -> None:
-        """Assert that the kept rounds are complete, and among these ids of rounds under way."""
+        """Assert that the kept rounds are complete, and that their ids are in `under_way`."""
         kept = self._kept.values()
         assert self._kept.keys() <= under_way, "a round that has ended is not kept"
         assert all(each.done for each in kept), "only completed rounds wait for stragglers"

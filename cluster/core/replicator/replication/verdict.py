@@ -37,31 +37,32 @@ class WriteKind(Enum):
     """The kind of a record that is sent to owners."""
 
     GUESS = auto()
-    """A write that was stamped without asking: a complete write may have a higher stamp."""
+    """A write stamped without asking the owners. A completed write may have a higher stamp."""
     RECOUNT = auto()
-    """A guess below the ordinary record that a chosen register was made from. It can no longer
-    change the register, which therefore counts like any other newer record."""
+    """A guess older than the ordinary record from which a chosen register was derived. It can no
+    longer change the register, so the register counts like any other newer record.
+    """
     FINAL = auto()
     """A write that keeps its stamp. A newer record at an owner is as good as an ack."""
     READ = auto()
-    """The write-back of a record that may be a guess; a read waits to return it."""
+    """The write-back of a record that may be a guess. A read is waiting to return it."""
     COPY = auto()
-    """A record that owners pass on, and that even a register may replace."""
+    """A copy of an existing record. Even a register counts as an ordinary newer record."""
 
-    __hash__ = object.__hash__  # that of `Enum` runs in Python, for each request
+    __hash__ = object.__hash__  # faster than the pure-Python `Enum.__hash__`
 
 
 class Said(Enum):
-    """The answer of one owner about one record."""
+    """One owner's answer for one record."""
 
     HELD = auto()
-    """It holds the record, or has held it until a newer one came."""
+    """The owner holds the record, or held it until a newer one arrived."""
     REFUSED = auto()
-    """It has a newer record, and is sure that it never held this one."""
+    """The owner has a newer record, and is sure that it never held this one."""
     UNSURE = auto()
-    """It has a newer record, and may have forgotten that it held this one."""
+    """The owner has a newer record, and may have forgotten that it held this one."""
     REGISTER = auto()
-    """It holds a register, or has promised one."""
+    """The owner holds a register or a promise for the key."""
 
 
 class WriteVerdict(Enum):
@@ -84,14 +85,14 @@ def verdict(
     joint: JointQuorum | None,
     answers: QuorumTally[Said],
 ) -> WriteVerdict:
-    """Decide about one record.
+    """Decide the next step for one record.
 
     Args:
-        kind: of the record.
-        owners: all owners of its key.
-        need: how many of the current owners the level waits for.
-        joint: the quorums of the level while the owners change; None at other times.
-        answers: of these owners so far.
+        kind: the kind of write.
+        owners: all owners of the key.
+        need: how many of the current owners the level requires.
+        joint: the level's joint quorum during a ring change, otherwise None.
+        answers: the owners' answers so far.
     """
     assert all(node in owners for node in answers), "only the owners of a key decide about it"
     said = {node: answers[node].content for node in answers.counted(joint)}
@@ -102,20 +103,20 @@ def verdict(
     votes = [said[node] for node in current if answers.has_vote(node)]
     is_answered = answers.is_quorum(need, joint)
     if kind not in (WriteKind.GUESS, WriteKind.RECOUNT):
-        # The record keeps its stamp, so enough answers complete it, whatever they say. Only a read
-        # needs more: a guess that no majority has held may still be restamped.
+        # The record keeps its stamp, so enough answers of any kind complete it. Only a read needs
+        # more, because a guess that no majority has held may still be restamped.
         if not is_answered:
             return WriteVerdict.WAIT
         is_doubtful = kind is WriteKind.READ and votes.count(Said.HELD) < majority
         return WriteVerdict.REREAD if is_doubtful else WriteVerdict.DONE
-    # A guess is done once so many owners have held it that they overlap every majority: one of
-    # them would have had any higher complete write. A level that needs fewer is done with fewer.
+    # A guess is done once the owners that held it intersect every majority, because one of them
+    # would have had any higher completed write. Weaker levels need only `need` owners.
     if is_answered and votes.count(Said.HELD) >= min(need, len(current) - majority + 1):
         return WriteVerdict.DONE
     # It is restamped only if a majority never held it, so that no read can return it.
     if votes.count(Said.REFUSED) < majority:
         return WriteVerdict.WAIT
-    if joint is not None:  # else the guess could be read once the target owners have taken over
+    if joint is not None:  # the guess must also stay unreadable after the target owners take over
         with_newer = [
             node for node in joint.target if said.get(node) in (Said.REFUSED, Said.UNSURE)
         ]

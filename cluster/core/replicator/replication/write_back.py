@@ -13,9 +13,9 @@ from cluster.core.types import Level
 
 
 def write_backs(read: ReadRound, outcome: ReadOutcome, bytes_max: int) -> list[PushRecords]:
-    """The pushes that bring the records of a read to a write quorum. Its requests wait for them."""
+    """Return the pushes that copy a read's records to a write quorum. The read waits for them."""
     pushes = []
-    records = [record or b"" for record in outcome.records]  # only found ones are written
+    records = [record or b"" for record in outcome.records]  # absent keys are never written
     for holders, positions in outcome.write_back.items():
         acked = [read.answers[node] for node in holders]
         for some, _ in pieces(positions, read.keys, records, bytes_max):
@@ -35,7 +35,7 @@ def write_backs(read: ReadRound, outcome: ReadOutcome, bytes_max: int) -> list[P
 
 
 def _wait_for(read: ReadRound, position: int, start: int) -> RequestPart:
-    """Let the request of a key wait for its write-back, where the key has the position `start`."""
+    """Make a key's request wait for the write-back, in which the key has position `start`."""
     part, index = locate(read, position)
     if not part.open:  # the request has timed out, and was answered
         return RequestPart(part.request, start, (index,), open=False)

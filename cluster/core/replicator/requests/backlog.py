@@ -1,24 +1,23 @@
-"""Backlog: client writes that wait at their coordinator until eviction has freed memory.
+"""The backlog: client writes that wait at their coordinator until eviction has freed memory.
 
-A node that evicts frees memory while clients write. Clients that write faster than that are slowed
-down. A write that would bring the local replicas close to `--memory-max` does not begin, and is
-sent to no other node, until enough was evicted. `MemoryLimit.wanted` tells the evictor how much
-memory the waiting writes need.
+This applies backpressure to clients that write faster than the node can evict. A write that would
+bring the local replicas close to `--memory-max` is neither started nor sent to other nodes until
+enough has been evicted. `MemoryLimit.wanted` tells the evictor how much the waiting writes need.
 
-Clients take turns, so that one that writes much keeps no other waiting. The writes of each client
-begin in their order, except for those at level LINEARIZABLE. These have queues of their own, and
-begin only while a little more memory is free: evicted registers free no memory for minutes
-(`eviction.registers`), and other writes must not wait for that. Registers that other coordinators
-admit can still fill the memory in between. While the evictor finds no victim for that reason, other
-writes may use the memory up to `MemoryLimit.high_max`.
+Clients are served round-robin, so a heavy writer cannot starve the others. Each client's writes
+start in order, except that LINEARIZABLE writes have separate queues and need a little more free
+memory. Evicting a register frees no memory for minutes (`eviction.registers`), and other writes
+must not wait for that. Registers admitted by other coordinators can still fill this reserve. While
+the evictor finds no victim for that reason, other writes may use memory up to
+`MemoryLimit.high_max`.
 
-When the turn of a large write comes, the others wait with it, so that small ones do not overtake it
-for ever. Requests that do not make the node larger never wait: reads, deletes, and overwrites with
-a value of the same size. Nor do writes of reserved keys.
+When a large write is next in line, the others wait behind it, so that small writes cannot starve
+it. Requests that need no additional memory never wait: reads, deletes, and overwrites with a value
+of the same size. Writes of reserved keys never wait either.
 
-A write whose deadline is near is refused as `FULL`, and nothing was done. Two kinds of writes do
-not wait, but begin at once and fail if the node has no memory for them (`MemoryLimit`): those that
-arrive when too much waits already, and those that would fill the node by themselves.
+A write that nears its deadline is refused as `FULL`, and has no effect. Writes that arrive when the
+backlog is full, or that would take much of the node's memory on their own, do not wait. They start
+immediately, and fail if the node has no memory for them (`MemoryLimit`).
 """
 
 import heapq
@@ -57,40 +56,41 @@ from cluster.core.types import Level
 COUNT_MAX: Final = 2_000
 BYTES_MAX: Final = 16 << 20
 VALUES_MAX: Final = 3
-"""Most writes that may wait, and most bytes in them, or values of the largest size if more."""
+"""Limits on the number and total size of waiting writes. The size limit is raised if necessary to
+fit `VALUES_MAX` values of the maximum size.
+"""
 
 FILLS_SHARE: Final = 2
-"""A write that takes more than 1/`FILLS_SHARE` of the limit by itself does not wait."""
+"""A write that needs more than 1/`FILLS_SHARE` of the memory limit does not wait."""
 
 SPARED_SHARE: Final = 40
-"""1/`SPARED_SHARE` of the limit is left to writes at other levels than LINEARIZABLE."""
+"""1/`SPARED_SHARE` of the memory limit is reserved for writes that are not LINEARIZABLE."""
 
 LEAD_S: Final = 0.1
-"""How long before its deadline a request stops waiting, so that its client gets the answer."""
+"""How long before its deadline a request stops waiting, so that the reply arrives in time."""
 
 LEAD_SHARE: Final = 10
-"""The lead is at most 1/`LEAD_SHARE` of the time that a request has left."""
+"""The lead time is at most 1/`LEAD_SHARE` of the request's remaining time."""
 
 
 _HEAD_BYTES: Final = HEADER_BYTES + EXPIRY_BYTES - ENCODING_BYTES
-"""Header of a record with a time to live, without the encoding, which is part of the request's
-body."""
+"""Header size of a record with a TTL, excluding the encoding, which is in the request's body."""
 
 
 def answer_by(deadline: float, now: float) -> float:
-    """Return when to answer a request, so that its client has the answer before the deadline."""
+    """Return when to answer a request so that the reply arrives before the deadline."""
     return deadline - min(LEAD_S, (deadline - now) / LEAD_SHARE)
 
 
 @attrs.frozen(eq=False)
 class WaitingWrite:
-    """A write of a client that came at the time `since`, and has not begun."""
+    """A client write that arrived at `since` and has not started."""
 
     session: SessionReplies
     request: Write | Atomic
     since: float
     grows: int
-    """By how many bytes the write makes the local replicas larger."""
+    """The number of bytes that the write adds to the local replicas."""
     size: int
 
 
@@ -107,22 +107,24 @@ class Backlog:
         self._numbers: Final = count()
         self.waiting: dict[int, WaitingWrite] = {}
         self._queues: dict[tuple[int, bool], deque[int]] = {}
-        """Queues of waiting writes, by session and whether they are at level LINEARIZABLE. Each has
-        the numbers of its writes. The first queue has the next turn."""
+        """Queues of write numbers, by (session id, is LINEARIZABLE). The first queue is served
+        next.
+        """
         self._ends: list[tuple[float, int]] = []
-        """A heap of the times until which writes may wait, each with the number of its write. Here
-        and in the queues a number may outlive its write, and is skipped when it comes first."""
+        """A heap of (timeout, write number). Both here and in the queues, the number of a removed
+        write is skipped when it reaches the front.
+        """
         self._bytes = 0
         self._claimed_bytes = 0
-        """Memory set aside for writes that have begun, until their records are in the table."""
+        """Memory reserved for started writes, until their records are in the table."""
         self._asking: dict[PendingRequest, int] = {}
-        """Sets that ask their owners first, with the bytes that stay reserved for each."""
+        """Bytes reserved for each write that must query its owners before it stores anything."""
         self._asking_bytes = 0
         self.delayed = 0
-        """Writes that had to wait, since the start."""
+        """The total number of writes that have had to wait."""
 
     def queue_if_full(self, session: SessionReplies, request: ClientRequest) -> bool:
-        """Queue a write for which there is no memory yet; False if it may begin at once."""
+        """Queue a write if there is no memory for it yet. Return False if it may start now."""
         memory_limit = self._replicas.memory_limit
         if (
             memory_limit is None
@@ -134,37 +136,37 @@ class Backlog:
         size = sum(map(len, request.bodies)) + sum(map(len, request.keys))
         grows_max = size + (RECORD_OVERHEAD_BYTES + _HEAD_BYTES) * len(request.keys)
         is_linearizable = request.level == Level.LINEARIZABLE
-        # An upper bound is usually enough, and needs no look at the table.
+        # Try an upper bound first. It usually fits, and needs no table lookup.
         if not self.waiting and self._claim(
             grows_max, memory_limit, is_linearizable=is_linearizable
         ):
             return False
         grows = self._growth(request)
         if grows <= 0 or grows > memory_limit.begins_max // FILLS_SHARE:
-            return False  # it needs no memory, or more than waiting would free
+            return False  # it needs no memory, or too much to wait for
         if not self.waiting and self._claim(grows, memory_limit, is_linearizable=is_linearizable):
             return False
         bytes_max = max(BYTES_MAX, VALUES_MAX * self._settings.value_max)
         if len(self.waiting) >= COUNT_MAX or self._bytes + size > bytes_max:
-            return False  # too much waits already
+            return False  # the backlog is full
         self._add(WaitingWrite(session, request, self._time.now, grows, size), memory_limit)
         return True
 
     def _claim(self, grows: int, memory_limit: MemoryLimit, *, is_linearizable: bool) -> bool:
-        """Count so many bytes for a write that begins now; False if they are not free."""
+        """Reserve `grows` bytes for a write that starts now. Return False if they are not free."""
         begins_max = memory_limit.begins_max
         if is_linearizable:
             begins_max -= memory_limit.bytes_max // SPARED_SHARE
         elif memory_limit.is_blocked:
             begins_max = memory_limit.high_max
         is_short = memory_limit.taken_bytes + self._claimed_bytes + grows > begins_max
-        if is_short and memory_limit.evicts:  # a node that has become undersized frees nothing
+        if is_short and memory_limit.evicts:  # an undersized node frees nothing
             return False
         self._claimed_bytes += grows
         return True
 
     def _add(self, write: WaitingWrite, memory_limit: MemoryLimit) -> None:
-        """Let a write wait, and the evictor know how much memory it needs."""
+        """Queue a write, and tell the evictor how much memory it needs."""
         request = write.request
         is_linearizable = request.level == Level.LINEARIZABLE
         number = next(self._numbers)
@@ -178,48 +180,48 @@ class Backlog:
         self.delayed += 1
 
     def take_fitting(self) -> Iterator[WaitingWrite]:
-        """Yield the writes for which there is enough memory now. The caller has to begin each."""
+        """Yield the writes that now fit in memory. The caller must start each one."""
         memory_limit = self._replicas.memory_limit
         skipped: dict[tuple[int, bool], deque[int]] = {}
         while self._queues and memory_limit is not None:
             queue_key, queue = next(iter(self._queues.items()))
             first = self.waiting.get(queue[0])
-            if first is not None:  # else it was refused as overdue
+            if first is not None:  # otherwise it has timed out
                 _, is_linearizable = queue_key
                 if not self._claim(first.grows, memory_limit, is_linearizable=is_linearizable):
                     if not is_linearizable:
-                        break  # all others wait, too, so that none overtakes it
+                        break  # the other queues wait too, so that none overtakes this write
                     skipped[queue_key] = self._queues.pop(queue_key)  # it keeps its turn
                     continue
                 yield self._take(queue[0], memory_limit)
             queue.popleft()
             del self._queues[queue_key]
-            if queue:  # it goes to the end of the line
+            if queue:  # move the queue to the back
                 self._queues[queue_key] = queue
         if skipped:
             # The skipped queues come first next time.
             self._queues = skipped | self._queues
 
     def reserve(self, pending: PendingRequest, request: Write | Atomic) -> None:
-        """Keep the memory for a set that reaches the table only after a round trip."""
+        """Reserve memory for a write that reaches the table only after a round trip."""
         if self._replicas.memory_limit is not None and self._replicas.memory_limit.evicts:
             grows = max(0, self._growth(request))
             self._asking[pending] = grows
             self._asking_bytes += grows
 
     def release(self, pending: PendingRequest) -> None:
-        """Give back the memory that was kept for a write, if there was any."""
+        """Release the memory reserved for a write, if any."""
         grows = self._asking.pop(pending, 0)
         self._asking_bytes -= grows
         self._claimed_bytes = max(0, self._claimed_bytes - grows)
 
     def started(self) -> None:
-        """Note that the writes that were begun are in the table, unless they ask first."""
+        """Release the memory of started writes, except for those still querying their owners."""
         self._claimed_bytes = self._asking_bytes
 
     @property
     def wake_at(self) -> float | None:
-        """When the next write is overdue; None if nothing waits."""
+        """When the next write times out, or None if none is waiting."""
         while self._ends:
             overdue_at, number = self._ends[0]
             if number in self.waiting:
@@ -228,7 +230,7 @@ class Backlog:
         return None
 
     def take_overdue(self) -> Iterator[tuple[SessionReplies, Refused]]:
-        """Yield the refusals of the writes that have waited for as long as they may."""
+        """Remove the writes that have timed out, and yield their refusals."""
         memory_limit = self._replicas.memory_limit
         while (
             memory_limit is not None
@@ -243,7 +245,7 @@ class Backlog:
             yield each.session, Refused(each.request.request_id, FailureCode.FULL, text)
 
     def check_invariants(self) -> None:
-        """Assert that the waiting and the reserved bytes belong to writes that still need them."""
+        """Assert that the byte counts are correct, and that every reservation is still needed."""
         waiting = self.waiting.values()
         assert self._bytes == sum(each.size for each in waiting), "waiting bytes are counted"
         assert self._asking_bytes == sum(self._asking.values()), "reserved bytes are counted"
@@ -252,7 +254,6 @@ class Backlog:
             assert request.stage is not RequestStage.DONE, "an ended write reserves none"
 
     def _take(self, number: int, memory_limit: MemoryLimit) -> WaitingWrite:
-        """Remove a write from the backlog."""
         each = self.waiting.pop(number)
         self._bytes -= each.size
         memory_limit.wanted -= each.grows
@@ -261,7 +262,7 @@ class Backlog:
         return each
 
     def _growth(self, request: Write | Atomic) -> int:
-        """By how many bytes a write makes the local replicas larger."""
+        """Return the number of bytes that a write adds to the local replicas."""
         table = self._replicas.table
         head_bytes = _HEAD_BYTES if request.ttl_ms else _HEAD_BYTES - EXPIRY_BYTES
         is_increment = isinstance(request, Atomic) and request.kind == AtomicKind.INCREMENT
@@ -270,7 +271,7 @@ class Backlog:
         growth = 0
         for key, body, held in zip(request.keys, request.bodies, held_records, strict=False):
             record_bytes = head_bytes + len(body)
-            if held is not None and (has_value(held) or do_markers_count):  # it takes room already
+            if held is not None and (has_value(held) or do_markers_count):  # already counted
                 if not is_increment:  # an existing counter grows by a few bytes at most
                     growth += record_bytes - len(held)
             elif self._routes.of_key(key).local:

@@ -1,23 +1,23 @@
-"""Boot gossip: decides which boots of other nodes to believe when a peer names them.
+"""Boot gossip: decides whether to accept the boot ids that a peer reports for other nodes.
 
-Answers, pages and reports of recovering partitions carry the boots that their sender knows, so that
-answers from earlier boots no longer count (`voting_replicas` has the argument). A known boot is
-never forgotten, and all messages that its node sends in a lower one are void. So a single boot far
-ahead, made up or due to a wrong clock, would exclude the node everywhere if each node adopted it
-and passed it on.
+Answers, pages and recovery announcements carry the boots known to their sender, so that answers
+from earlier boots stop counting (`voting_replicas` explains why). A known boot is never forgotten,
+and invalidates all messages from the node's lower boots. If every node accepted and forwarded any
+boot, a single one far in the future, forged or from a wrong clock, would exclude that node
+everywhere.
 
-Therefore a second-hand boot is believed only up to `BOOT_SLACK_MS` and the clock offset ahead of
-this node's clock, or of the boot that its journal names. The boot that a node reports of itself
-needs no such check: the node runs in it, and its connection is rejected if a later boot of it was
-met before. **A message that names a boot which is not believed does not count either**: an answer
-is ignored, a page is not merged, and a report of recovering partitions is not confirmed, so that
-its sender names the boot again. It would be wrong to count the answer and ignore the boot: the boot
-may void another ack of the same round, and no guarantee may depend on clocks. So messages that name
-this boot do not count until the named node itself has reported it or a later one, or the clock has
-come near it.
+A second-hand boot is therefore accepted only if it is at most `BOOT_SLACK_MS` plus the maximum
+clock offset ahead of the local clock, or of the boot recorded in the journal. A node's own boot
+needs no such check: the node is running in it, and its connection is rejected if a later boot is
+known.
 
-The boot of a node that is neither known nor a ring member is believed only while fewer than
-`MEMBERS_MAX` nodes are known.
+**A message that contains a rejected boot does not count either.** An answer is ignored, a page is
+not merged, and an announcement is not confirmed, so its sender reports the boot again. Counting the
+answer while ignoring the boot would be wrong, because the boot may invalidate another ack in the
+same round, and no guarantee may depend on clocks. Such messages count again once the node itself
+has reported that boot or a later one, or the local clock has caught up.
+
+The boot of an unknown non-member is accepted only while fewer than `MEMBERS_MAX` nodes are known.
 """
 
 from collections.abc import Callable, Sequence
@@ -34,7 +34,7 @@ from cluster.core.types import COUNTER_BITS, BootId, NodeId, is_fence
 
 
 class BootGossip:
-    """Judges boots that peers name, and takes over those that are believed."""
+    """Checks the boots that peers report, and adopts the plausible ones."""
 
     def __init__(
         self,
@@ -46,10 +46,10 @@ class BootGossip:
         learn: Callable[[NodeId, BootId], None],
         on_fenced: Callable[[NodeId, BootId], None],
     ) -> None:
-        """Use `learn` to take over a boot that is believed.
+        """`learn` is called with each accepted boot.
 
-        `on_fenced` is called if a peer names a later boot of this node itself: the cluster then
-        counts no answer of the running boot. It gets the peer and that boot.
+        `on_fenced` is called with the peer and the boot if a peer reports a later boot of this
+        node. The cluster then ignores all answers from the running boot.
         """
         self._settings: Final = settings
         self._time: Final = time
@@ -60,10 +60,10 @@ class BootGossip:
         self._on_fenced: Final = on_fenced
 
     def learn_from(self, sender: NodeId, boots: Sequence[tuple[NodeId, BootId]]) -> bool:
-        """Take over the boots that a peer names, as far as they are believed.
+        """Adopt the plausible boots among those that a peer reports.
 
         Returns:
-            Whether all were; if not, the message that named them must not count.
+            Whether all were plausible. If not, the message that contained them must be ignored.
         """
         are_all_believed = True
         for node, boot in boots:
@@ -80,7 +80,7 @@ class BootGossip:
         return are_all_believed
 
     def _is_believed(self, sender: NodeId, node: NodeId, boot: BootId) -> bool:
-        """Whether a boot that a peer names is near the clock, and there is room for it."""
+        """Return whether a reported boot is plausible, and there is room to record it."""
         routes = self._routes
         if node in {sender, routes.node_id}:
             return True

@@ -1,4 +1,4 @@
-"""Makes the parts of a coordinator. Each gets what it uses, and uses only parts made before it."""
+"""Builds a coordinator's components. Each one depends only on components built before it."""
 
 from collections.abc import Callable
 from typing import Any, Final, TypedDict
@@ -57,7 +57,7 @@ class _HandlerArguments(TypedDict):
 
 
 class CoordinatorParts:
-    """The parts of one coordinator. Only the coordinator and its invariants see them all."""
+    """A coordinator's components. Only the coordinator and its invariant checks see all of them."""
 
     def __init__(
         self,
@@ -68,7 +68,7 @@ class CoordinatorParts:
         memory_limit: MemoryLimit | None,
         known_boots: KnownBoots | None,
     ) -> None:
-        # The state that several parts share.
+        # Shared state.
         time = self.time = BatchTime()
         routes = self.routes = Routes(settings.node_id, known_boots)
         counters = self.counters = Counters()
@@ -125,7 +125,7 @@ class CoordinatorParts:
             settings, time, routes, output, counters, writes.push, is_open, behind
         )
 
-        # Level LINEARIZABLE.
+        # LINEARIZABLE operations.
         self.intake: Final = StepIntake(
             settings, time, routes, replicas, counters, queues, open_steps, room
         )
@@ -147,7 +147,7 @@ class CoordinatorParts:
             agenda,
         )
 
-        # Requests before they begin, and between their stages.
+        # Admission, and the steps between a request's stages.
         self.admission: Final = Admission(settings, time, routes, counters)
         self.backlog: Final = Backlog(settings, time, routes, replicas)
         self.expiries: Final = Expiries(time, routes, replicas, writes, self.intake)

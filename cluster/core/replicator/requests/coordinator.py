@@ -715,7 +715,7 @@ class Coordinator:
             self._follow_agenda()
 
     def peer_up(self, node: NodeId, boot: BootId) -> None:
-        """Add a reachable peer, with its current boot."""
+        """Record that a peer is reachable with the given boot."""
         self.flush()
         self.routes.peer_up(node, boot)
         self.learn_boot(node, boot)
@@ -726,7 +726,7 @@ class Coordinator:
         self._rounds.progress_at[node] = self.time.now
 
     def peer_down(self, node: NodeId) -> None:
-        """Remove a peer that can no longer be reached."""
+        """Record that a peer has become unreachable."""
         self.flush()
         self.output.send_held()
         self.routes.peer_down(node)

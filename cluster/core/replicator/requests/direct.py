@@ -1,21 +1,22 @@
-"""The direct path: what an owner checks for clients that count the answers themselves.
+"""The owner's side of the direct path, on which clients count the owners' answers themselves.
 
-Such a client is a coordinator without replicas, and no node has reason to trust it. The replica
-that serves peers serves it, too (`replica`). These checks are added for clients:
+Such a client acts as an untrusted coordinator without replicas. It is served by the same code as
+peers are (`replica`), with these additional checks:
 
-* A client writes only what clients write: values and tombstones, at the ordinary levels, for keys
-  that this node owns.
-* Its stamps carry its own id (`clock.client_boot`), so that they never equal those of others.
-* Its stamps are recent. They may be ahead by only half as much as a peer's clock, as in the headers
-  of clients. A stamp older than `AGE_MAX_MS` was delayed on its way, and might restore a value
-  whose delete was purged since. Or the clock of the client stood still.
-* Where clients have to wait for memory, the write is refused. The node that the client then asks to
-  coordinate lets it wait.
-* While any owner of a key recovers, the write is refused, too: its stamp should not be guessed.
+* The client may write only values and tombstones, not registers, and only for keys that this node
+  owns.
+* Its stamps must carry its own id (`clock.client_boot`), so that they never collide with others.
+* Its stamps must be recent. As in client frame headers, they may be ahead by half the offset
+  allowed for peers. A stamp older than `AGE_MAX_MS` was delayed in transit, or comes from a stalled
+  client clock, and could restore a value whose tombstone has been purged.
+* A write that would have to wait for memory is refused. The client then sends it to a coordinator,
+  which queues it.
+* A write is also refused while any owner of its keys is recovering, because its stamp should not be
+  guessed then.
 
-A client that cannot complete a write hands it over to a coordinator, with the stamps that it has
-tried. The coordinator continues with the latest of them (`may_continue`), so that it stays one
-and the same write for every node that has seen it.
+A client that cannot complete a write hands it over to a coordinator, along with the stamps that it
+has tried. The coordinator continues with the latest one (`may_continue`), so that nodes which have
+already seen the write recognise it as the same write.
 """
 
 from collections.abc import Sequence
@@ -61,17 +62,17 @@ from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.types import COUNTER_BITS, KEY_BYTES_MAX, CoreError, Stamp
 
 AGE_MAX_MS: Final = 10_000
-"""Greatest age of a client's stamp when an owner reads it."""
+"""Maximum age of a client's stamp when an owner receives it."""
 
 _WITHOUT_EXPIRY: Final = frozenset((rec.BYTES, rec.STR, rec.MSGPACK, rec.CUSTOM, rec.TOMBSTONE))
 """Flags of records that do not expire."""
 
 BEGUN_MAX_MS: Final = 60_000
-"""Greatest age of a write that a coordinator continues: as old as a deadline may be."""
+"""Maximum age of a write that a coordinator takes over. It equals the longest request timeout."""
 
 
 class DirectOwner:
-    """Serves the clients of one node that use the direct path."""
+    """Serves one node's clients on the direct path."""
 
     def __init__(
         self,
@@ -98,16 +99,16 @@ class DirectOwner:
     def serve(
         self, session_id: int, message: DirectRead | DirectWrite, *, same_ring: bool
     ) -> ReplicaReply | None:
-        """Execute a request that a client sends to this owner.
+        """Execute a request that a client has sent directly to this owner.
 
         Args:
             session_id: the client's session.
-            message: its request; `heard` is a checksum of the boots that the client knows.
-            same_ring: whether its frame named the ring that this node has, and this node trusts its
-                own clock. If not, the request is refused.
+            message: the request. Its `heard` field is a checksum of the boots known to the client.
+            same_ring: whether the client has this node's ring, and this node trusts its own clock.
+                If not, the request is refused.
 
         Returns:
-            The reply; None if the deadline has passed.
+            The reply, or None if the deadline has passed.
         """
         counters = self._counters
         replica = self._replica
@@ -124,21 +125,21 @@ class DirectOwner:
             reply = replica.look_up(message.request_id, message.deadline, message.keys, refused)
             if reply is None:
                 return None
-            if message.known:  # values that the client has are not sent
+            if message.known:  # omit the values that the client already has
                 reply.records = rec.without_known(reply.records, message.known)
             if max(map(len, filter(None, reply.records)), default=0) > self._small_bytes:
                 self._omit_large_values(message, reply)
         if reply is not None:
             if reply.refused:
                 counters.direct_refused += 1
-            # The client needs the latest boots to discard answers of owners that have restarted.
+            # The client needs the latest boots to discard answers from owners that have restarted.
             reply.boots = self._routes.boots_unlike(message.heard, self._settings.boot)
         return reply
 
     def _omit_large_values(self, message: DirectRead, reply: ReplicaReadReply) -> None:
-        """Cut off the large values that the client gets from another node.
+        """Strip the large values that the client will get from another node.
 
-        If the reply lacks room for some keys, the client gets all of them from a coordinator.
+        If some keys did not fit into the reply, the client rereads all keys through a coordinator.
         """
         own = self._settings.node_id.encode()
         is_partial = reply.covered < len(message.keys)
@@ -150,7 +151,7 @@ class DirectOwner:
     def _write(
         self, session_id: int, message: DirectWrite, refused: int
     ) -> ReplicaWriteReply | None:
-        """Check and merge the records of a client; `refused` is the result of earlier checks."""
+        """Check and merge a client's records. `refused` is the result of the earlier checks."""
         replica = self._replica
         keys, records = message.keys, message.records
         replica.counters.replica_writes += 1
@@ -191,10 +192,10 @@ class DirectOwner:
         return reply
 
     def report_missed(self, message: DirectMissed, *, same_ring: bool) -> list[bytes]:
-        """Report the local records of keys as missed by the owners that a client names.
+        """Report the local records of some keys as missed by the owners listed in the message.
 
-        They are then repaired as if this node had coordinated the write. Coordinators that own no
-        replica ask for this, too. Returns the records.
+        They are then repaired as if this node had coordinated the write. Both clients and
+        coordinators without a replica send this message. Return the records.
         """
         if not same_ring or self._refusal_of_keys(message.keys):
             return []
@@ -207,15 +208,15 @@ class DirectOwner:
                         self._output.missed(node, [key], [record])
         return list(filter(None, records))
 
-    # ------------------------------------------------------------------ what is refused
+    # ------------------------------------------------------------------ refusals
 
     def _refusal_of_keys(self, keys: Sequence[bytes]) -> int:
-        """The `FailureCode` for invalid keys of a client, if any."""
-        if len(keys) == 1:  # the same as `_are_valid`, but quicker
+        """Return a `FailureCode` if the keys are invalid or not owned here, else `NOT_REFUSED`."""
+        if len(keys) == 1:  # a fast path for `_are_valid`
             are_valid = 0 < len(keys[0]) <= KEY_BYTES_MAX and not keys[0].startswith(PREFIX)
         else:
             are_valid = _are_valid(keys)
-        if not are_valid:  # the coordinator that the client asks next says why
+        if not are_valid:  # the client falls back to a coordinator, which reports the details
             return FailureCode.INVALID
         routes = self._routes
         for group in routes.groups_of(keys):
@@ -226,7 +227,7 @@ class DirectOwner:
     def _refusal_of_records(
         self, session_id: int, keys: Sequence[bytes], records: Sequence[bytes]
     ) -> int:
-        """The `FailureCode` for records of a client that may not be merged, if any."""
+        """Return a `FailureCode` if a client's records cannot be merged, else `NOT_REFUSED`."""
         if len(records) != len(keys):
             return FailureCode.INVALID
         try:
@@ -243,14 +244,14 @@ class DirectOwner:
                 return FailureCode.CLOCK_SKEW
         flags = set(map(rec.flags_of, records))
         if not flags <= _WITHOUT_EXPIRY:
-            has_marker = rec.EXPIRES in flags  # an expiry without a value: only nodes write that
+            has_marker = rec.EXPIRES in flags  # only nodes may write expiry markers
             if has_marker or max(map(rec.expiry_of, records)) > latest_ms + TTL_MS_MAX:
                 return FailureCode.INVALID
         self._clock.observe(hlc_of(highest), wall_ms)  # not too far ahead, as checked above
         return self._no_room(keys, records)
 
     def _no_room(self, keys: Sequence[bytes], records: Sequence[bytes]) -> int:
-        """`FULL` if client writes would have to wait for memory here, else `NOT_REFUSED`."""
+        """Return `FULL` if the write would have to wait for memory, else `NOT_REFUSED`."""
         memory_limit = self._replicas.memory_limit
         if memory_limit is None or not memory_limit.evicts:
             return NOT_REFUSED
@@ -264,31 +265,31 @@ class DirectOwner:
 
 
 def _are_valid(keys: Sequence[bytes]) -> bool:
-    """Whether a client may name these keys in one request."""
+    """Return whether a client may use these keys in one request."""
     if not 0 < len(keys) <= REQUEST_KEYS_MAX or len(set(keys)) < len(keys):
         return False
     return all(keys) and max(map(len, keys)) <= KEY_BYTES_MAX and not any_reserved(keys)
 
 
 def _stamps_of(records: Sequence[bytes], lowest: bytes, highest: bytes) -> set[Stamp]:
-    """The distinct stamps of records. Records sort by stamp, and those of a batch share one."""
+    """Return the records' distinct stamps. Records sort by stamp, and usually share one."""
     stamp = rec.stamp_of(lowest)
     is_shared = lowest is highest or stamp == rec.stamp_of(highest)
     return {stamp} if is_shared else set(map(rec.stamp_of, records))
 
 
 def may_continue(clock: HybridClock, wall_ms: int, session_id: int, tried: Stamp) -> bool:
-    """Whether a coordinator can continue a write under the last stamp that its client has tried.
+    """Return whether a coordinator can continue a write under the last stamp its client tried.
 
-    If not, the outcome is unknown. An owner with another clock may have taken that stamp, so a new
-    one could make the write take effect twice.
+    If not, the outcome is unknown. An owner with a different clock may have accepted that stamp, so
+    a new stamp could make the write take effect twice.
     """
     reading = hlc_of(tried)
     offset_max_ms = clock.offset_max_ms
     ahead_ms = (reading >> COUNTER_BITS) - wall_ms
     set_back_ms = (clock.last >> COUNTER_BITS) - wall_ms
     if set_back_ms > offset_max_ms:
-        # The wall clock was set back. Clients continue from the last reading of the nodes.
+        # The wall clock was set back, but clients still follow the nodes' last clock reading.
         ahead_max_ms = set_back_ms + BEGUN_MAX_MS
     else:
         ahead_max_ms = offset_max_ms + offset_max_ms // 2

@@ -1,9 +1,9 @@
-"""The second stage of requests that read first: new expiries, and seals of expired registers.
+"""The second stage of requests that read first: writing new expiries and sealing registers.
 
-docs/protocol/reads-and-writes.md has the rules.
+The rules are in docs/protocol/reads-and-writes.md.
 
-A *register* is a record of level LINEARIZABLE, whose stamp is a ballot. Its *seal* is the record by
-which its owners agree that it has expired; until then a later expiry may still win.
+A *register* is a LINEARIZABLE record, whose stamp is a ballot. Its *seal* is the record by which
+its owners agree that it has expired. Until it is sealed, a later expiry may still win.
 """
 
 from typing import Final
@@ -23,7 +23,7 @@ from cluster.core.types import Level
 
 
 class Expiries:
-    """Opens the further parts of such requests, if there is anything to write."""
+    """Starts the writes, if any, that follow the read of a get, touch or expire."""
 
     def __init__(
         self,
@@ -40,7 +40,7 @@ class Expiries:
         self._intake: Final = intake
 
     def seal_expired(self, read: PendingRequest) -> None:
-        """Let a get seal the registers that it has found expired, so that they stay expired."""
+        """Seal the expired registers that a get has found, so that they stay expired."""
         # Ballots sort above all other stamps.
         has_registers = max(filter(None, read.records), default=b"") >= LOWEST_BALLOT
         if not has_registers or read.level == Level.ONE:
@@ -56,7 +56,7 @@ class Expiries:
         return all(replica is not None and is_ballot(replica) for replica in replicas)
 
     def propose(self, request: PendingRequest) -> None:
-        """Give all keys of a touch or expire their expiry as registers, without reading them."""
+        """Propose the new expiry for every key of a touch or expire, without reading first."""
         request.records = [None] * len(request.keys)
         for index in range(len(request.keys)):
             self._intake.continue_as_register(request, index)
@@ -70,11 +70,11 @@ class Expiries:
                 continue
             # Only a proposal can change a register, or a value that expired during the read.
             if is_ballot(record) or not rec.is_visible(record, self._time.wall_ms):
-                request.records[index] = None  # the step of the register decides the answer
+                request.records[index] = None  # the register step supplies the result
                 self._intake.continue_as_register(request, index)
                 continue
             after = with_expiry(record, request.expiry_ms)
-            # The read has left an unchanged record at enough owners, except for level ALL.
+            # Except at ALL, the read has already left an unchanged record on enough owners.
             if after is not record or request.level == Level.ALL:
                 request.records[index] = after
                 written[index] = rec.stamp_of(after)
@@ -89,10 +89,10 @@ class Expiries:
             )
 
     def _has_ended(self, request: PendingRequest, record: bytes) -> bool:
-        """Whether a record that a request has read is certainly without a value."""
+        """Return whether a record that a request has read is definitely deleted or expired."""
         wall_ms = self._time.wall_ms
         if rec.is_visible(record, wall_ms) or is_unsealed_register(record, wall_ms):
             return False
-        # A value that has expired during the read may have been replaced or prolonged in time.
+        # A value that expired during the read may have been replaced or extended just in time.
         started_ms = self._time.wall_ms_at(request.started)
         return request.level == Level.ONE or not rec.is_visible(record, started_ms)

@@ -26,14 +26,15 @@ from cluster.core.storage.record import is_visible
 from cluster.core.types import COUNTER_BITS, BootId, hash_of
 
 _FILL_IDS: Final = range(1 << 48, 1 << 55, 2 * EVICTED_ABOVE)
-"""These replace the boot id, to tell fills apart. They lie between expiry notes (`ancestry`) and
-real boot ids, and leave room for renewals."""
+"""Ids that replace the boot id in stamps, to distinguish fills. They lie between expiry notes
+(`ancestry`) and real boot ids, and are spaced to leave room for renewals.
+"""
 
 
 def write_absent(
     request: PendingRequest, time: BatchTime, writes: WriteCoordinator, intake: StepIntake
 ) -> None:
-    """Write the unsent records of a fill for which its read has found no value."""
+    """Write a fill's records for the keys that its read found to be absent."""
     started_ms = time.wall_ms_at(request.started)
     backdated = max(1, started_ms - MESSAGE_LIFETIME_MS) << COUNTER_BITS
     fill_id = _fill_id(request.chain)
@@ -45,7 +46,7 @@ def write_absent(
         if _needs_register(found, backdated):
             intake.continue_as_register(request, index, record)
         else:
-            # A watermark may be recent, but it already beats every write with its reading.
+            # A watermark may be recent, but it already supersedes every write with its reading.
             reading = max(backdated, hlc_of(found) + 1) if found else backdated
             written[index] = stamp(reading, fill_id) + record[STAMP_BYTES:]
     request.restamped = {index: record[:STAMP_BYTES] for index, record in written.items()}
@@ -54,12 +55,12 @@ def write_absent(
 
 
 def _needs_register(found: bytes | None, backdated: int) -> bool:
-    """Whether an ordinary stamp above the found record could also beat a write in flight."""
+    """Return whether `found` is a register, or a stamp above it could beat a write in flight."""
     if not found:
         return False
     return is_ballot(found) or (hlc_of(found) >= backdated and not is_watermark(found))
 
 
 def _fill_id(chain: int) -> BootId:
-    """Return the id of a request's fills. Owners never reconcile records with equal stamps."""
+    """Return a request's fill id. It must differ, as owners never reconcile equal stamps."""
     return _FILL_IDS[hash_of(b"%d" % chain) % len(_FILL_IDS)]

@@ -29,11 +29,11 @@ _OF_THE_NODE: Final = (
     RequestStage.DELIVERING,
     RequestStage.MAINTAINING,
 )
-"""The stages of requests that no client has sent."""
+"""The stages of internal requests."""
 
 
 def check_invariants(parts: CoordinatorParts, begun: int) -> None:
-    """Assert the invariants of a coordinator that counts `begun` open requests of clients."""
+    """Assert the invariants of a coordinator that has `begun` client requests in progress."""
     assert not parts.agenda, "every follow-up is carried out"
     assert not parts.rounds.gathered, "every gathered round is started"
     rounds = parts.rounds.under_way()
@@ -51,7 +51,7 @@ def check_invariants(parts: CoordinatorParts, begun: int) -> None:
 
 
 def _waits_for_rounds(rounds: list[Round]) -> dict[PendingRequest, int]:
-    """Count the open parts of each request in these rounds, and assert that they fit its stage."""
+    """Count each request's open parts, and assert that their rounds match its stage."""
     waits: dict[PendingRequest, int] = {}
     for round_ in rounds:
         if not isinstance(round_, RequestRound):
@@ -68,7 +68,7 @@ def _fits(round_: RequestRound, stage: RequestStage) -> bool:
     """Whether a request in this stage may wait for this round."""
     if isinstance(round_, ReadRound | MixedReadRound):
         return stage is RequestStage.ASKING_FIRST if round_.stamps_only else stage in _READS
-    if not isinstance(round_, WriteRound):  # it seeks room
+    if not isinstance(round_, WriteRound):  # a `RoomRound`
         return stage in _WRITES or stage is RequestStage.PROPOSING
     match round_.kind:
         case WriteKind.GUESS | WriteKind.RECOUNT:
@@ -77,7 +77,7 @@ def _fits(round_: RequestRound, stage: RequestStage) -> bool:
             return stage in _WRITES or stage is RequestStage.WRITING_EXPIRIES
         case WriteKind.READ:
             return stage in _READS
-        case WriteKind.COPY:  # a delivery, a stray write, or a chosen record on its way to owners
+        case WriteKind.COPY:  # a delivery, a stray write, or a record chosen by Paxos
             return stage in _WRITES or stage in (
                 RequestStage.DELIVERING,
                 RequestStage.MAINTAINING,
@@ -86,7 +86,7 @@ def _fits(round_: RequestRound, stage: RequestStage) -> bool:
 
 
 def _check_requests(waits: dict[PendingRequest, int], begun: int) -> None:
-    """Assert that each open request will end once, given the parts that it really waits for."""
+    """Assert that each open request will end exactly once, given its actual open parts."""
     for request, count in waits.items():
         stage = request.stage
         assert stage is not RequestStage.DONE, "a request that has ended waits for nothing"

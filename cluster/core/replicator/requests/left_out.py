@@ -1,8 +1,8 @@
-"""Write-backs that leave owners out, while a coordinator of release 0.2.0 is in the cluster.
+"""Write-backs that leave out some owners while the cluster has a coordinator on release 0.2.0.
 
-`owners.release_0_2` says why. Such a write-back ignores the acks of these owners for as long as
-they are left out, and names them to the other owners. Then it asks them again. In all else it is an
-ordinary write round. Once all nodes are upgraded, nothing here runs.
+`owners.release_0_2` explains why. Such a write-back ignores the acks of those owners while they are
+left out, and lists them in its messages to the other owners. It then asks them again. Otherwise it
+is an ordinary write round. This code is unused once all nodes are upgraded.
 """
 
 from math import inf
@@ -26,30 +26,30 @@ class LeftOutRound(WriteRound):
     left_out: LeftOut = attrs.field(factory=LeftOut, init=False)
 
     def take(self, answer: QuorumAnswer[Refusals]) -> dict[WriteVerdict, list[int]]:
-        """Count the answer of an owner, unless that is left out and the round still waits."""
+        """Count an owner's answer, unless the owner is left out and the round is not yet done."""
         if answer.node in self.left_out and not self.done:
             return {}
         return super().take(answer)
 
     def message(self, node: NodeId = "") -> ReplicaWrite:
-        """The message for an owner, which names those that are left out."""
+        """Build the message for an owner, including the list of left-out owners."""
         return attrs.evolve(super().message(node), left_out=list(self.left_out.items()))
 
 
 class LeftOutWrites(WriteCoordinator):
-    """The handler of such rounds."""
+    """Handles `LeftOutRound`s."""
 
     __slots__ = ()
 
     def new_round(self, push: PushRecords, left_out: LeftOut) -> LeftOutRound:
-        """Make the round of a write-back. It is started like any other write round."""
+        """Create the round for a write-back. Start it like any other write round."""
         round_ = push.as_round(self._rounds.new_id(), LeftOutRound)
         round_.left_out = left_out
         round_.early_at = self._time.now + left_out.lasts_s
         return round_
 
     def early(self, round_: WriteRound) -> None:
-        """Let all owners count from now on, and ask those again that were left out."""
+        """Count all owners from now on, and resend to those that were left out."""
         assert isinstance(round_, LeftOutRound), "other rounds have the usual handler"
         left_out = round_.left_out
         round_.left_out = LeftOut()

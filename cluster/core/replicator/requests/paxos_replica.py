@@ -1,10 +1,10 @@
-"""The owner's side of level LINEARIZABLE: answers the proposers of other nodes.
+"""The owner's side of LINEARIZABLE operations, which answers proposers on other nodes.
 
-`Acceptor` has the rules. This module checks the conditions first: the same ring, time left, valid
-records, a replica that votes, and memory.
+The Paxos rules are in `Acceptor`. This module first checks the ring, the deadline, the records, the
+replica's vote and the free memory.
 
-A *look* is a prepare with an empty ballot: it reads the key, and nothing is promised. A replica
-that is being recovered has no vote; replies say so in `warming`.
+A *look* is a prepare with an empty ballot, which reads the key without making a promise. A
+recovering replica has no vote, and reports this in the reply's `warming` field.
 """
 
 from typing import Final
@@ -40,10 +40,7 @@ class PaxosReplica:
         acceptor: Acceptor,
         replica: Replica,
     ) -> None:
-        """Serve the registers of this node.
-
-        Its coordinator uses the same `acceptor`. `replica` checks the records of other nodes.
-        """
+        """`acceptor` is shared with this node's coordinator. `replica` validates the messages."""
         self._settings: Final = settings
         self._time: Final = time
         self._replicas: Final = replicas
@@ -53,7 +50,7 @@ class PaxosReplica:
         self._replica: Final = replica
 
     def serve(self, message: RegisterRequest, *, same_ring: bool) -> RegisterReply | None:
-        """Answer a prepare or an accept; None for the same reasons as in `Replica.write`."""
+        """Answer a prepare or an accept. Return None in the same cases as `Replica.write`."""
         if message.deadline <= self._time.now:
             self._replica.counters.replica_expired += 1
             return None
@@ -62,7 +59,7 @@ class PaxosReplica:
         return self._prepare(message, same_ring=same_ring)
 
     def _accept(self, message: RegisterAccept, *, same_ring: bool) -> RegisterAccepted | None:
-        """Accept the records that no higher ballot blocks; replicas without a vote merge them."""
+        """Accept the records that no higher ballot blocks. A non-voting replica merges them."""
         replica = self._replica
         keys, records = message.keys, message.records
         refused = (
@@ -73,7 +70,7 @@ class PaxosReplica:
         if refused:
             return RegisterAccepted(message.round_id, self._boot, higher=[], refused=refused)
         if replica.is_write_refused(keys) or self._replicas.is_above_ceiling(records):
-            return None  # both pass soon, and the proposer resends
+            return None  # both conditions are brief, and the proposer will resend
         non_voting = replica.non_voting_in(keys)
         if non_voting and not replica.answers(keys):  # the replica counts in no quorum
             self._replicas.table.apply_many(keys, records)
@@ -104,7 +101,7 @@ class PaxosReplica:
         return reply
 
     def _promise_all(self, message: RegisterPrepare, reply: RegisterPromise) -> None:
-        """Add the answer for each key to the reply, until that is full or a promise is refused."""
+        """Add each key's answer to the reply, until it is full or a promise is refused."""
         size = 0
         rows = zip(message.keys, message.ballots, message.versions, strict=True)
         for key, ballot, version in rows:
@@ -128,7 +125,7 @@ class PaxosReplica:
             reply.ancestries.append(ancestry)
 
     def _is_known(self, key: bytes, held: bytes, version: bytes) -> bool:
-        """Whether a proposer with this version has the record that is held or was retired here."""
+        """Return whether the proposer's version matches the record held or retired here."""
         if held:
             return version == rec.version(held)
         if not version:

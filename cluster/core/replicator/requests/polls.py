@@ -22,18 +22,18 @@ def answer_poll(
     wall_ms: int,
     non_voting_in: Callable[[Sequence[bytes]], int],
 ) -> PollReply:
-    """Report the current version of each changed or requested key, for a poll of this ring."""
+    """Report the current version of each changed or requested key. The rings must match."""
     owners = view.table.rows
     log = table.log
     # Clients ignore former owners, so a dropped partition matters only once it is owned again.
     if log is None or any(node in owners[partition] for partition in log.dropped):
         log = table.log = ChangeLog(hash_of(b"%d %d" % (boot, wall_ms), log.id if log else 0))
-    # Other prefixes select other changes, so a change of permissions must cause a gap.
+    # Different prefixes select different changes, so a change of permissions must cause a gap.
     log_id = hash_of(repr(poll.prefixes).encode(), log.id) | 1
     changed = log.since(poll.position) if poll.log == log_id else None
     position = log.end if changed is None else poll.position + len(changed)
 
-    table.get_many(_visible(poll, poll.used[:POLL_KEYS_MAX]))  # counts the uses
+    table.get_many(_visible(poll, poll.used[:POLL_KEYS_MAX]))  # records the accesses, for eviction
     keys = _visible(poll, dict.fromkeys(poll.keys[:POLL_KEYS_MAX] + (changed or [])))
     is_recovering = non_voting_in(keys)
     reports = []

@@ -1,9 +1,8 @@
-"""The pusher: sends existing records to one peer in the background.
+"""The pusher, which sends existing records to one peer in the background.
 
-Hints, comparisons of replicas and reads find that a peer lacks records, and leave the delivery to
-this module. It uses a write round to that peer alone, which is resent until the peer has
-acked or the deadline has passed. If the peer holds a newer record, that one stays, and the delivery
-counts as acked.
+Hint replay and anti-entropy use it for records that a peer lacks. A delivery is a write round to
+that peer alone, which is resent until the peer acknowledges it or the deadline passes. If the peer
+has a newer record, it keeps that record, and the delivery still succeeds.
 
 `write_to_majority` sends records to all their owners instead, for `recovery.stray_writes`.
 """
@@ -33,7 +32,7 @@ from cluster.core.types import Level, NodeId
 
 
 class Pusher:
-    """Background deliveries of one node."""
+    """Runs the background deliveries of one node."""
 
     def __init__(
         self,
@@ -61,24 +60,23 @@ class Pusher:
         deadline: float,
         ring: int | None = None,
     ) -> None:
-        """Begin a delivery; it ends as one of `Effects.delivered`, with its id as `request_id`.
+        """Start a delivery. Its result appears in `Effects.delivered`, under the same id.
 
-        It succeeds once the peer has acked all of it. It fails if the deadline passes, if the peer
-        cannot be reached, or if the peer may no longer own the keys.
+        It succeeds once the peer has acknowledged every record. It fails if the deadline passes,
+        the peer is unreachable, or the peer may no longer own the keys.
 
         Args:
-            delivery_id: unique among the deliveries under way.
+            delivery_id: an id that is unique among the deliveries in progress.
             node: the receiver.
-            keys: about as many as a request of a client may name.
-            records: one for each key; None: the records in the local table, without keys that it
-                does not hold.
-            origin: why the records are sent.
-            deadline: seconds on the node's clock; the time to transfer large records is added.
-            ring: digest of the ring by which the receiver owns the keys; None: any ring will do.
+            keys: at most about as many keys as a client request may contain.
+            records: one record per key, or None to send the local records and skip absent keys.
+            origin: the reason for sending the records.
+            deadline: seconds on the node's clock. The transfer time of large records is added.
+            ring: the digest of the ring in which the receiver owns the keys, or None for any ring.
         """
         request = PendingRequest(
             op=DELIVER,
-            session_id=0,  # no client has sent it
+            session_id=0,  # an internal request
             request_id=delivery_id,
             level=Level.ONE,
             deadline=deadline,
@@ -107,16 +105,16 @@ class Pusher:
     def write_to_majority(
         self, keys: list[bytes], records: Sequence[bytes], deadline: float
     ) -> PendingRequest:
-        """Begin to write existing records to their owners; the next `flush` sends them.
+        """Queue existing records for their owners. The next `flush` sends them.
 
-        The owners within reach get them even if these are no majority.
+        The reachable owners get the records even if they are not a majority.
 
         Returns:
             The request. Once it is `DONE`, a majority has each key that is not in its `failures`.
         """
         request = PendingRequest(
             op=UPKEEP,
-            session_id=0,  # no client has sent it
+            session_id=0,  # an internal request
             request_id=0,
             level=Level.QUORUM,
             deadline=deadline,
@@ -136,17 +134,17 @@ class Pusher:
         self._output.effects.delivered.append(request)
 
     def _fail(self, request: PendingRequest, text: str) -> None:
-        """End a delivery that cannot begin."""
+        """Fail a delivery that cannot start."""
         request.fail(range(len(request.keys)), FailureCode.UNAVAILABLE, text)
         self.report(request)
 
     def _start(
         self, request: PendingRequest, node: NodeId, records: Sequence[bytes], origin: Origin
     ) -> None:
-        """Write the records of a request in pieces that fit into one round each."""
+        """Send a delivery's records, split into pieces that each fit into one round."""
         keys = request.keys
         request.size_bytes = size_of(keys, records)
-        # Purging relies on `timeout_max_s` as the longest life of a message.
+        # Purging relies on `timeout_max_s` being the maximum lifetime of a message.
         request.deadline = min(
             request.deadline + transfer_time_s(request.size_bytes),
             self._time.now + self._settings.timeout_max_s,

@@ -1,12 +1,12 @@
-"""The replica: merges records from coordinators into the local replicas, and answers reads of them.
+"""The replica side of reads and writes, which serves coordinators from the local table.
 
-It refuses a sender that has another ring, so that no write is acknowledged and then dropped. It
+It refuses a sender with a different ring, so that no write is acknowledged and then dropped. It
 also refuses malformed records, and stamps too far ahead of its clock. Messages that are past their
 deadline get no answer.
 
-A replica that is being recovered accepts writes, but has no vote; replies say so in `warming`.
-While the ring changes, a replica may count only in the current table of owners, or only in the
-target table. In a reply to a write, `higher` lists the records that lost to a newer record or a
+A recovering replica accepts writes but has no vote, and reports this in the reply's `warming`
+field. During a ring change, a replica may count only among the current owners, or only among the
+target owners. In a write reply, `higher` lists the records that lost to a newer record or a
 promise.
 """
 
@@ -65,32 +65,31 @@ _FIRST_KEY: Final = 0
 """The position of the only record in a reply."""
 
 ROOM_BYTES_MAX: Final = 1 << 30
-"""The most room that an owner reports: more than any request needs."""
+"""The upper limit on the free memory that an owner reports. It is more than any request needs."""
 
 
 @attrs.define
 class ReplicaCounters:
-    """Events since the start; the names are those of the statistics.
+    """Event counts since the node started. The attribute names appear in the statistics.
 
     Attributes:
-        replica_writes: messages with writes that were served for other coordinators.
-        replica_reads: messages with reads that were served for other coordinators.
-        replica_records_merged: records of other coordinators that were stored.
-        replica_records_behind: records of other coordinators that were older than the local
+        replica_writes: write messages served for other coordinators.
+        replica_reads: read messages served for other coordinators.
+        replica_records_merged: records from other coordinators that were stored.
+        replica_records_behind: records from other coordinators that were older than the local
             replica.
-        replica_expired: messages that came after their deadline.
-        replica_refused_not_owner: messages refused because the sender has another ring.
+        replica_expired: messages that arrived after their deadline.
+        replica_refused_not_owner: messages refused because the sender had a different ring.
         replica_refused_skewed: messages refused because a stamp was too far ahead.
         replica_refused_invalid: messages refused as invalid.
         replica_refused_too_old: messages refused because a stamp was too old.
-        replica_hints_too_old: hints skipped, because a delete that they would undo may have been
-            purged.
+        replica_hints_too_old: hints skipped because they could undo a purged delete.
         replica_refused_full: messages refused for lack of memory.
-        replica_refused_warming: reads refused because the local replica is being recovered.
-        replica_acks_warming: acknowledgements sent that do not count, because the local replica is
-            being recovered.
-        replica_closed: writes that a new replica neither accepted nor answered yet, because it had
-            not heard from an earlier replica in the new ring.
+        replica_refused_warming: reads refused because the local replica was recovering.
+        replica_acks_warming: acknowledgements sent that did not count because the local replica was
+            recovering.
+        replica_closed: writes that a new replica left unanswered, because too few previous owners
+            had contacted it under the new ring.
     """
 
     replica_writes: int = 0
@@ -110,7 +109,7 @@ class ReplicaCounters:
 
 
 class Replica:
-    """Replica operations of one node."""
+    """Serves reads and writes from one node's local replicas."""
 
     def __init__(
         self,
@@ -133,24 +132,25 @@ class Replica:
         self._voting: Final = voting
         self._boot: Final = self._settings.boot
         self.age_max_ms: Final = tombstone_ttl_ms // 2
-        """Greatest age of a client's write, in milliseconds: an older one might undo a purged
-        delete."""
+        """Maximum age of a client write in milliseconds. An older one could undo a purged
+        delete.
+        """
         self.counters: Final = ReplicaCounters()
 
     def write(
         self, message: ReplicaWrite, *, same_ring: bool, sender: NodeId = ""
     ) -> ReplicaWriteReply | None:
-        """Merge records.
+        """Check and merge the records of a write.
 
         Args:
-            message: what the coordinator sent.
-            same_ring: whether the sender's frame named the ring that this node has.
-            sender: the node that sent it; only hints need it.
+            message: the coordinator's message.
+            same_ring: whether the sender has the same ring as this node.
+            sender: the sending node. Only hints need it.
 
         Returns:
-            The reply, or None if there is none. Either the deadline has passed, so that the
-            coordinator no longer waits. Or this new owner takes no writes yet
-            (`VotingReplicas.accept_writes`), and the coordinator will resend.
+            The reply, or None in two cases. Either the deadline has passed and the coordinator has
+            stopped waiting, or this node is a new owner that does not accept writes yet
+            (`VotingReplicas.accept_writes`) and the coordinator will resend.
         """
         counters = self.counters
         counters.replica_writes += 1
@@ -178,7 +178,7 @@ class Replica:
         reply = self._merge(
             message.round_id, keys, records, message.origin, is_recount=message.is_recount
         )
-        if len(keys) < len(message.keys):  # hints were skipped: use the positions in the message
+        if len(keys) < len(message.keys):  # hints were skipped, so restore the original positions
             reply.higher = [(fresh[at], newer) for at, newer in reply.higher]
         if reply.warming or message.origin != Origin.CLIENT:  # matters only for release 0.2.0
             self._old_peers.note_ack(message, reply, self._time.now)
@@ -187,12 +187,12 @@ class Replica:
     def _fresh_hints(
         self, keys: Sequence[bytes], records: Sequence[bytes], sender: NodeId
     ) -> list[int]:
-        """The positions of hints that cannot restore a value whose delete was purged.
+        """Return the positions of the hints that cannot undo a purged delete.
 
-        The others are skipped and acknowledged with the batch: their records come from the owners
-        that have them. An owner replays the record that it holds at that moment, which was compared
-        with the other replicas before any purge. Older releases also replay records that a
-        coordinator without a replica once wrote, however old they are.
+        The other hints are skipped but acknowledged with the batch, and the owners that have their
+        records will supply them. An owner replays the record that it currently holds, which was
+        compared with the other replicas before any purge. Older releases also replay records
+        written by a coordinator without a replica, however old they are.
         """
         view = self._routes.view
         assert view is not None, "nobody has the same ring as a node without one"
@@ -206,7 +206,7 @@ class Replica:
     def write_checked(
         self, request_id: int, keys: Sequence[bytes], records: Sequence[bytes]
     ) -> ReplicaWriteReply:
-        """Merge records of a client that `DirectOwner` has checked."""
+        """Merge client records that `DirectOwner` has already checked."""
         refused = self.no_room(keys, records, Origin.CLIENT)
         if refused:
             return ReplicaWriteReply(request_id, self._boot, higher=[], refused=refused)
@@ -221,11 +221,11 @@ class Replica:
         *,
         is_recount: bool = False,
     ) -> ReplicaWriteReply:
-        """Merge records that have passed the checks, and make the reply."""
+        """Merge records that have passed the checks, and build the reply."""
         counters = self.counters
         higher = self._replicas.write(keys, records, origin, is_recount=is_recount)
         if higher and origin != Origin.CLIENT and isinstance(self._replicas.table, EvictingTable):
-            # The sender still has values that were evicted here, so it gets their markers.
+            # The sender may still have values that were evicted here, so queue their markers.
             self._replicas.table.queue_markers(keys, records, higher)
         counters.replica_records_merged += len(keys) - len(higher)
         counters.replica_records_behind += len(higher)
@@ -243,16 +243,16 @@ class Replica:
         )
 
     def merge_requested(self, keys: Sequence[bytes], records: Sequence[bytes]) -> int:
-        """Merge records that an owner has sent on request.
+        """Merge records that this node requested from another owner.
 
         Returns:
-            How many of them were new here.
+            The number of records that were new to this node.
 
         Raises:
-            NoRoomError: they would make the table larger than `MemoryLimit` allows; those that make
-                it no larger were merged, and those of reserved keys unless the node is undersized.
-            CoreError: one is malformed, or has a stamp too far ahead of this node's clock; nothing
-                was merged.
+            NoRoomError: the records would exceed the `MemoryLimit`. Those that need no extra memory
+                were still merged, as were those of reserved keys unless the node is undersized.
+            CoreError: a record is malformed, or its stamp is too far ahead of this node's clock.
+                Nothing was merged.
         """
         check_many(records)
         for key in keys:
@@ -275,7 +275,7 @@ class Replica:
             table.queue_markers(keys, records, lost)
         pairs = zip(held, records, strict=True)
         newer = sum(1 for before, record in pairs if before is None or before < record)
-        # A record can lose although its key is absent, as it does after an eviction.
+        # A record can lose even if its key is absent, for example after an eviction.
         lost_while_absent = sum(1 for at, _ in lost if held[at] is None)
         return newer - lost_while_absent
 
@@ -283,7 +283,7 @@ class Replica:
         """Answer a coordinator with the local records that differ from the versions it sent.
 
         Returns:
-            The reply; None if the deadline has passed.
+            The reply, or None if the deadline has passed.
         """
         keys, versions = message.keys, message.versions
         refused = self.refusal(same_ring=same_ring)
@@ -306,19 +306,19 @@ class Replica:
         *,
         stamps_only: bool = False,
     ) -> ReplicaReadReply | None:
-        """Answer with the local records that differ from these versions, as far as they fit.
+        """Answer with as many of the local records that differ from `versions` as fit.
 
         Args:
-            round_id: identifies the reply.
+            round_id: the id to put in the reply.
             deadline: the time after which no answer is needed.
             keys: the keys to read.
-            refused: the `FailureCode` with which to refuse instead, if any.
-            versions: one for each key, or none at all if the asking node or client has none.
-            after: how many keys of the round come before these; repeated in the reply.
-            stamps_only: whether a write asks, which needs only the highest stamp and the free room.
+            refused: a `FailureCode` with which to refuse the read, or `NOT_REFUSED`.
+            versions: the asker's version of each key, or empty if it has no replicas.
+            after: the number of the round's keys that precede `keys`. The reply echoes it.
+            stamps_only: whether to return only the highest stamp and the free memory, for a write.
 
         Returns:
-            The reply; None if the deadline has passed.
+            The reply, or None if the deadline has passed.
         """
         counters = self.counters
         counters.replica_reads += 1
@@ -343,8 +343,8 @@ class Replica:
             self._highest(keys) if stamps_only else self._differing(keys, versions)
         )
         promises = self._replicas.promises
-        # The reader must know the unreliable replicas: those with an open Paxos promise, and
-        # those of owners that a coordinator of release 0.2.0 has left out of a write.
+        # The reader must know which replicas are unreliable: those with an open Paxos promise, and
+        # those on owners that a 0.2.0 coordinator has left out of a write.
         promised = promises.with_open_promise(keys[:covered]) if promises.open else []
         left_out = self._old_peers.left_out(keys, self._time.now)
         return ReplicaReadReply(
@@ -354,16 +354,16 @@ class Replica:
         )  # fmt: skip
 
     def _room_bytes(self) -> int:
-        """By how many bytes a client's write may make the local replicas larger."""
+        """Return how many bytes a client write may add to the local replicas."""
         memory_limit = self._replicas.memory_limit
         if memory_limit is None or memory_limit.can_make_room:
             return ROOM_BYTES_MAX
         return min(max(memory_limit.bytes_max - memory_limit.held_bytes, 0), ROOM_BYTES_MAX)
 
     def _highest(self, keys: Sequence[bytes]) -> tuple[int, list[int], list[bytes | None]]:
-        """Answer for all keys with one tombstone that has their highest clock reading.
+        """Answer for all keys with a single tombstone that carries their highest clock reading.
 
-        The result has the form of `_differing`.
+        The result has the same form as that of `_differing`.
         """
         replicas = zip(keys, self._replicas.table.peek_many(keys), strict=True)
         held = [
@@ -376,10 +376,10 @@ class Replica:
     def _differing(
         self, keys: Sequence[bytes], versions: Sequence[bytes]
     ) -> tuple[int, list[int], list[bytes | None]]:
-        """Find the local records that differ from these versions, as many as fit into a reply.
+        """Find the local records that differ from `versions`, until the reply is full.
 
         Returns:
-            The number of keys that were compared, then the positions and the records that differ.
+            The number of keys compared, the positions that differ, and their records.
         """
         held = self._replicas.table.read_many(keys)
         bytes_max = self._settings.reply_bytes_max
@@ -401,23 +401,23 @@ class Replica:
         return len(keys), indices, records
 
     def _eviction_marker(self, key: bytes) -> bytes:
-        """The marker that stands for an absent key which may have been evicted; else empty."""
+        """Return the implied marker of an absent key that may have been evicted, or b""."""
         table = self._replicas.table
         return table.watermarks.marker_for(key) if isinstance(table, EvictingTable) else b""
 
     def non_voting_in(self, keys: Sequence[bytes]) -> int:
-        """Where answers about these keys do not count: a set of `NonVoting`, usually empty."""
+        """Return the `NonVoting` flags of the quorums in which an answer would not count."""
         voting = self._voting
         if voting is None or not voting.non_voting_bits:
             return FULL_VOTE
         return voting.non_voting_in(keys)
 
     def answers(self, keys: Sequence[bytes]) -> bool:
-        """Whether the local replicas of all these keys count in the current or the target table."""
+        """Return whether the local replicas of all keys vote in the current or target table."""
         return self._voting is None or self._voting.answers(keys)
 
     def is_write_refused(self, keys: Sequence[bytes]) -> bool:
-        """Whether a key is in a partition for which this new owner takes no writes yet."""
+        """Return whether any key is in a new partition that does not accept writes yet."""
         voting = self._voting
         if voting is None or not voting.refusing_bits:
             return False
@@ -427,7 +427,7 @@ class Replica:
         return True
 
     def refusal(self, *, same_ring: bool) -> int:
-        """`NOT_OWNER` if the sender has another ring, else `NOT_REFUSED`.
+        """Return `NOT_OWNER` if the sender has a different ring, else `NOT_REFUSED`.
 
         Only nodes with the same ring agree on what this node owns.
         """
@@ -442,9 +442,9 @@ class Replica:
         records: Sequence[bytes],
         origin: int,
     ) -> int:
-        """The `FailureCode` for malformed, skewed or outdated records of another node, if any.
+        """Return a `FailureCode` if a peer's records are malformed, skewed or too old.
 
-        The clock observes their stamps.
+        Otherwise return `NOT_REFUSED`. The clock observes the records' stamps.
         """
         try:
             lowest, highest = check_many(records)
@@ -456,15 +456,15 @@ class Replica:
             return FailureCode.INVALID
         if not records:
             return NOT_REFUSED
-        # Ballots sort above ordinary stamps, whatever their readings. So if there are both, the
-        # highest record need not have the highest reading.
+        # Ballots sort above ordinary stamps, regardless of their readings. If both kinds are
+        # present, the highest record may not have the highest reading.
         is_mixed = is_ballot(highest) and not is_ballot(lowest)
         reading = highest_reading(records if is_mixed else (highest,))
         if self._clock.observe(reading, self._time.wall_ms) is not None:
             self.counters.replica_refused_skewed += 1
             return FailureCode.CLOCK_SKEW
-        # A client's write is no older than its deadline allows. The age of a record that an owner
-        # holds now does not matter: its replica was compared before any owner purged.
+        # A legitimate client write is no older than its deadline allows. A record copied from an
+        # owner may have any age, because its replica was compared before any owner purged.
         oldest = max(0, self._time.wall_ms - self.age_max_ms) << COUNTER_BITS
         oldest = max(oldest, self._replicas.table.purge_cutoffs.latest_reading + 1)
         if origin == Origin.CLIENT and hlc_of(lowest) < oldest:
@@ -473,7 +473,7 @@ class Replica:
         return NOT_REFUSED
 
     def refusal_of_ballots(self, ballots: Sequence[bytes]) -> int:
-        """The `FailureCode` for invalid ballots of another node, if any."""
+        """Return a `FailureCode` if a peer's ballots are invalid, else `NOT_REFUSED`."""
         if not all(len(each) == STAMP_BYTES and is_ballot(each) for each in ballots):
             self.counters.replica_refused_invalid += 1
             return FailureCode.INVALID
@@ -483,11 +483,11 @@ class Replica:
         return NOT_REFUSED
 
     def _is_too_far_ahead(self, stamps: Sequence[bytes]) -> bool:
-        """Let the clock observe these stamps or records; True if it cannot follow one of them."""
+        """Return True if a stamp is too far ahead. Otherwise advance the clock past them all."""
         return self._clock.observe(highest_reading(stamps), self._time.wall_ms) is not None
 
     def no_room(self, keys: Sequence[bytes], records: Sequence[bytes], origin: int) -> int:
-        """`FULL` if there is no memory for these records, else `NOT_REFUSED`."""
+        """Return `FULL` if there is no memory for the records, else `NOT_REFUSED`."""
         memory_limit = self._replicas.memory_limit
         if memory_limit is None or memory_limit.has_room_for(keys, records, origin):
             return NOT_REFUSED

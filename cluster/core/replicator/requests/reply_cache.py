@@ -5,20 +5,19 @@ client may retry an unanswered write only at the same boot, with the same reques
 
 Example: request 7 increments a counter to 42, and the connection breaks before the reply arrives.
 The client reconnects and resends request 7, and the node answers 42 from the cache. The client
-later sends `Settled(8)`. The node then drops the outcome, and ignores any delayed copy of request
-7.
+later sends `Settled(8)`. The node then drops the outcome, and ignores delayed copies of request 7.
 
 A session keeps at most `OUTCOMES_MAX` outcomes, until `IDLE_S` after its connection has ended. If
 an atomic operation left a key unchanged, a record above `KEPT_RECORD_BYTES_MAX` is not kept: a
 retry gets OVERLOADED for that key, and the client requests it again (`without_values`).
 
-Writes under way are never forgotten, since a retry would be executed a second time. So a session
-with too many writes under way is refused further ones. A late copy of a write that the client has
-settled is not begun either: it would undo what the client has done since. Nor is a write whose
-outcome may have been dropped for lack of room (`forgotten_below`).
+Writes in progress are never forgotten, because a retry would then be executed again. Instead, new
+writes are refused while a session has too many in progress. A late copy of a settled write is
+ignored, because it could undo the client's later writes. A write whose outcome may have been
+dropped for lack of space is refused (`forgotten_below`).
 
-A client that misses an answer asks which of its requests are under way (`Inquiry`). For that, the
-ids of its reads under way are kept here, too.
+A client that misses a reply asks which of its requests are still in progress (`Inquiry`). The ids
+of reads in progress are tracked here for that purpose.
 """
 
 import itertools
@@ -40,17 +39,17 @@ from cluster.core.messages.operations import (
 OUTCOMES_MAX: Final = 20_000
 FORGOTTEN_AT_ONCE: Final = OUTCOMES_MAX // 8
 UNDER_WAY_MAX: Final = OUTCOMES_MAX - FORGOTTEN_AT_ONCE
-"""Most writes of a session that may be under way. The rest of the room is for outcomes, so that
-making room always finds enough of them to be worth the search."""
+"""Maximum number of writes in progress per session. The remaining entries are for finished writes,
+so that a search for outcomes to drop always finds enough to be worthwhile.
+"""
 
 IDLE_S: Final = 60.0
 
 ENDED_OUTCOMES_MAX: Final = 100_000
-"""Most outcomes of sessions without a connection. Beyond it, the session with the most loses
-them."""
+"""Maximum total outcomes of disconnected sessions. Above it, the largest session is cleared."""
 
 KEPT_RECORD_BYTES_MAX: Final = 256
-"""Largest record that is kept with an outcome, such as the holder of a lock."""
+"""Maximum size of a record, such as a lock's holder, that is kept with an outcome."""
 
 ASK_AGAIN_MS: Final = 50
 """How long a client should wait before it asks again for a large value."""
@@ -60,43 +59,43 @@ _ASK_AGAIN: Final = "nothing was changed, and the value was not retained for the
 
 @attrs.define(eq=False)
 class SessionReplies:
-    """The reply cache of one session: by request id the reply, or None for a write under way."""
+    """One session's replies by request id. The entry of a write in progress is None."""
 
     session_id: int
     outcomes: dict[int, ClientReply | None] = attrs.field(factory=dict)
     under_way: int = 0
-    """How many of the outcomes are None."""
+    """The number of writes in progress."""
     reads: set[int] = attrs.field(factory=set)
-    """The ids of the reads under way."""
+    """The ids of the reads in progress."""
     settled_below: int = 0
-    """The client has the outcome of every write below this id."""
+    """The client has received the outcome of every write below this id."""
     forgotten_below: int = 0
-    """A write below this id may have been executed, even if it is not among the outcomes."""
+    """A write below this id may have been executed, even if it is not in `outcomes`."""
 
     def is_under_way(self, request_id: int) -> bool:
-        """Whether a request has arrived, and is not answered yet."""
+        """Return whether a request has arrived but has not been answered."""
         if request_id in self.outcomes:
             return self.outcomes[request_id] is None
         return request_id in self.reads
 
 
 class ReplyCache:
-    """The reply caches of one node."""
+    """The cached replies of all of a node's sessions."""
 
     def __init__(self) -> None:
         self._sessions: dict[int, SessionReplies] = {}
         self._gone: dict[int, float] = {}
-        """When the sessions without a connection lost it, oldest first."""
+        """When each disconnected session lost its connection, oldest first."""
         self._ended_outcomes = 0
-        """How many outcomes these have."""
+        """The total number of outcomes in disconnected sessions."""
         self.forgotten = 0
-        """Outcomes that were dropped for lack of room before the client had settled them."""
+        """The number of outcomes dropped for lack of space before their clients settled them."""
 
     def __len__(self) -> int:
         return len(self._sessions)
 
     def get(self, session_id: int) -> SessionReplies:
-        """The reply cache of a session that is connected now."""
+        """Return a session's cache, creating it if needed, and mark the session as connected."""
         session = self._sessions.get(session_id)
         if session is None:
             session = self._sessions[session_id] = SessionReplies(session_id)
@@ -105,10 +104,10 @@ class ReplyCache:
         return session
 
     def begin(self, session: SessionReplies, request_id: int) -> bool:
-        """Note that this write is under way; False if too many are.
+        """Record that a write has started. Return False if too many are in progress.
 
-        If the cache is full, many of its oldest outcomes are dropped at once: one by one, each
-        would search for the front of the dict again.
+        If the cache is full, its oldest outcomes are dropped in bulk. Dropping them one at a time
+        would search for the front of the dict each time.
         """
         if session.under_way >= UNDER_WAY_MAX:
             return False
@@ -133,38 +132,37 @@ class ReplyCache:
                     session.outcomes[request_id] = without_values(reply)
 
     def end_read(self, session_id: int, request_id: int) -> None:
-        """Note that a read is answered. Its outcome is not kept: a retry reads again."""
+        """Record that a read was answered. Its result is not cached, so a retry reads again."""
         if session_id in self._sessions:
             self._sessions[session_id].reads.discard(request_id)
 
     def settle(self, session: SessionReplies, below: int) -> None:
-        """Drop the outcomes below this id, which the client has.
+        """Drop the outcomes below an id, because the client has received them.
 
-        Ids grow, so the oldest outcomes come first.
+        Request ids increase, so these outcomes are at the front of the dict.
         """
         session.settled_below = max(session.settled_below, below)
         self._drop(session, list(itertools.takewhile(below.__gt__, session.outcomes)))
 
     def _make_room(self, session: SessionReplies, request_ids: list[int]) -> None:
-        """Drop outcomes that the client may lack, so that retries of these writes are refused."""
+        """Drop outcomes that the client may still need, and refuse retries of those writes."""
         self._drop(session, request_ids)
         session.forgotten_below = max(session.forgotten_below, max(request_ids) + 1)
         self.forgotten += len(request_ids)
 
     @staticmethod
     def _drop(session: SessionReplies, request_ids: list[int]) -> None:
-        """Drop these outcomes of a session."""
         for request_id in request_ids:
             if session.outcomes.pop(request_id) is None:
                 session.under_way -= 1
 
     def session_ended(self, session_id: int, now: float) -> None:
-        """Note the end of a session's connection; forget sessions that ended `IDLE_S` ago.
+        """Mark a session as disconnected, and forget those disconnected for `IDLE_S`.
 
-        If the ended sessions still have too many outcomes, the largest of them loses its own.
+        If the disconnected sessions still have too many outcomes, clear the largest one.
         """
         if session_id in self._sessions:
-            ended = self.get(session_id)  # this takes back an earlier end of it
+            ended = self.get(session_id)  # this cancels any earlier disconnection
             self._gone[session_id] = now
             self._ended_outcomes += len(ended.outcomes)
         idle = itertools.takewhile(lambda one: self._gone[one] + IDLE_S <= now, self._gone)
@@ -176,7 +174,6 @@ class ReplyCache:
             self._make_room(largest, list(largest.outcomes))
 
     def _forget(self, session_id: int) -> None:
-        """Drop the reply cache of a session without a connection."""
         del self._gone[session_id]
         self._ended_outcomes -= len(self._sessions.pop(session_id).outcomes)
 
@@ -194,10 +191,10 @@ def without_values(reply: ReplicaReply) -> ReplicaReply: ...
 
 
 def without_values(reply: ClientReply | ReplicaReply) -> ClientReply | ReplicaReply:
-    """The reply without large values: the client is told to ask again for them.
+    """Remove large values from a reply, and tell the client to request them again.
 
-    Asking again is safe only for keys that were not written. For written keys a reply has the
-    answers of commands, such as the value that GETDEL has deleted: these stay, however large.
+    Repeating the request is safe only for keys that were not written. For written keys, the reply
+    contains command results, such as the value that GETDEL deleted, which are kept at any size.
     """
     if not isinstance(reply, AtomicReply | ReadReply | ReplicaReadReply):
         return reply

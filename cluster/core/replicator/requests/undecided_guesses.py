@@ -24,11 +24,11 @@ from cluster.core.storage.clock import hlc_of, is_ballot, just_below
 from cluster.core.types import Level
 
 _ROOM: Final = (1 << 48) - 59
-"""A prime below the distance between the stamps of two clock readings."""
+"""A prime smaller than the gap between the stamps of consecutive clock readings."""
 
 
 class UndecidedGuesses:
-    """The reads that one node makes for its undecided guesses."""
+    """Runs the reads that resolve one node's undecided guesses."""
 
     def __init__(
         self,
@@ -44,7 +44,7 @@ class UndecidedGuesses:
         self._writes: Final = writes
         self._new_id: Final = new_id
         self.reading: Final[dict[PendingRequest, tuple[WriteRound, dict[int, int]]]] = {}
-        """The reads under way: the round of each, and by position the reading to exceed."""
+        """For each read in progress, its write round and the reading to exceed at each position."""
 
     def read(self, round_: WriteRound) -> None:
         """Read the keys of a round that a quorum has answered without a decision."""
@@ -55,7 +55,7 @@ class UndecidedGuesses:
         keys = [round_.keys[position] for position in readings]
         read = PendingRequest(
             op=GET,
-            session_id=0,  # no client has sent it
+            session_id=0,  # an internal request
             request_id=self._new_id(),
             level=Level.QUORUM,
             deadline=round_.deadline,
@@ -64,11 +64,11 @@ class UndecidedGuesses:
             stage=RequestStage.CHECKING_GUESSES,
         )
         self._reads.submit(read, self._routes.groups_of(keys))
-        if read.open_parts:  # else it has failed at once
+        if read.open_parts:  # otherwise it failed immediately
             self.reading[read] = round_, readings
 
     def on_read(self, read: PendingRequest) -> None:
-        """Complete the guesses that a read shows to be overtaken."""
+        """Complete the guesses that a read shows to be superseded."""
         read.stage = RequestStage.DONE
         round_, readings = self.reading.pop(read)
         overtaken = []
@@ -77,11 +77,11 @@ class UndecidedGuesses:
             part, index = locate(round_, position)
             if found is None or read.has_failed(at) or is_ballot(found):
                 continue
-            # A new expiry keeps the reading of its value, and so overtakes nothing.
+            # A changed expiry keeps its value's reading, so it does not supersede anything.
             if hlc_of(found) > reading and part.open and round_.is_open_at(position):
                 reach(Rare.GUESS_OVERTAKEN)
-                # The write is reported with a stamp just below the newer record, so that the
-                # writer's session accepts no record from before that one.
+                # Report the write with a stamp just below the newer record, so that the writer's
+                # session accepts no record older than that one.
                 part.request.restamp((index,), just_below(found, round_.records[position], _ROOM))
                 overtaken.append(position)
         if overtaken:
