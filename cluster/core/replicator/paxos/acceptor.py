@@ -10,27 +10,25 @@ increments count.
 
 This is CASPaxos (Rystsov, "CASPaxos: Replicated State Machines without logs", 2018).
 
-**Ballots are stamps** of level LINEARIZABLE (`clock.ballot`). The record that an owner holds is the
-one that it has accepted, under its stamp. Repair, hints and recovery merge replicas by the greatest
-stamp. That is harmless here: it spreads proposed records, and proposals are made from the highest
-record that a quorum returns. A merged copy is no vote, though. So an owner that has promised a
-higher ballot reports it along with its record, and its replica counts for no read until the record
-has been written again.
+**Ballots are stamps** of level LINEARIZABLE (`clock.ballot`). An owner's stored record is its
+accepted value, and the record's stamp is its accepted ballot. Repair, hints and recovery merge
+replicas by highest stamp. This is safe, because it spreads only proposed records, and proposals
+build on the highest record that a quorum returns. A merged copy is not a vote, however. An owner
+that has promised a higher ballot therefore reports the promise with its record, and its replica
+does not count for reads until the record has been rewritten.
 
-**The coordinator that wrote a record may write the next one without a prepare.** An owner that
-accepts a record also promises its successor ballot: the ballot of the same boot, `STRIDE` clock
-readings later. So a quorum that accepted the record has also answered the prepare of that one
-ballot, and has named that record (`successor`).
+**The coordinator that wrote a record may write the next one without a prepare.** By accepting a
+record, an owner also promises its successor ballot, which has the same boot and is `STRIDE` clock
+readings later (`successor`). A quorum that has accepted the record has thus implicitly answered the
+prepare for that ballot, with that record.
 
-**Lost promises.** An owner that has lost its memory replaces its promises by those of the owners
-from which it recovers its replicas (`promised_in`, `recover`). Whether that is enough depends on
-quorums and boots, as for acknowledgements: see `voting_replicas`. Owners of the first release
-report only the highest promise of each partition. It is kept as the **floor** of the partition: a
-promise of that ballot for every key in it. Such a promise covers more than was asked for. It
-refuses more than necessary, and is never wrong.
+**Lost promises.** An owner that has lost its memory adopts the promises of the owners from which it
+recovers its replicas (`promised_in`, `recover`). As with acknowledgements, whether that is enough
+depends on quorums and boots; see `voting_replicas`. Owners on the first release report only the
+highest promise in each partition. It is kept as the partition's **floor**, a promise of that ballot
+for every key in the partition. A floor refuses more than necessary, but is always safe.
 
-The proposer's half is in `proposal` and `proposer`. How a new record is made from an old one:
-`atomic`.
+The proposer's half is in `proposal` and `proposer`. `atomic` derives a new record from an old one.
 """
 
 from collections.abc import Collection, Container, Iterable, Sequence
@@ -46,81 +44,82 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.types import CoreError, Stamp, hash_of, partition_shift
 
 STRIDE: Final = 256
-"""Clock readings from a record to its successor. The readings between them are the stamps of steps
-that are written together."""
+"""The number of clock readings between a record and its successor ballot. The readings in between
+are used to stamp the steps that share a proposal.
+"""
 
 ANCESTRIES_MAX: Final = 10_000
-"""Records whose ancestry is remembered."""
+"""Maximum number of records whose ancestry is remembered."""
 
 DROPPED_SHARE: Final = 8
-"""A full dict drops this part of its entries: one eighth."""
+"""A full dict drops 1/`DROPPED_SHARE` of its entries."""
 
 _ALL_KEYS: Final = b""
 
 NOTHING: Final = b""
-"""No ballot or no record: below every other."""
+"""An absent ballot or record. It sorts below all others."""
 
 
 def successor(record: bytes) -> Stamp:
-    """The ballot that the writer of this record may propose next without a prepare."""
+    """Return the ballot that a record's writer may propose next without a prepare."""
     reading = int.from_bytes(record[:READING_BYTES], "big") + STRIDE
     return reading.to_bytes(READING_BYTES, "big") + record[READING_BYTES:STAMP_BYTES]
 
 
 def drop_oldest(entries: dict[bytes, Any]) -> None:
-    """Delete the oldest entries, once the dict is full.
+    """Delete the oldest entries of a full dict.
 
-    Deleting one entry for each new one would cost more each time: a dict finds its first entry
-    behind the slots of all entries deleted before.
+    Deleting one entry per insertion would get slower each time, because a dict must skip the slots
+    of all deleted entries to find its first one.
     """
     for key in list(islice(entries, len(entries) // DROPPED_SHARE + 1)):
         del entries[key]
 
 
 class InvalidPromiseError(CoreError):
-    """Raised for a promise from another owner that names no ballot, or no partition."""
+    """Raised when another owner reports a promise with an invalid ballot or partition."""
 
 
 def check_promise(partition: int, ballot: Stamp, partitions: int) -> None:
-    """Checks a promise that another owner reports for a partition.
+    """Validate a promise that another owner reports for a partition.
 
     Raises:
-        InvalidPromiseError: the partition does not exist, or the promise is no ballot.
+        InvalidPromiseError: the partition does not exist, or `ballot` is not a ballot.
     """
     if partition >= partitions or len(ballot) != STAMP_BYTES or not is_ballot(ballot):
         raise InvalidPromiseError(f"partition {partition} promises no ballot: {ballot.hex():.40}")
 
 
 class Acceptor:
-    """The promises and accepted records of one owner, key by key."""
+    """One owner's promises and accepted records."""
 
     def __init__(
         self, table: RecordTable, promises: Promises, keep_replaced: KeepReplaced = lambda *_: None
     ) -> None:
-        """Use this table and its promises; `keep_replaced` hears of replaced ordinary records."""
+        """`keep_replaced` is called whenever a register replaces an ordinary record."""
         self._table: Final = table
         self._shift: Final = partition_shift(table.partitions)
         self._all: Final = promises
-        """Makes and drops promises; `_promises` is its dict of the open ones, by key."""
+        """Creates and drops promises. `_promises` is its dict of open promises by key."""
         self._promises: Final = promises.open
         self._retired: Final = table.retired_registers
         """The last ballots of registers whose records were purged."""
         self._watermarks: Final = table.watermarks if isinstance(table, EvictingTable) else None
-        """Stand for the evicted keys, of which the table has no records."""
+        """Watermarks represent the evicted keys that have no record in the table."""
         self._floors: dict[int, Stamp] = {}
         self._ancestries: dict[bytes, tuple[Stamp, bytes]] = {}
         self._keep_replaced: Final = keep_replaced
 
     @property
     def promises(self) -> int:
-        """How many promises are open."""
+        """The number of open promises."""
         return len(self._promises)
 
     def promise_and_record(self, key: bytes) -> tuple[Stamp, bytes]:
-        """The ballot promised above the held record, and that record; either may be empty.
+        """Return the ballot promised above a key's record, and the record. Either may be empty.
 
-        A missing key has the eviction marker that its watermark implies. So no proposal starts from
-        the record of an owner that has missed the eviction.
+        For a missing key, the record is the eviction marker implied by its watermark. This keeps a
+        proposal from building on the record of an owner that missed the eviction.
         """
         held = self._table.get(key) or NOTHING
         if not held and self._watermarks is not None:
@@ -131,17 +130,17 @@ class Acceptor:
     def prepare(
         self, key: bytes, ballot: Stamp, *, settles: bool = False
     ) -> tuple[Stamp, bytes] | None:
-        """Promise to accept nothing below this ballot.
+        """Promise to accept nothing below `ballot`.
 
         Args:
-            key: of the register.
+            key: the register's key.
             ballot: the ballot that will be proposed.
             settles: whether the proposal clears an abandoned promise.
 
         Returns:
-            As `promise_and_record`, before the promise. If the first item is above `ballot`,
-            nothing was promised. None: nothing was promised either, since too many promises are
-            open; other owners may have room.
+            The result of `promise_and_record` before this promise. If its first item is above
+            `ballot`, the promise was refused. None means that it was refused because too many
+            promises are open; other owners may still have room.
         """
         before, held = self.promise_and_record(key)
         blocking = self._least_allowed(key, before, held)
@@ -155,7 +154,7 @@ class Acceptor:
         """Store a record, unless a ballot above its stamp was promised; see `accept_many`.
 
         Returns:
-            The ballot that blocks the record; empty if the record was accepted, now or before.
+            The blocking ballot, or `NOTHING` if the record was accepted, now or earlier.
         """
         against = self.accept_many((key,), (record,), (ancestry,))
         for _, blocking in against:
@@ -165,33 +164,33 @@ class Acceptor:
     def accept_many(
         self, keys: Sequence[bytes], records: Sequence[bytes], ancestries: Sequence[bytes]
     ) -> list[tuple[int, Stamp]]:
-        """Store the records that no promise of a higher ballot blocks.
+        """Store the records that are not blocked by a promise of a higher ballot.
 
         Args:
-            keys: of registers, each once.
-            records: made by proposers that had the promises of a quorum for their stamps.
-            ancestries: of the records; see `ancestry`.
+            keys: the registers' keys, without duplicates.
+            records: the proposed records. A quorum must have promised their ballots.
+            ancestries: each record's ancestry; see `ancestry`.
 
         Returns:
-            Positions at which nothing was accepted, with the ballot that blocks the record.
+            The position of each refused record, with the ballot that blocks it.
         """
         against: list[tuple[int, Stamp]] = []
         skipped: set[int] = set()
         are_unpromised = self._are_unpromised(keys)
         held_records = self._table.peek_many(keys)
         for at, (key, record, held) in enumerate(zip(keys, records, held_records, strict=True)):
-            # Usually nothing is promised but the successor of the held record, and the new record
-            # is not below that. Only the other records need the full check.
+            # Usually the only promise is the stored record's successor, and the new record is not
+            # below it. Only other cases need the full check.
             if not (are_unpromised and (held is None or record >= successor(held))):
                 blocking = self._blocking_ballot(key, record)
                 if blocking is not None:
                     if blocking:  # a higher ballot
                         against.append((at, blocking))
-                    else:  # it is held already, but may have come without its ancestry
+                    else:  # already stored, but it may have arrived without its ancestry
                         self._ancestries[key] = (record[:STAMP_BYTES], ancestries[at])
                     skipped.add(at)
                     continue
-                self._all.drop(key)  # the record replaces the promise to accept it
+                self._all.drop(key)  # the record fulfils the promise
             if held is not None and held < LOWEST_BALLOT:  # an ordinary record becomes a register
                 self._keep_replaced(key, held, record)
         if skipped:
@@ -203,7 +202,7 @@ class Acceptor:
         return against
 
     def _are_unpromised(self, keys: Iterable[bytes]) -> bool:
-        """Whether no promise or retired register can block a successor ballot of these keys."""
+        """Return whether no promise, floor or retired register could block these keys."""
         if self._floors or self._retired.count:
             return False
         return not self._promises or self._promises.keys().isdisjoint(keys)
@@ -211,37 +210,37 @@ class Acceptor:
     def _store_accepted(
         self, keys: Sequence[bytes], records: Sequence[bytes], ancestries: Sequence[bytes]
     ) -> None:
-        """Accept records that nothing blocks."""
+        """Store accepted records and their ancestries."""
         known = self._ancestries
         for key, record, ancestry in zip(keys, records, ancestries, strict=True):
-            known.pop(key, None)  # keeps the latest entries last
+            known.pop(key, None)  # move the entry to the end
             known[key] = (record[:STAMP_BYTES], ancestry)
         if len(known) > ANCESTRIES_MAX:
             drop_oldest(known)
         self._table.apply_many(keys, records)
 
     def _blocking_ballot(self, key: bytes, record: bytes) -> Stamp | None:
-        """The ballot that blocks a record; empty if it is held already, None if nothing does."""
+        """Return a record's blocking ballot, `NOTHING` if it is already stored, or else None."""
         ballot = stamp_of(record)
         before, held = self.promise_and_record(key)
-        if stamp_of(held) == ballot:  # a resend, or another owner has passed it on
-            if not before and key in self._promises:  # that promise is not above the record
+        if stamp_of(held) == ballot:  # a resend, or a copy from another owner arrived first
+            if not before and key in self._promises:  # the promise is not above the record
                 self._all.drop(key)
             return before
         blocking = self._least_allowed(key, before, held)
         return blocking if blocking > ballot else None
 
     def ancestry_of(self, key: bytes, held: bytes) -> bytes:
-        """The ancestry of the held record; empty if it is not remembered."""
+        """Return the stored record's ancestry, or `NOTHING` if it is not remembered."""
         ballot, ancestry = self._ancestries.get(key, (NOTHING, NOTHING))
         return ancestry if ballot and ballot == stamp_of(held) else NOTHING
 
-    # ------------------------------------------------------------------ memory
+    # ------------------------------------------------------------------ recovery and ring changes
 
     def promised_in(self, partitions: Collection[int]) -> dict[int, list[tuple[bytes, Stamp]]]:
-        """The open promises in each of these partitions: keys and ballots.
+        """Return the open promises in each of the given partitions, as (key, ballot) pairs.
 
-        An empty key stands for all keys of the partition: its ballot is the floor.
+        An empty key represents the whole partition, and its ballot is the floor.
         """
         found = {at: [(_ALL_KEYS, floor)] for at, floor in self._floors.items() if at in partitions}
         for key, ballot in self._promises.items():
@@ -256,37 +255,37 @@ class Acceptor:
         """Adopt the promises of another owner.
 
         Args:
-            promised: ballots by key.
-            floors: the highest promise of each partition. It adds nothing if it is one of
-                `promised`.
+            promised: (key, ballot) pairs.
+            floors: the highest promise in each partition. A floor is ignored if its ballot also
+                appears in `promised`.
         """
         known = set[Stamp]()
         for key, ballot in promised:
             known.add(ballot)
-            if ballot > (self._table.get(key) or NOTHING):  # else the held record replaces it
+            if ballot > (self._table.get(key) or NOTHING):  # otherwise the record supersedes it
                 self._all.recover(key, ballot)
         for partition, ballot in floors:
             if ballot not in known:
                 self._floors[partition] = max(self._floors.get(partition, NOTHING), ballot)
 
     def drop(self, partitions: Container[int]) -> None:
-        """Forget the promises of these partitions, whose replicas were dropped."""
+        """Forget the promises in partitions whose replicas were dropped."""
         self._all.drop_all(partitions)
         for partition in [each for each in self._floors if each in partitions]:
             del self._floors[partition]
 
     def _promised(self, key: bytes) -> Stamp:
-        """The highest ballot promised for a key, by itself or by the floor of its partition."""
+        """Return the higher of a key's own promise and its partition's floor."""
         promised = self._promises.get(key, NOTHING)
         if not self._floors:
             return promised
         return max(promised, self._floors.get(hash_of(key) >> self._shift, NOTHING))
 
     def _least_allowed(self, key: bytes, promised: Stamp, held: bytes) -> Stamp:
-        """The lowest ballot that may be accepted.
+        """Return the lowest ballot that may be accepted.
 
-        An owner that holds a record has also promised its successor ballot. That promise holds even
-        after the register was retired.
+        An owner that holds a register's record has also promised its successor ballot. That promise
+        remains valid after the register is retired.
         """
         if held and is_ballot(held):
             promised = max(promised, successor(held))

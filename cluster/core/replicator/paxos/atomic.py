@@ -1,16 +1,16 @@
-"""The steps of level LINEARIZABLE: each reads a record, decides and makes the next record.
+"""The steps of LINEARIZABLE operations. Each step reads a record and computes the next one.
 
-Steps of several clients on one key are executed together: each sees the record that the one before
-it left, and one proposal writes the last record (`proposer`). Each write still has a stamp of its
-own, as it would have had alone: the last step has the ballot of the proposal, the one before it the
-clock reading below, and so on. No other proposal uses these readings (`acceptor.STRIDE`).
+Steps from several clients on one key are executed together. Each sees the record left by the
+previous step, and a single proposal writes the final record (`proposer`). Every write still gets
+its own stamp: the last step has the proposal's ballot, the step before it has the previous clock
+reading, and so on. No other proposal uses these readings (`acceptor.STRIDE`).
 
-All functions are pure: they depend on records and on the wall clock, which decides what has
-expired.
+All functions are pure. They depend only on the records and on the given wall clock time, which
+decides what has expired.
 
-A *seal* is the record without a value by which the owners agree that a value has ended. A *claim*
-marks an absent key for a client that is about to load its value. A *lease* is a value with an
-expiry that may be a lock.
+A *seal* is a record without a value, by which the owners agree that the value is gone. A *claim*
+marks an absent key whose value a client is about to load. A *lease* is a value with an expiry that
+may be a lock.
 """
 
 import enum
@@ -58,7 +58,7 @@ class Act(enum.Enum):
     DELETE = "delete"
     TOUCH = "touch"
     EXPIRE = "expire"
-    """Give the held value exactly this expiry, or none."""
+    """Set the stored value's expiry, or remove it."""
     ADD = "add"
     REPLACE = "replace"
     UPDATE = "update"
@@ -67,17 +67,17 @@ class Act(enum.Enum):
     """Delete a value that meets a condition."""
     INCREMENT = "increment"
     SETTLE = "settle"
-    """Write the held record again, unchanged, so that no promise stays open."""
+    """Rewrite the stored record unchanged, to clear open promises."""
     ADOPT = "adopt"
-    """Write a late record of level ONE into the register, unless a newer one is held."""
+    """Apply a late write at ONE to the register, unless the register has a newer record."""
     EVICT = "evict"
-    """Evict the held value."""
+    """Evict the stored value."""
     COMMAND = "command"
-    """Execute calls of commands on the held value."""
+    """Execute Redis commands on the stored value."""
     CLAIM = "claim"
     """Claim an absent key for a value that a client is about to load."""
 
-    __hash__ = object.__hash__  # that of `Enum` runs in Python, several times for each step
+    __hash__ = object.__hash__  # `Enum.__hash__` is slow, and runs several times per step
 
 
 _ACTS: Final = {
@@ -93,10 +93,10 @@ _ACTS: Final = {
 
 ACT_OF_ENDING: Final = {TOUCH: Act.TOUCH, EXPIRE: Act.EXPIRE}
 ENDINGS: Final = frozenset(ACT_OF_ENDING.values())
-"""Steps that change the expiry of the held value."""
+"""Steps that change the expiry of the stored value."""
 
 NO_PROBLEM: Final = ""
-"""In place of the reason why the held value does not allow a step."""
+"""The `StepResult.problem` of a step that is valid for the stored value."""
 
 _NO_CONDITION: Final = b""
 _COUNT_OF_ABSENT: Final = 0
@@ -110,19 +110,19 @@ class AtomicStep:
 
     Attributes:
         request: the request that the step belongs to.
-        index: of the key in the request.
-        act: the kind of the step.
+        index: the key's index in the request.
+        act: the kind of step.
         body: the value to write, or the amount of an increment.
-        condition: the stamp or body that the key must have, see `operations.Atomic`. For `ADOPT`,
-            the latest clock reading of a held record that may be replaced. For `EVICT`, the stamp
-            of the record to evict. For `TOUCH` and `EXPIRE`, the stamp of the value whose expiry
-            changes, empty for any value.
-        expiry_ms: when the written value expires, on the wall clock; 0 means never.
-        tried: the ordinary stamps under which the step may have been done already; see `ancestry`.
-        open: whether the step waits for its outcome.
-        is_blocked: for a read, whether a ballot has blocked its write-back. That may be the ballot
-            of a retired register, which a look does not show.
-        calls: for `COMMAND`, executes the calls of commands.
+        condition: the stamp or body that the key must have; see `operations.Atomic`. For `ADOPT`,
+            the latest clock reading of a record that may be replaced. For `EVICT`, the stamp of the
+            record to evict. For `TOUCH` and `EXPIRE`, the stamp of the value whose expiry changes,
+            or empty for any value.
+        expiry_ms: the wall clock time at which the written value expires, or 0 for never.
+        tried: the ordinary stamps under which the step may already have run; see `ancestry`.
+        open: whether the step is still waiting for its outcome.
+        is_blocked: for a read, whether a ballot has blocked its write-back. The ballot may belong
+            to a retired register, which a look does not reveal.
+        calls: for `COMMAND`, the function that executes the Redis commands.
     """
 
     request: PendingRequest
@@ -140,7 +140,7 @@ class AtomicStep:
 def steps_of(
     pending: PendingRequest, request: ClientRequest, wall_ms: int, settings: Settings
 ) -> list[AtomicStep]:
-    """The steps of a request of level LINEARIZABLE, one for each of its keys."""
+    """Return the steps of a LINEARIZABLE request, one per key."""
     indices = range(len(request.keys))
     if isinstance(request, Read | Delete):
         act = Act.GET if isinstance(request, Read) else Act.DELETE
@@ -175,12 +175,12 @@ def steps_of(
 def step_of(
     request: PendingRequest, index: int, record: bytes, tried: Sequence[Stamp]
 ) -> AtomicStep:
-    """The step for one key of a request of another level, since the key is a register.
+    """Return the step for a key that turned out to be a register in a request at another level.
 
     Args:
-        request: was tried at its own level.
-        index: of the key.
-        record: the record that the request was to write.
+        request: the request, which was first tried at its own level.
+        index: the key's index in the request.
+        record: the record that the request was going to write.
         tried: the stamps under which another owner may have stored that record.
     """
     if request.stage is RequestStage.WRITING_EXPIRIES:
@@ -201,17 +201,17 @@ def step_of(
     return AtomicStep(request, index, Act.SET, body, _NO_CONDITION, expiry_ms, tried)
 
 
-@attrs.define(unsafe_hash=True)  # frozen ones take three times as long to make
+@attrs.define(unsafe_hash=True)  # a frozen class takes three times as long to instantiate
 class StepResult:
     """The outcome of a step.
 
     Attributes:
-        stamp: the stamp that the step wrote; empty if it wrote nothing.
-        record: the record of the key after the step, expired or not; None if there is none. For
-            `COMMAND` a record that holds the answers; None if the condition was not met.
-        problem: why the held value does not allow the step; empty if it does.
-        is_unknown: whether it is unknown if an earlier attempt of the step was done.
-        needs_recount: whether the owners can tell that; see `WriteKind.RECOUNT`.
+        stamp: the stamp that the step wrote, or empty if it wrote nothing.
+        record: the key's record after the step, even if expired, or None if there is none. For
+            `COMMAND`, a record that holds the replies, or None if the condition was not met.
+        problem: why the step is invalid for the stored value, or empty if it is valid.
+        is_unknown: whether an earlier attempt of the step may or may not have taken effect.
+        needs_recount: whether the owners may be able to resolve that; see `WriteKind.RECOUNT`.
     """
 
     stamp: Stamp
@@ -224,23 +224,23 @@ class StepResult:
 def execute_steps(
     steps: Sequence[AtomicStep], held: bytes | None, ballot: Stamp, wall_ms: int
 ) -> tuple[bytes | None, list[tuple[AtomicStep, StepResult]]]:
-    """Execute steps one after the other.
+    """Execute steps in order.
 
     Args:
-        steps: in this order; at most `acceptor.STRIDE`.
-        held: the record that the first step finds; None if there is none.
-        ballot: stamp of the record that is written in the end.
+        steps: at most `acceptor.STRIDE` steps.
+        held: the record that the first step sees, or None if there is none.
+        ballot: the stamp of the final record.
         wall_ms: the wall clock.
 
     Returns:
-        The record to write (None: the steps write nothing), and the result of each step.
+        The record to write, or None if the steps write nothing, and the result of each step.
     """
     current = held
     results: list[tuple[AtomicStep, StepResult]] = []
     for number, step in enumerate(steps, start=1):
         later_steps = len(steps) - number
         stamp = below(ballot, later_steps) if later_steps else ballot
-        if step.calls is not None:  # commands of Redis
+        if step.calls is not None:  # Redis commands
             after, answers = step.calls(current, stamp, wall_ms)
             results.append((step, StepResult(_written(current, after), answers)))
             current = after
@@ -257,26 +257,26 @@ def execute_steps(
 
 
 def _written(held: bytes | None, after: bytes | None) -> Stamp:
-    """The stamp that a step has written; empty if it has left the record as it was."""
+    """Return the stamp that a step wrote, or `NO_STAMP` if it left the record unchanged."""
     return NO_STAMP if after is held or after is None else after[:STAMP_BYTES]
 
 
 def _with_lock_note(step: AtomicStep, held: bytes | None, after: bytes, wall_ms: int) -> bytes:
-    """The record that a step has written, with the note whether it is a lock; see `locks`."""
-    if step.act is Act.TOUCH or not rec.is_token(after):  # a touch keeps the stamp of the value
+    """Return a step's new record, marked as a lock if it is one; see `locks`."""
+    if step.act is Act.TOUCH or not rec.is_token(after):  # a touch keeps the value's stamp
         return after
     if held is not None and rec.is_visible(held, wall_ms):
-        # A lock stays one if it is replaced on a condition, or written again with its token.
+        # A lock remains a lock if it is replaced conditionally, or rewritten with the same token.
         is_conditional = step.act in (Act.REPLACE, Act.UPDATE)
         is_lock = rec.is_lock(held) if is_conditional else locks.is_renewal(held, after)
     else:
-        # An `add` of an absent key takes a lock, unless its client says that it is none.
+        # An `add` of an absent key acquires a lock, unless the client passes `NO_LOCK`.
         is_lock = step.act is Act.ADD and step.condition != NO_LOCK
     return locks.noted(after, is_lock=is_lock)
 
 
 def below(ballot: Stamp, count: int) -> Stamp:
-    """The stamp of the same boot that is `count` clock readings earlier."""
+    """Return the stamp with the same boot that is `count` clock readings earlier."""
     reading = int.from_bytes(ballot[:READING_BYTES], "big") - count
     return reading.to_bytes(READING_BYTES, "big") + ballot[READING_BYTES:]
 
@@ -287,8 +287,8 @@ def _after(
     """Execute one step.
 
     Returns:
-        The record after the step, the same object if the step writes nothing. Then why the held
-        value does not allow the step; empty if it does.
+        The record after the step, which is `held` itself if the step writes nothing, and the step's
+        `StepResult.problem`.
     """
     act = step.act
     expiry_ms = step.expiry_ms
@@ -305,7 +305,7 @@ def _after(
         expiry_ms = rec.expiry_of(held) if act is Act.UPDATE else expiry_ms
         return rec.make(stamp, step.body, expiry_ms), NO_PROBLEM
     if act is Act.REMOVE and _meets(held, step.condition):
-        # Markers are purged hours before tombstones, which suffices for a lease that expires.
+        # Markers are purged hours before tombstones, but last long enough for an expiring lease.
         is_expiring_lease = rec.is_lease(held) and rec.expiry_of(held)
         return (seal(stamp, wall_ms) if is_expiring_lease else rec.tombstone(stamp)), NO_PROBLEM
     if act is Act.EVICT and rec.stamp_of(held) == step.condition:
@@ -316,7 +316,7 @@ def _after(
 def _after_absent(
     step: AtomicStep, held: bytes | None, stamp: Stamp, wall_ms: int
 ) -> tuple[bytes | None, str]:
-    """Execute one step on a key without a value; returns as `_after`."""
+    """Like `_after`, but for a key without a value."""
     act = step.act
     if act is Act.INCREMENT:
         return _sum(step, _COUNT_OF_ABSENT, held, stamp, step.expiry_ms)
@@ -333,12 +333,12 @@ def _after_absent(
 
 
 def _with_end(step: AtomicStep, held: bytes, stamp: Stamp) -> bytes:
-    """The record after a touch or expire; `held` itself if its expiry does not change."""
+    """Return the record after a touch or expire, or `held` if the expiry is unchanged."""
     before = rec.expiry_of(held)
     expiry_ms = step.expiry_ms
     if step.condition and not is_of(step.condition, rec.value_stamp_of(held)):
-        return held  # the step is meant for a value that was replaced since
-    if step.act is Act.TOUCH:  # it only prolongs, and a value without expiry keeps none
+        return held  # the step was meant for a value that has since been replaced
+    if step.act is Act.TOUCH:  # a touch only extends an existing expiry
         return rec.rewritten_as(held, stamp, expiry_ms) if 0 < before < expiry_ms else held
     if before == expiry_ms:
         return held
@@ -346,10 +346,9 @@ def _with_end(step: AtomicStep, held: bytes, stamp: Stamp) -> bytes:
 
 
 def _put(step: AtomicStep, held: bytes | None, stamp: Stamp) -> bytes | None:
-    """The record after a set or delete, which overwrites any held record.
+    """Return the record after a set or delete, which overwrites any stored record.
 
-    Only `ADOPT` changes nothing if the held record is newer, since its write comes late from
-    another level.
+    The exception is `ADOPT`, a late write from another level, which leaves a newer record in place.
     """
     if step.act is Act.ADOPT and held is not None:
         latest = int.from_bytes(step.condition, "big")
@@ -361,9 +360,9 @@ def _put(step: AtomicStep, held: bytes | None, stamp: Stamp) -> bytes | None:
 def _sum(
     step: AtomicStep, before: int | None, held: bytes | None, stamp: Stamp, expiry_ms: int
 ) -> tuple[bytes | None, str]:
-    """Add the amount of an increment to the count `before`; returns as `_after`.
+    """Add an increment's amount to `before`. The result has the same form as that of `_after`.
 
-    `before` is None if the held value is no integer.
+    `before` is None if the stored value is not an integer.
     """
     amount = integer_of_body(step.body)
     assert amount is not None, "checked when the request came"
@@ -386,7 +385,7 @@ def _kind_of(held: bytes | None) -> str:
 
 
 def _meets(held: bytes, condition: bytes) -> bool:
-    """Whether a held value has the stamp or body in a condition; an empty one is always met."""
+    """Return whether a value has the stamp or body in a condition, or the condition is empty."""
     if not condition:
         return True
     if condition.startswith(STAMP_FOLLOWS):

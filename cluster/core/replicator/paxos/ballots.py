@@ -1,8 +1,8 @@
-"""Gives proposals their ballots: a successor ballot where that is allowed, else a new one.
+"""Assigns ballots to proposals: a successor ballot where possible, otherwise a new one.
 
 A coordinator that is an owner remembers the ballot that it may propose next without a prepare
-(`acceptor.successor`). So the second write of a key, and those that follow, take one round. That
-ballot is used while it is at most `SUCCESSOR_MAX_MS` behind the clock.
+(`acceptor.successor`), so every write of a key after the first takes only one round. That ballot is
+used only if it is at most `SUCCESSOR_MAX_MS` behind the clock.
 """
 
 from typing import Final
@@ -21,11 +21,11 @@ from cluster.core.storage.clock import (
 from cluster.core.types import COUNTER_BITS, SUCCESSOR_MAX_MS, Stamp
 
 SUCCESSORS_MAX: Final = 10_000
-"""Keys that are remembered as writable without a prepare."""
+"""Maximum number of keys whose successor ballot is remembered."""
 
 
 class Ballots:
-    """The ballots of one node. None is used for two records of a key."""
+    """Allocates one node's ballots. No ballot is used for two records of the same key."""
 
     def __init__(
         self, settings: Settings, time: BatchTime, clock: HybridClock, counters: Counters
@@ -35,18 +35,18 @@ class Ballots:
         self._clock: Final = clock
         self._counters: Final = counters
         self._written: Final[dict[bytes, tuple[Stamp, bytes]]] = {}
-        """By key, ballot and ancestry of this node's last write, while its successor is unused."""
+        """The ballot and ancestry of this node's last write per key, if its successor is unused."""
 
     def prepare(self, proposal: Proposal) -> None:
-        """Turn a proposal into the prepare of a new ballot from the clock."""
+        """Move a proposal to the prepare phase, with a new ballot from the clock."""
         self._counters.register_prepares += 1
-        # The new ballot may be equal to the successor, which must not be used a second time.
+        # The new ballot may equal the successor, which must not be used twice.
         self._written.pop(proposal.key, None)
         reading = self._clock.reserve(self._time.wall_ms, STRIDE)
         proposal.prepare(ballot(reading, self._settings.boot))
 
     def try_successor(self, proposal: Proposal, held: bytes) -> bool:
-        """Let a proposal skip the prepare, if this node has recently written the record `held`.
+        """Skip a proposal's prepare if this node has recently written the record `held`.
 
         Returns:
             Whether the proposal now has a record for the owners to accept.
@@ -56,7 +56,7 @@ class Ballots:
             return False
         last_ballot, last_ancestry = written
         if not held.startswith(last_ballot):
-            return False  # the local replica has another record by now
+            return False  # the local replica has changed since
         reading = hlc_of(held) + STRIDE
         behind_ms = self._time.wall_ms - (reading >> COUNTER_BITS)
         if behind_ms > SUCCESSOR_MAX_MS:

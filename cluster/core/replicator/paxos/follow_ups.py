@@ -1,4 +1,4 @@
-"""What comes next at level LINEARIZABLE; `replication.follow_ups` says how these are used."""
+"""The follow-ups of LINEARIZABLE operations; see `replication.follow_ups`."""
 
 from collections.abc import Sequence
 from typing import TypeAlias
@@ -13,14 +13,14 @@ from cluster.core.replicator.replication.follow_ups import ReplicationFollowUp
 
 @attrs.define
 class QueueSteps:
-    """Queue steps for which the local replica has no room, since other owners have."""
+    """Queue steps that do not fit into the local replica, now that other owners have room."""
 
     steps: Sequence[AtomicStep]
 
 
 @attrs.define
 class Advance:
-    """Do what a proposal needs after the answers of its owners."""
+    """Take a proposal's next action, now that its owners have answered."""
 
     proposal: Proposal
     wanted: Next
@@ -28,24 +28,24 @@ class Advance:
 
 @attrs.define
 class AskApart:
-    """Continue a proposal that a mixed round has not settled, in a round of its own owners."""
+    """Move a proposal that a mixed round has not settled to an unmixed round."""
 
     proposal: Proposal
 
 
 @attrs.define
 class StepDone:
-    """A request no longer waits for one of its steps."""
+    """Close the request part of a finished step."""
 
     request: PendingRequest
 
 
 @attrs.define
 class EndProposal:
-    """Remove a proposal whose steps have their outcomes, so that the next ones get their turn."""
+    """Remove a finished proposal, so that the key's next steps can be proposed."""
 
     proposal: Proposal
 
 
 FollowUp: TypeAlias = ReplicationFollowUp | QueueSteps | Advance | AskApart | StepDone | EndProposal
-"""All that a coordinator may have to do next."""
+"""Any follow-up that a coordinator can execute."""

@@ -1,8 +1,8 @@
-"""Turns requests of clients into steps, and queues them for the `proposer`.
+"""Turns client requests into steps, and queues them for the `proposer`.
 
-Steps come from requests of level LINEARIZABLE, and from those of other levels. If a write or read
-of another level meets a register at an owner, or the promise of one, it continues here
-(`continue_as_register`), unnoticed by the client.
+Most steps come from LINEARIZABLE requests. A read or write at another level also continues here,
+transparently to the client, if an owner has a register or a promise for its key
+(`continue_as_register`).
 """
 
 from collections.abc import Mapping, Sequence
@@ -29,14 +29,14 @@ from cluster.core.storage.clock import (
 from cluster.core.types import WALL_MS_MAX, Level, Stamp
 
 _ANY_STAMP: Final = b"\xff" * STAMP_BYTES
-"""Stands for the stamp of a record that is not made yet: above every held one."""
+"""A placeholder stamp for a future record. It is above every stored stamp."""
 
 _ANY_CLAIM: Final = rec.absent(_ANY_STAMP, WALL_MS_MAX + 1)
-"""Stands for a claim that is not made yet: its expiry is after its ballot."""
+"""A placeholder for a future claim. Like any claim, it expires after the time of its ballot."""
 
 
 class StepIntake:
-    """The entrance to the queues of one node."""
+    """Admits steps to one node's key queues."""
 
     def __init__(
         self,
@@ -49,7 +49,7 @@ class StepIntake:
         open_steps: OpenSteps,
         room: RoomElsewhere[QueueSteps],
     ) -> None:
-        """Fill these queues. `room` takes over steps for which the local replica has no room."""
+        """`room` takes over the steps that do not fit into the local replica."""
         self._settings: Final = settings
         self._time: Final = time
         self._routes: Final = routes
@@ -62,12 +62,12 @@ class StepIntake:
     def submit(
         self, request: PendingRequest, groups: Mapping[int, Sequence[int]], asked: ClientRequest
     ) -> None:
-        """Add the steps of a request to the queues of its keys; the next `flush` proposes them.
+        """Add a request's steps to the queues of its keys. The next `flush` proposes them.
 
         Args:
-            request: gets open parts, unless all of its keys fail at once.
-            groups: indices of its keys by group of partitions.
-            asked: the client's request.
+            request: gets one open part per step, except for keys that fail immediately.
+            groups: the indices of its keys, by partition group.
+            asked: the client's message.
         """
         steps = steps_of(request, asked, self._time.wall_ms, self._settings)
         request.records = [None] * len(request.keys)
@@ -102,12 +102,12 @@ class StepIntake:
         return fitting
 
     def _fits(self, step: AtomicStep) -> bool:
-        """Whether the local replica has room for the value or claim of a step."""
+        """Return whether the local replica has room for a step's value or claim."""
         memory_limit = self._replicas.memory_limit
         if memory_limit is None or not (step.body or step.act is Act.CLAIM):
             return True
         key = step.request.keys[step.index]
-        if key.startswith(PREFIX):  # if the local replica refuses it, the other owners take it
+        if key.startswith(PREFIX):  # the other owners can store it if the local replica refuses
             return True
         record = _ANY_STAMP + step.body if step.body else _ANY_CLAIM
         return memory_limit.has_room_for([key], [record], Origin.CLIENT)
@@ -121,12 +121,12 @@ class StepIntake:
     def continue_as_register(
         self, request: PendingRequest, index: int, record: bytes = b"", tried: Sequence[Stamp] = ()
     ) -> None:
-        """Continue with one key of a request of another level, since the key is a register.
+        """Continue a key from a request at another level, because the key is a register.
 
         Args:
-            request: completes only after this step.
-            index: of the key.
-            record: the record to write, or that a read has written back; else empty.
+            request: the request, which then waits for the new step.
+            index: the key's index in the request.
+            record: the record to write, or the one that a read wrote back. Otherwise empty.
             tried: the stamps under which some owner may have stored that record.
         """
         route = self._routes.of_key(request.keys[index])
@@ -138,7 +138,7 @@ class StepIntake:
 
 
 def _refuse(request: PendingRequest, indices: Sequence[int], route: Route) -> None:
-    """Fail these keys of a request, since their route has no quorum now."""
+    """Fail keys whose route currently has no quorum."""
     request.asked = len(route.owners)
     text = why_unavailable(request, route.quorum, route)
     request.fail(indices, FailureCode.UNAVAILABLE, text)

@@ -1,7 +1,7 @@
-"""A queue of steps for each key, and the phase that the key is in.
+"""The queue of steps for each key, and the key's current phase.
 
-One proposal on a key is under way at a time. The steps that arrive meanwhile share the next one.
-So a key that many clients change costs one round of messages for all of them, not one for each.
+A key has at most one proposal in progress. Steps that arrive in the meantime share the next
+proposal, so concurrent changes to a hot key cost one round of messages in total, not one each.
 
     from             by                                       to
     no queue         `add`                                    READY
@@ -13,7 +13,7 @@ So a key that many clients change costs one round of messages for all of them, n
     PAUSED           `resume_due`                             ASKING
     ASKING, PAUSED   `end`                                    READY if steps wait, else no queue
 
-A read of an expired register has to write a *seal*. Only so many keys may do that at a time: each
+A read of an expired register must write a *seal*. To limit how many keys do this concurrently, each
 needs a *place* (`SealingPlaces`).
 """
 
@@ -31,22 +31,23 @@ from cluster.core.replicator.paxos.proposal import Proposal
 from cluster.core.replicator.paxos.seal_limit import SealingPlaces
 
 PROPOSALS_MAX: Final = 8_192
-"""Proposals of one node that are under way; other keys wait for their turn. An owner has room for
-the promises of four such nodes (`promises.OPEN_MAX`). In a cluster of more nodes, each coordinates
-fewer of the keys of an owner."""
+"""Maximum number of concurrent proposals per node; other keys wait. An owner has room for the
+promises of four such nodes (`promises.OPEN_MAX`). In a larger cluster, each node coordinates a
+smaller share of any one owner's keys.
+"""
 
 
 class KeyPhase(Enum):
-    """What the steps on a key wait for."""
+    """What a key's steps are waiting for."""
 
     READY = auto()
-    """They are proposed as soon as the node has room for another proposal."""
+    """The steps will be proposed as soon as the node has room for another proposal."""
     AWAITS_PLACE = auto()
-    """They read an expired register, and all `SealingPlaces` are taken."""
+    """The steps read an expired register, and all `SealingPlaces` are taken."""
     ASKING = auto()
-    """A proposal waits for the answers of the owners."""
+    """A proposal is waiting for the owners' answers."""
     PAUSED = auto()
-    """A proposal waits for the time of its next attempt, and ignores answers."""
+    """A proposal is backing off before its next attempt, and ignores answers."""
 
 
 @attrs.define(eq=False)
@@ -55,19 +56,19 @@ class _KeyQueue:
 
     phase: KeyPhase = KeyPhase.READY
     waiting: list[AtomicStep] = attrs.field(factory=list)
-    """Steps for later proposals, in the order of their arrival. Some may have timed out."""
+    """Steps for later proposals, in arrival order. Some may have timed out."""
     proposal: Proposal | None = None
-    """There is one exactly in the phases ASKING and PAUSED."""
+    """The current proposal in the ASKING and PAUSED phases, otherwise None."""
     duels: int = 0
-    """Attempts of the proposal that another proposer has blocked."""
+    """How many attempts of the current proposal another proposer has blocked."""
 
 
 class KeyQueues:
-    """The queues of one node. Times are seconds on the node's clock.
+    """The key queues of one node. Times are seconds on the node's clock.
 
     Attributes:
-        by_key: the queues of all keys that have steps. Only this class changes them.
-        ready: the keys in the phase READY, in the order in which they entered it.
+        by_key: the queues of all keys that have steps. Only this class modifies them.
+        ready: the keys in the READY phase, oldest first.
     """
 
     def __init__(self) -> None:
@@ -77,9 +78,9 @@ class KeyQueues:
         self._under_way = 0
         """The number of queues with a proposal."""
         self._pauses: Final[list[tuple[float, int, float, Proposal]]] = []
-        """A heap of the end, the number, the start and the proposal of each pause."""
+        """A heap of pauses, as (end time, sequence number, start time, proposal)."""
         self._numbers: Final = count()
-        """Keeps pauses with the same end in order."""
+        """Sequence numbers that break ties between pauses with the same end time."""
 
     # ------------------------------------------------------------------ waiting steps
 
@@ -92,22 +93,22 @@ class KeyQueues:
             self.by_key[key] = queue
         queue.waiting.append(step)
         if queue.proposal is None:
-            # This includes a key that awaits a place: with a write among its steps it needs none.
+            # This includes a key in AWAITS_PLACE, which needs no place if the new step is a write.
             self._make_ready(key)
 
     def _make_ready(self, key: bytes) -> None:
-        """Let the waiting steps of a key be proposed."""
+        """Mark a key's waiting steps as ready to be proposed."""
         queue = self.by_key[key]
         assert queue.proposal is None, "a key has one proposal at a time"
         queue.phase = KeyPhase.READY
         self.ready[key] = None
 
     def waiting(self, key: bytes) -> Sequence[AtomicStep]:
-        """Return the steps in the queue of a key that are in no proposal yet."""
+        """Return a key's queued steps that are not yet in a proposal."""
         return self.by_key[key].waiting
 
     def open_steps(self) -> list[AtomicStep]:
-        """Return all open steps, whether they wait or are in a proposal."""
+        """Return all open steps, both queued and in proposals."""
         steps: list[AtomicStep] = []
         for queue in self.by_key.values():
             steps += queue.waiting
@@ -117,22 +118,22 @@ class KeyQueues:
 
     @property
     def has_room(self) -> bool:
-        """Whether another key may have a proposal under way."""
+        """Whether another proposal may start."""
         return self._under_way < PROPOSALS_MAX
 
     def next_keys(self) -> list[bytes]:
-        """Return as many of the ready keys as there is room for proposals, oldest first."""
+        """Return the oldest ready keys, up to the number of proposals that may still start."""
         return list(islice(self.ready, PROPOSALS_MAX - self._under_way))
 
     def take_steps(self, key: bytes, *, needs_place: bool) -> list[AtomicStep]:
-        """Take the steps for the next proposal on a ready key. The caller has to `begin` it.
+        """Take the steps for a ready key's next proposal. The caller must then call `begin`.
 
         Args:
-            key: one of `next_keys`.
-            needs_place: whether the steps may only begin with one of the `SealingPlaces`.
+            key: a key from `next_keys`.
+            needs_place: whether the steps need one of the `SealingPlaces` to start.
 
         Returns:
-            No steps if the key has to wait for a place, or if all its steps have timed out.
+            The steps, or an empty list if the key must wait for a place or all steps timed out.
         """
         queue = self.by_key[key]
         assert queue.phase is KeyPhase.READY, "only the steps of a ready key are proposed"
@@ -146,12 +147,12 @@ class KeyQueues:
             del self.by_key[key]
             self._pass_place_on(key)
             return []
-        # A ballot reserves clock readings for the stamps of only so many steps.
+        # A ballot reserves clock readings for at most `STRIDE` steps.
         queue.waiting = steps[STRIDE:]
         return steps[:STRIDE]
 
     def _pass_place_on(self, key: bytes) -> None:
-        """Release the place that a key may have for a seal, and wake the key that gets it."""
+        """Release a key's sealing place, if it has one, and wake the key that gets it."""
         following = self._sealing.release(key)
         if following is not None:
             self._make_ready(following)
@@ -159,7 +160,7 @@ class KeyQueues:
     # ------------------------------------------------------------------ proposals
 
     def begin(self, proposal: Proposal) -> None:
-        """Note that the steps from `take_steps` are under way in this proposal."""
+        """Record that a proposal has started with the steps from `take_steps`."""
         queue = self.by_key[proposal.key]
         assert queue.phase is KeyPhase.READY, "a key has one proposal at a time"
         queue.phase = KeyPhase.ASKING
@@ -168,7 +169,7 @@ class KeyQueues:
         self._under_way += 1
 
     def end(self, proposal: Proposal) -> Sequence[AtomicStep]:
-        """Remove a proposal. Returns the steps on its key whose turn is next."""
+        """Remove a proposal, and return the steps that are next in line for its key."""
         key = proposal.key
         queue = self.by_key[key]
         assert queue.proposal is proposal, "a proposal ends once"
@@ -183,16 +184,16 @@ class KeyQueues:
         return queue.waiting[:STRIDE]
 
     def proposals(self) -> list[Proposal]:
-        """Return the proposals under way, including paused ones."""
+        """Return the proposals in progress, including paused ones."""
         return [queue.proposal for queue in self.by_key.values() if queue.proposal is not None]
 
     def proposal_with(self, step: AtomicStep) -> Proposal | None:
-        """Return the proposal that an open step is in; None if the step still waits for one."""
+        """Return the proposal that contains an open step, or None if the step is queued."""
         proposal = self.by_key[step.request.keys[step.index]].proposal
         return proposal if proposal is not None and step in proposal.steps else None
 
     def count_duel(self, proposal: Proposal) -> int:
-        """Count that another proposer has blocked a proposal. Returns the count before that."""
+        """Record that another proposer has blocked a proposal. Return the previous count."""
         queue = self.by_key[proposal.key]
         earlier = queue.duels
         queue.duels += 1
@@ -201,7 +202,7 @@ class KeyQueues:
     # ------------------------------------------------------------------ pauses
 
     def pause(self, proposal: Proposal, now: float, pause_s: float) -> None:
-        """Let a proposal ignore answers until `resume_due` yields it, after `pause_s`."""
+        """Pause a proposal for `pause_s`. It ignores answers until its next attempt."""
         queue = self.by_key[proposal.key]
         assert queue.phase is KeyPhase.ASKING, "a proposal has one pause at a time"
         queue.phase = KeyPhase.PAUSED
@@ -209,7 +210,7 @@ class KeyQueues:
         heapq.heappush(self._pauses, (now + pause_s, next(self._numbers), now, proposal))
 
     def is_paused(self, proposal: Proposal) -> bool:
-        """Whether a proposal under way waits for the time of its next attempt."""
+        """Return whether a proposal is paused before its next attempt."""
         return self.by_key[proposal.key].phase is KeyPhase.PAUSED
 
     def resume_due(self, now: float) -> Iterator[tuple[Proposal, float]]:
@@ -225,7 +226,7 @@ class KeyQueues:
 
     @property
     def resume_at(self) -> float | None:
-        """When the next pause ends; None if there is none."""
+        """When the next pause ends, or None if there are no pauses."""
         if not self._pauses:
             return None
         resume_at, _, _, _ = self._pauses[0]

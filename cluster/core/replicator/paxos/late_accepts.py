@@ -1,10 +1,9 @@
-"""Brings chosen records in batches, a moment later, to owners that were not asked to accept them.
+"""Sends chosen records, in delayed batches, to the owners that have not accepted them.
 
-No client waits for these records, so many writes share a message: `GATHER_S` passes between two
-batches for a peer, and one batch is under way at a time. Records that do not arrive within
-`DELIVERY_S`, or are for an unreachable peer, are reported as missed, as ordinary writes are. So are
-records for which there is no room. A peer whose queue is half full is asked to accept records at
-once (`has_room`).
+No client waits for these records, so many writes can share a message. Each peer gets at most one
+batch per `GATHER_S`, and one batch at a time. Like ordinary writes, records are reported as missed
+if they do not arrive within `DELIVERY_S` or the peer is unreachable. So are records that do not fit
+into the queue. Once a peer's queue is half full, accept rounds stop skipping owners (`has_room`).
 """
 
 from collections.abc import Callable, Sequence
@@ -27,22 +26,22 @@ DELIVERY_S: Final = 2.0
 
 WAITING_KEYS_MAX: Final = 2_000
 BYTES_MAX: Final = 2 << 20
-"""Most keys and bytes that wait for one peer, besides the batch under way."""
+"""Maximum number of keys and bytes queued per peer, excluding the batch in flight."""
 
 
 @attrs.define(eq=False)
 class _Waiting:
-    """The records that wait for one peer."""
+    """The records queued for one peer."""
 
     keys: list[bytes] = attrs.field(factory=list)
     records: list[bytes] = attrs.field(factory=list)
     size_bytes: int = 0
     round_id: int = 0
-    """The latest batch that was sent; 0 if there is none."""
+    """The round id of the most recent batch, or 0 if none was sent."""
 
 
 class LateAccepts:
-    """Chosen records of one node, on their way to owners that lack them."""
+    """Queues one node's chosen records for the owners that lack them."""
 
     def __init__(
         self,
@@ -55,11 +54,11 @@ class LateAccepts:
         is_under_way: Callable[[int], bool],
         behind: set[NodeId],
     ) -> None:
-        """Start with nothing to bring.
+        """Start with empty queues.
 
-        `push` starts the round of a batch and returns its id, and `is_under_way` tells whether it
-        is still open. The peers that lack records are kept in `behind`. That set is shared with
-        `PeerLatency`, which asks these peers last: their answers would differ, and cost a round.
+        `push` starts a batch's round and returns its id, and `is_under_way` returns whether that
+        round is still open. `behind` holds the peers that lack records. It is shared with
+        `PeerLatency`, which asks those peers last, because their stale answers would cost a round.
         """
         self._settings: Final = settings
         self._time: Final = time
@@ -71,17 +70,17 @@ class LateAccepts:
         self._waiting: Final[dict[NodeId, _Waiting]] = {}
         self.behind: Final = behind
         self.wake_at: float | None = None
-        """When `tick` is due next, in seconds on the node's clock; None if no records wait."""
+        """When `tick` is next due, in seconds on the node's clock. None if no peer is behind."""
 
     def has_room(self, node: NodeId) -> bool:
-        """Whether the next records for this peer may wait here."""
+        """Return whether a peer's queue is less than half full."""
         waiting = self._waiting.get(node)
         return waiting is None or (
             len(waiting.keys) < WAITING_KEYS_MAX // 2 and waiting.size_bytes < BYTES_MAX // 2
         )
 
     def note(self, node: NodeId, keys: Sequence[bytes], records: Sequence[bytes]) -> None:
-        """Queue chosen records that this owner lacks."""
+        """Queue chosen records for an owner that lacks them."""
         waiting = self._waiting.get(node)
         if waiting is None:
             waiting = self._waiting[node] = _Waiting()
@@ -96,12 +95,12 @@ class LateAccepts:
         waiting.keys += keys
         waiting.records += records
         waiting.size_bytes += size
-        self.behind.add(node)  # other owners are asked before it from now on
+        self.behind.add(node)  # prefer other owners until it has caught up
         if self.wake_at is None:
             self.wake_at = self._time.now + GATHER_S
 
     def tick(self) -> None:
-        """Send the next batch to each peer whose last one has ended, once `GATHER_S` has passed."""
+        """Once `GATHER_S` has passed, send the next batch to each peer with none in flight."""
         if self.wake_at is None or self._time.now < self.wake_at:
             return
         for node, waiting in self._waiting.items():
@@ -110,11 +109,11 @@ class LateAccepts:
             if waiting.keys:
                 self._waiting[node] = _Waiting(round_id=self._send_batch(node, waiting))
             else:
-                self.behind.discard(node)  # it has caught up, and is asked in its turn again
+                self.behind.discard(node)  # it has caught up
         self.wake_at = self._time.now + GATHER_S if self.behind else None
 
     def ring_changed(self) -> None:
-        """Report all waiting records as missed, since the owners of their keys may have changed."""
+        """Report all queued records as missed, because their owners may have changed."""
         for node, waiting in self._waiting.items():
             if waiting.keys:
                 self._output.missed(node, waiting.keys, waiting.records)
@@ -123,7 +122,7 @@ class LateAccepts:
         self.wake_at = None
 
     def flush(self) -> None:
-        """Send all waiting records at once, since this node is about to stop."""
+        """Send all queued records immediately, because this node is about to stop."""
         for node, waiting in self._waiting.items():
             if waiting.keys:
                 self._waiting[node] = _Waiting(round_id=self._send_batch(node, waiting))
@@ -132,7 +131,7 @@ class LateAccepts:
         """Push the newest record of each key to a peer.
 
         Returns:
-            The id of the last round that does so; 0 if the peer is unreachable.
+            The id of the last round started, or 0 if the peer is unreachable.
         """
         newest: dict[bytes, bytes] = {}
         for key, record in zip(waiting.keys, waiting.records, strict=True):

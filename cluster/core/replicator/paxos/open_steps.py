@@ -1,4 +1,4 @@
-"""The steps that wait for their outcome, and their deadlines.
+"""Tracks the steps that are waiting for their outcome, and their deadlines.
 
 Each open step is an open part of its request, which completes when its last part is closed.
 """
@@ -16,38 +16,39 @@ from cluster.core.replicator.replication.follow_ups import Agenda
 from cluster.core.types import Stamp
 
 UPKEEP_MAX: Final = 1_000
-"""Steps that no client waits for, and that a node has open at a time."""
+"""Maximum number of open background steps per node. No client waits for these steps."""
 
 DEADLINES_KEPT: Final = 1_000
 KEPT_BYTES_MAX: Final = 4 << 20
-"""Deadlines of completed steps are dropped once there are this many more deadlines than twice the
-open steps, or once these steps hold more bytes of values than this."""
+"""The deadline heap is compacted when it has more than `DEADLINES_KEPT` entries plus two per open
+step, or when the completed steps in it hold more than `KEPT_BYTES_MAX` of values.
+"""
 
 OnWritten: TypeAlias = Callable[[Stamp | None], None]
-"""Takes the stamp that a step wrote: empty if it wrote nothing, None if its outcome is unknown."""
+"""Called with the stamp that a step wrote, b"" if it wrote nothing, or None if that is unknown."""
 
 
 class OpenSteps:
     """The open steps of one node. Times are seconds on the node's clock."""
 
     def __init__(self, agenda: Agenda[FollowUp]) -> None:
-        """Start without steps. The end of each is put on the agenda."""
+        """Closing a step appends a `StepDone` to `agenda`."""
         self._agenda: Final = agenda
         self._count = 0
         self._deadlines: list[tuple[float, int, Sequence[AtomicStep]]] = []
-        """A heap of deadline, number and steps. Steps that were opened together share an entry."""
+        """A heap of (deadline, sequence number, steps). Steps opened together share an entry."""
         self._numbers: Final = count()
-        """Keeps entries with the same deadline in order."""
+        """Sequence numbers that break ties between equal deadlines."""
         self._kept_bytes = 0
-        """The size of the values of completed steps that may still be in `_deadlines`."""
+        """Total size of the values of completed steps that may still be in `_deadlines`."""
         self._upkeep: Final[dict[PendingRequest, OnWritten | None]] = {}
-        """The open requests that no client waits for, each with the callback for its outcome."""
+        """The open background requests, each with the callback for its outcome."""
 
     def __len__(self) -> int:
         return self._count
 
     def open(self, steps: Sequence[AtomicStep]) -> None:
-        """Let a request wait for these steps of it, until its deadline."""
+        """Open steps of one request, which then waits for them until its deadline."""
         request = steps[0].request
         request.open_parts += len(steps)
         self._count += len(steps)
@@ -57,7 +58,7 @@ class OpenSteps:
         heapq.heappush(self._deadlines, (request.deadline, next(self._numbers), steps))
 
     def _drop_completed(self) -> None:
-        """Free the entries of completed requests, which pile up behind a step that waits long."""
+        """Remove the entries of completed requests, which pile up behind a slow step."""
         self._deadlines = [
             (deadline, number, steps)
             for deadline, number, steps in self._deadlines
@@ -68,21 +69,21 @@ class OpenSteps:
 
     @property
     def has_room_for_upkeep(self) -> bool:
-        """Whether another step may be opened that no client waits for."""
+        """Whether another background step may be opened."""
         return len(self._upkeep) < UPKEEP_MAX
 
     def open_upkeep(self, step: AtomicStep, on_written: OnWritten | None) -> None:
-        """Open a step that no client waits for. `on_written` is called when it is closed."""
+        """Open a background step. `on_written` is called when it is closed."""
         assert self.has_room_for_upkeep, "the caller has looked for room"
         self._upkeep[step.request] = on_written
         self.open((step,))
 
     def close(self, step: AtomicStep) -> None:
-        """End a step whose outcome is noted in its request."""
+        """Close a step whose outcome has been recorded in its request."""
         request = step.request
         self.release(step)
-        # Its deadline stays in the heap for a while, and keeps the record of its reply in memory.
-        if request.records:  # writes of other levels have none
+        # The step stays in the heap for a while, which keeps its reply's record in memory.
+        if request.records:  # writes at other levels have no `records`
             self._kept_bytes += len(request.records[step.index] or b"")
         on_written = self._upkeep.pop(request, None)
         if on_written is not None:
@@ -90,14 +91,14 @@ class OpenSteps:
         self._agenda.append(StepDone(request))
 
     def release(self, step: AtomicStep) -> None:
-        """End a step, but leave its part of the request open: the caller has that closed."""
+        """End a step without closing its request part. The caller must close the part."""
         assert step.open, "a step ends once"
         step.open = False
         self._count -= 1
         self._kept_bytes += len(step.body)
 
     def take_overdue(self, now: float) -> Iterator[AtomicStep]:
-        """Yield the open steps whose deadline has passed. The caller has to close each."""
+        """Yield the open steps whose deadline has passed. The caller must close each one."""
         while self._deadlines:
             deadline, _, steps = self._deadlines[0]
             if deadline > now:
@@ -106,7 +107,7 @@ class OpenSteps:
             yield from (step for step in steps if step.open)
 
     def next_deadline(self) -> float | None:
-        """Return the first deadline of an open request, if any, and drop the entries before it."""
+        """Return the earliest deadline of an open request, if any, and drop earlier entries."""
         while self._deadlines:
             deadline, _, steps = self._deadlines[0]
             if _is_open(steps):
@@ -116,12 +117,12 @@ class OpenSteps:
 
 
 def _is_open(steps: Sequence[AtomicStep]) -> bool:
-    """Whether any of these steps, which belong to one request, may still be open."""
+    """Return whether any of one request's steps may still be open."""
     return steps[0].request.open_parts > 0
 
 
 def _written_by(upkeep: PendingRequest) -> Stamp | None:
-    """Return the stamp that an upkeep step wrote, as `OnWritten` takes it."""
+    """Return the result of a background step in the form that `OnWritten` expects."""
     if upkeep.outcome == FailureCode.TIMEOUT.name.lower():
         return None
-    return (upkeep.restamped or {}).get(0, b"")  # its only key has the index 0
+    return (upkeep.restamped or {}).get(0, b"")  # a background request has only one key

@@ -1,10 +1,11 @@
-"""Notes the outcomes of steps in their requests, and closes the steps.
+"""Records the outcomes of steps in their requests, and closes the steps.
 
-A step that was not proposed before its deadline was not done, and fails. The outcome of a step that
-was proposed is unknown, since it may still be chosen.
+A step that times out before it is proposed has had no effect. If it times out afterwards, its
+outcome is unknown, because it may still be chosen.
 
-If another coordinator could still have used its successor ballot for a key, the client is told so
-(`contended`). It may then send its requests for the key where other clients send theirs.
+If another coordinator could still have used its successor ballot for a key, the reply marks the key
+as `contended`. The client can then send its requests for that key to the same node as other
+clients.
 """
 
 from typing import Final
@@ -32,14 +33,14 @@ from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.types import Level
 
 _RETURN_A_RECORD: Final = frozenset((Act.TOUCH, Act.UPDATE, Act.INCREMENT, Act.COMMAND, Act.CLAIM))
-"""Steps that return a record to the client even if they have written: the new one, or answers."""
+"""Steps that return a record even when they write: the new record, or the command replies."""
 
 _UNKNOWN: Final = "it may or may not have taken effect: read it back before you do it again"
 _NOT_BEGUN: Final = "timed out due to contention on the same key: nothing was done, try again later"
 
 
 class StepOutcomes:
-    """Ends steps with a result or a failure, or passes them on to the rules of other levels."""
+    """Ends steps with a result or a failure, or hands them back to quorum reads and writes."""
 
     def __init__(
         self,
@@ -65,12 +66,13 @@ class StepOutcomes:
             if step.open:
                 self._report_result(proposal, step, result)
             if step.act is Act.CLAIM and proposal.ballot and not result.stamp:
-                # The claim was not made. No two claims of a key may be stamped in the same
-                # millisecond, so the clock moves on to where the next one can succeed.
+                # The claim was not made. Two claims of a key must not be stamped in the same
+                # millisecond, so advance the clock to a reading at which the next claim can
+                # succeed.
                 self._clock.advance_to(claims.next_reading(proposal.ballot))
 
     def _report_result(self, proposal: Proposal, step: AtomicStep, result: StepResult) -> None:
-        """End an open step in the way that its result asks for."""
+        """End an open step according to its result."""
         if result.needs_recount:
             self._recount(step)
         elif result.is_unknown:
@@ -83,11 +85,11 @@ class StepOutcomes:
             self._report_success(proposal, step, result)
 
     def _report_success(self, proposal: Proposal, step: AtomicStep, result: StepResult) -> None:
-        """Note what a step has read and written. A write of level ALL waits for all owners."""
+        """Record what a step has read and written. A write at ALL then waits for all owners."""
         request = step.request
         _note_record(step, result)
         if result.stamp:
-            if request.level == Level.LINEARIZABLE:  # at other levels, other keys need its stamp
+            if request.level == Level.LINEARIZABLE:  # at other levels, other keys share it
                 request.stamp = result.stamp
             if request.restamped is None:
                 request.restamped = {}
@@ -104,17 +106,17 @@ class StepOutcomes:
     # ------------------------------------------------------------------ other levels
 
     def read_normally(self, proposal: Proposal) -> None:
-        """Continue the reads of a proposal as at level QUORUM, since its key is no register."""
+        """Continue a proposal's reads as at QUORUM, because its key is not a register."""
         for step in proposal.steps:
             if step.open:
                 self._agenda.append(ReadAgain(step.request, step.index, step.request.refusers))
                 self._open_steps.close(step)
 
     def _recount(self, step: AtomicStep) -> None:
-        """Send a set or delete to the owners again, to learn whether they have held it.
+        """Resend a set or delete to the owners, to find out whether they ever held it.
 
-        It was tried as an ordinary write, and its register was made from a newer record. Now that
-        the register is chosen, the quorum rules can decide whether the write took effect.
+        The step was first tried as an ordinary write, and the register was derived from a newer
+        record. Now that the register is chosen, the quorum rules can decide whether it took effect.
         """
         assert step.act in (Act.SET, Act.DELETE), "other steps yield to a newer record"
         stamp = step.tried[-1]
@@ -127,7 +129,7 @@ class StepOutcomes:
         self._open_steps.close(step)
 
     def _bring_to_all(self, proposal: Proposal, step: AtomicStep) -> None:
-        """Push a chosen record of level ALL to all owners; the request waits until each has it."""
+        """Push the chosen record of a write at ALL to every owner, and wait for their acks."""
         self._open_steps.release(step)
         joint = proposal.joint and proposal.joint.at_level(Level.ALL)
         push = PushRecords(
@@ -145,19 +147,19 @@ class StepOutcomes:
     # ------------------------------------------------------------------ failures
 
     def fail_as_unknown(self, proposal: Proposal, step: AtomicStep) -> None:
-        """Fail a step of which the owners cannot tell whether it took effect."""
+        """Fail a step that may or may not have taken effect."""
         _note_owners(proposal, step.request)
         self._fail(step, FailureCode.TIMEOUT, _UNKNOWN)
 
     def time_out_waiting(self, step: AtomicStep) -> None:
-        """Fail a step whose deadline has passed in the queue of its key."""
+        """Fail a step that timed out while it was still queued."""
         if step.tried:  # an owner may have stored it as an ordinary write
             self._fail(step, FailureCode.TIMEOUT, _UNKNOWN)
         else:
             self._fail(step, FailureCode.UNAVAILABLE, _NOT_BEGUN)
 
     def time_out_proposed(self, proposal: Proposal, step: AtomicStep) -> None:
-        """Fail a step whose deadline has passed in a proposal, and name the missing owners."""
+        """Fail a step that timed out in a proposal, naming the owners that did not answer."""
         codes = proposal.refusal_codes
         refused = {node: codes[node] for node in proposal.owners if node in codes}
         missing = unanswered(proposal.awaited, refused)
@@ -171,31 +173,31 @@ class StepOutcomes:
             self._fail(step, FailureCode.UNAVAILABLE, text + "nothing was done")
 
     def _fail(self, step: AtomicStep, code: FailureCode, text: str) -> None:
-        """Close an open step with a failure of its key."""
+        """Fail an open step's key, and close the step."""
         request = step.request
         request.fail((step.index,), code, f"{request.verb} at {request.level_name}: {text}")
         self._open_steps.close(step)
 
 
 def _note_owners(proposal: Proposal, request: PendingRequest) -> None:
-    """Note in a request how many owners its proposal has, and how many have answered."""
+    """Record in a request how many owners its proposal has, and how many have answered."""
     request.asked = len(proposal.owners)
     request.answered = max(request.answered, proposal.answers)
 
 
 def _note_record(step: AtomicStep, result: StepResult) -> None:
-    """Give the request of a step the record that its reply depends on."""
+    """Store in a step's request the record that its reply needs."""
     request = step.request
-    # A touch or expire of another level has read a record in its first stage.
+    # A touch or expire at another level has already read a record in its first stage.
     was_read = (
         request.stage is RequestStage.WRITING_EXPIRIES and request.records[step.index] is not None
     )
     if was_read and _has_come_too_late(result):
-        # The reply must show that the value is gone, and no stamp for it.
+        # The reply must show that the value is gone, and must not include a stamp for it.
         was_read = False
         (request.restamped or {}).pop(step.index, None)
-    # A step that wrote returns a record only for some acts. Any other step returns the record that
-    # it found, unless the request has read one before.
+    # If the step wrote, only some acts return a record. Otherwise the step returns the record that
+    # it found, unless the request has already read one.
     needs_record = step.act in _RETURN_A_RECORD if result.stamp else not was_read
     if needs_record:
         is_absent = result.record is None or is_watermark(result.record)
@@ -203,6 +205,6 @@ def _note_record(step: AtomicStep, result: StepResult) -> None:
 
 
 def _has_come_too_late(result: StepResult) -> bool:
-    """Whether the value that a touch or expire has read has ended without the new expiry."""
+    """Return whether the value that a touch or expire read was gone before it got its expiry."""
     found = result.record
     return not result.stamp and found is not None and not rec.flags_of(found) & rec.ENCODING_MASK

@@ -1,32 +1,30 @@
 """The proposer's half of CASPaxos: executes steps on one key and gets their record chosen.
 
-A proposal is a pure state machine, the counterpart of `acceptor`: it takes the answers of owners
-and decides what to do next (`Next`). It uses neither timers nor network.
+A proposal is a pure state machine, the counterpart of `acceptor`. It takes the owners' answers and
+decides what to do next (`Next`). It uses neither timers nor the network.
 
 * **Look.** Steps that would write nothing need no ballot. If a quorum holds the same record and
-  none of these owners has promised a higher ballot, that record is the newest that was chosen.
-* **Prepare, accept** for all other steps, as in `acceptor`. If the steps write nothing after all,
-  the newest record is written again, under the new ballot and with the stamp that its value has
-  (`record.rewritten_as`). So the record is certainly chosen, and no promise stays open.
-* **Seal.** Steps that find the value expired write that down, once (`storage.sealing`). Any seal
-  will do for a read, so it gives way to another proposer, and looks until that one has finished.
+  none of those owners has promised a higher ballot, that record is the newest chosen one.
+* **Prepare, accept.** All other steps use both phases, as described in `acceptor`. If they turn out
+  to write nothing, the newest record is rewritten under the new ballot, keeping its value's stamp
+  (`record.rewritten_as`). This ensures that the record is chosen and that no promise stays open.
+* **Seal.** Steps that find an expired value record that fact, once (`storage.sealing`). A read can
+  use anyone's seal, so it gives way to another proposer, and keeps looking until that one is done.
 
-**An attempt that failed may succeed later.** If no quorum accepted a proposed record, some owner
-may still have done so, and the next proposer may find that record and make its own from it. So
-before steps are executed a second time, the outcome of the first attempt must be known. The next
-prepare shows it:
+**A failed attempt may still succeed later.** Even if no quorum accepted a proposed record, some
+owner may have, and the next proposer may build on it. The outcome of the first attempt must
+therefore be known before the steps are executed again. The next prepare reveals it:
 
-* The newest record is the proposed one, or descends from it (`ancestry`): it is written again, and
-  the steps have the results that they had.
-* The newest record is neither. Then the steps are executed again, on that record. An owner may
-  still hold the record proposed before, but it and the new one exclude each other: neither is an
-  ancestor of the other, and one of them will be chosen.
-* No owner remembers the ancestry of the newest record: `UNKNOWN`.
+* If the newest record is the proposed one or a descendant (`ancestry`), it is rewritten, and the
+  steps keep their earlier results.
+* Otherwise the steps are executed again on the newest record. An owner may still hold the record
+  proposed earlier, but neither record is an ancestor of the other, so only one can be chosen.
+* If no owner remembers the newest record's ancestry, the outcome is `UNKNOWN`.
 
-A step may also have been tried as an ordinary write, before an owner reported that its key is a
-register (`AtomicStep.tried`). The outcome of that write is looked up in the same way, for each step
-by itself. If the register was made from a newer ordinary record, the owners are asked whether they
-have held that write (`WriteKind.RECOUNT`).
+A step may also have been tried as an ordinary write before an owner reported that its key is a
+register (`AtomicStep.tried`). The outcome of that write is looked up in the same way, separately
+for each step. If the register was derived from a newer ordinary record, the owners are asked
+whether they ever held that write (`WriteKind.RECOUNT`).
 """
 
 import enum
@@ -68,7 +66,7 @@ class Next(enum.Enum):
     ACCEPT = "accept"
     """Ask the owners to accept `record`."""
     PREPARE = "prepare"
-    """Prepare a new ballot at once."""
+    """Prepare a new ballot immediately."""
     AGAIN = "again"
     """Prepare a ballot above `blocked_by`, after a pause: another proposer is active."""
     LOOK = "look"
@@ -76,12 +74,12 @@ class Next(enum.Enum):
     GIVE_WAY = "give way"
     """Look again after a longer pause: another proposer is about to replace the expired value."""
     READ = "read"
-    """Do an ordinary read: owners differ, and none holds a record of level LINEARIZABLE."""
+    """Do an ordinary read, because the owners differ and none of them holds a register."""
     UNKNOWN = "unknown"
-    """Report that it is unknown whether the steps were done."""
+    """Report that the steps may or may not have taken effect."""
 
 
-@attrs.define(unsafe_hash=True)  # frozen ones take three times as long to make
+@attrs.define(unsafe_hash=True)  # a frozen class takes three times as long to instantiate
 class OwnerAnswer:
     """One owner's answer about the key; see `paxos.RegisterPromise`."""
 
@@ -89,14 +87,14 @@ class OwnerAnswer:
     record: bytes
     ancestry: bytes
     given_up: Stamp = NOTHING
-    """Ballot of the key's retired register (`storage.retired_registers`); known only here."""
+    """The key's retired ballot (`storage.retired_registers`). Only the local answer sets it."""
 
 
 Results: TypeAlias = Sequence[tuple[AtomicStep, StepResult]]
 
 
 class Proposal:
-    """Steps on one key, until their record is chosen."""
+    """A batch of steps on one key, and the state of the attempts to get their record chosen."""
 
     __slots__ = (
         "_has_ordinary_attempts",
@@ -134,40 +132,39 @@ class Proposal:
     ) -> None:
         """Start with a look; `prepare` or `propose` turn it into an attempt to write."""
         self._reaches_boot: Final = reaches_boot
-        """Whether a boot is that of a reachable peer. Reads give way to no other proposer."""
+        """Returns whether a boot belongs to a reachable peer. Reads give way only to those."""
         self.key: Final = key
         self.steps = steps
         self.set_owners(owners, quorum, joint)
         self.ballot: Stamp = NOTHING
-        """The ballot of this attempt; empty while it only looks."""
+        """The current attempt's ballot, or empty during a look."""
         self.record: bytes = NOTHING
-        """The record to be accepted; empty until it is made."""
+        """The record to be accepted, or empty until it has been computed."""
         self.ancestry: bytes = NOTHING
         """The ancestry of `record`."""
         self.results: Results = ()
         self.told: QuorumTally[OwnerAnswer] = QuorumTally()
-        """The answers to the look or the prepare of this attempt."""
+        """The answers to the current look or prepare."""
         self.accepted: QuorumTally[None] = QuorumTally()
         self.refused: set[NodeId] = set()
         """The owners at which a higher ballot blocks this attempt."""
         self.is_contended = False
-        """Whether another coordinator wrote the key so recently that it could do so again without a
-        prepare."""
+        """Whether another coordinator wrote the key recently enough to skip its next prepare."""
         self.blocked_by: Stamp = NOTHING
-        """The highest ballot that blocked this attempt."""
+        """The highest ballot that has blocked an attempt."""
         self.listens = True
-        """Whether answers count; not during a pause, nor once the proposal is complete."""
+        """Whether answers count. False during a pause, and once the proposal has ended."""
         self._has_ordinary_attempts = bool([step for step in steps if step.tried])
-        """Whether steps were tried at another level before."""
+        """Whether any step was first tried at another level."""
         self._tried: dict[Stamp, Results] = {}
-        """Results of the steps, by the ballot under which they were proposed."""
+        """The step results of each attempt, by ballot."""
         self._looks = 0
         self.reads_expired = False
         """Whether all steps are reads, and the newest record seen is an expired register."""
         self._lost_ballot: Stamp = NOTHING
-        """The ballot of the last attempt that was given up for a look."""
+        """The ballot of the last attempt that was abandoned in favour of a look."""
         self.refusal_codes: Mapping[NodeId, int] = {}
-        """Why nodes refuse to answer the latest round of this proposal; the round updates it."""
+        """The refusals in this proposal's latest round, by node. The round updates the mapping."""
 
     def set_owners(
         self, owners: tuple[NodeId, ...], quorum: int, joint: JointQuorum | None
@@ -175,27 +172,26 @@ class Proposal:
         """Use these owners from the next attempt on.
 
         Args:
-            owners: of the key.
-            quorum: how many of them have to answer.
-            joint: the quorums that are also needed while the owners change; None if they do not
-                change.
+            owners: the key's owners.
+            quorum: how many of them must answer.
+            joint: the joint quorum that is also needed during a ring change, otherwise None.
         """
         self.owners = owners
         self._need = quorum
         self.joint = joint
 
     def may_have_happened(self, step: AtomicStep) -> bool:
-        """Whether an owner may have accepted what a step writes."""
+        """Return whether an owner may have accepted a step's write."""
         return bool(self._tried or step.tried)
 
     @property
     def answers(self) -> int:
-        """How many owners have given the answer that this attempt waits for."""
+        """The number of owners that have answered in the current phase."""
         return len(self.accepted if self.record else self.told)
 
     @property
     def awaited(self) -> list[NodeId]:
-        """The owners that have not given that answer."""
+        """The owners that have not answered in the current phase."""
         answers = self.accepted if self.record else self.told
         return [node for node in self.owners if node not in answers]
 
@@ -206,7 +202,7 @@ class Proposal:
 
     @property
     def held(self) -> dict[NodeId, OwnerAnswer]:
-        """The contents of the answers to the look or the prepare."""
+        """Each owner's answer to the current look or prepare."""
         return {node: answer.content for node, answer in self.told.items()}
 
     def _is_enough(self, nodes: Collection[NodeId]) -> bool:
@@ -215,12 +211,12 @@ class Proposal:
         return answers.is_quorum(self._need, self.joint, nodes)
 
     def would_write(self, held: bytes, wall_ms: int) -> bool:
-        """Whether the steps would write anything if this was the newest record."""
+        """Return whether the steps would write anything if `held` were the newest record."""
         record, _ = self._execute(held, _ANY_BALLOT, wall_ms)
         return record is not None
 
     def note_newest(self, record: bytes, wall_ms: int) -> None:
-        """Update `reads_expired` by the newest record that is known; empty if there is none."""
+        """Update `reads_expired` from the newest known record, which may be empty."""
         self.reads_expired = (
             bool(record)
             and all(step.act is Act.GET for step in self.steps)
@@ -229,12 +225,12 @@ class Proposal:
 
     @property
     def patience_s(self) -> float:
-        """The age of a ballot at which these reads stop giving way to it."""
+        """The age at which another proposer's ballot no longer makes these reads give way."""
         timeout_s = min(step.request.deadline - step.request.started for step in self.steps)
         return min(GIVE_WAY_MAX_S, timeout_s / 2)
 
     def gives_way_to(self, promised: Stamp, wall_ms: int) -> bool:
-        """Whether to leave the seal to the proposer of this ballot, which may still be active."""
+        """Return whether to leave the seal to the proposer of `promised`, which may be active."""
         if not self.reads_expired or promised <= max(self.ballot, self._lost_ballot):
             return False
         age_ms = abs(wall_ms - wall_ms_of(promised))
@@ -251,7 +247,7 @@ class Proposal:
 
     def look(self) -> None:
         """Ask the owners again which records they hold."""
-        if self.ballot:  # a reader gives up its attempt, and leaves the seal to another proposer
+        if self.ballot:  # a reader abandons its attempt, and leaves the seal to another proposer
             assert self.reads_expired, "only a prepare shows the outcome of a write"
             self._lost_ballot = self.ballot
             self.ballot = NOTHING
@@ -270,10 +266,10 @@ class Proposal:
         """Propose the next record under a successor ballot, without a prepare.
 
         Args:
-            ballot: the successor ballot of the held record.
-            held: the newest record, written by this node and chosen.
-            ancestry: of the next record.
-            wall_ms: decides what has expired.
+            ballot: the successor ballot of `held`.
+            held: the newest record, which this node wrote and a quorum accepted.
+            ancestry: the next record's ancestry.
+            wall_ms: the wall clock, used to decide what has expired.
 
         Returns:
             False if the steps write nothing.
@@ -286,9 +282,9 @@ class Proposal:
         return True
 
     def _write(self, record: bytes, ancestry: bytes, results: Results) -> Next:
-        """Make this the record that the owners are asked to accept under the current ballot."""
+        """Set the record that the owners will be asked to accept under the current ballot."""
         if self._has_ordinary_attempts:
-            # Late ordinary writes that the record takes in become its ancestors.
+            # Late ordinary writes that the record adopts become its ancestors.
             adopted = [
                 step.tried[-1] for step, result in results if step.act is Act.ADOPT and result.stamp
             ]
@@ -302,33 +298,33 @@ class Proposal:
     # ------------------------------------------------------------------ answers
 
     def on_answer(self, answer: QuorumAnswer[OwnerAnswer]) -> None:
-        """Register an owner's answer to the look or the prepare."""
+        """Record an owner's answer to the look or prepare."""
         if self.ballot and answer.content.promised > self.ballot:
             self.refuse(answer.node, answer.content.promised)
         else:
             self.told.add(answer)
 
     def refuse(self, node: NodeId, against: Stamp) -> None:
-        """Register that a higher ballot at an owner blocks this attempt."""
+        """Record that an owner has blocked this attempt with a higher ballot."""
         self.refused.add(node)
         self.blocked_by = max(self.blocked_by, against)
 
     def void(self, node: NodeId, boot: BootId) -> bool:
-        """Drop the answer that a node gave before this boot; True if there was one."""
+        """Drop the node's answers from boots before `boot`. Return whether there were any."""
         return self.told.void(node, boot) | self.accepted.void(node, boot)
 
     def next(self, wall_ms: int, *, is_all: bool) -> Next:
-        """Decide what the proposal needs next.
+        """Decide what the proposal must do next.
 
         Args:
-            wall_ms: decides what has expired.
-            is_all: whether no further answer is expected soon.
+            wall_ms: the wall clock, used to decide what has expired.
+            is_all: whether no more answers are expected soon.
         """
         if not self.listens:
             return Next.WAIT
         answers = self.accepted if self.record else self.told
         if len(answers) < self._need or not answers.is_quorum(self._need, self.joint):
-            # The attempt is lost if one owner has refused it, and the rest can be no quorum.
+            # The attempt has failed if an owner has refused it and the rest cannot form a quorum.
             possible = () if is_all else {*self.owners} - self.refused
             is_lost = bool(self.refused) and not self._is_enough(possible)
             return Next.AGAIN if is_lost else Next.WAIT
@@ -342,15 +338,15 @@ class Proposal:
     # ------------------------------------------------------------------ decisions
 
     def _voted(self, newest: bytes) -> bytes | None:
-        """Find the record that a quorum votes for: empty for "absent", None without a quorum.
+        """Return the record that a quorum votes for (empty if absent), or None without a quorum.
 
         An owner votes for the record that it holds, unless it has promised a higher ballot. The
-        result is the newest record that was chosen when the owners were asked. A higher record at
-        another owner may be chosen by now, but was not chosen before.
+        result is the newest record that had been chosen when the owners were asked. A higher record
+        at another owner may have been chosen since, but not before.
 
-        If this node has retired the register of the newest record, then every owner has held that
-        record or nothing, and it has expired or is a tombstone. So an owner without a record votes
-        for it, too.
+        If this node has retired the newest record's register, then every owner has held that record
+        or nothing, and the record is expired or a tombstone. An owner without a record therefore
+        votes for it too.
         """
         answers = self.held
         is_given_up = any(told.given_up >= rec.stamp_of(newest) for told in answers.values())
@@ -369,9 +365,9 @@ class Proposal:
         return None
 
     def _looked(self, newest: bytes, wall_ms: int, *, is_all: bool) -> Next:
-        """Decide after a quorum has answered a look, in which `newest` is the highest record.
+        """Decide what to do after a quorum has answered a look. `newest` is the highest record.
 
-        The look is enough if a quorum votes for one record, on which the steps write nothing.
+        The look suffices if a quorum votes for one record, and the steps would not change it.
         """
         if any(step.tried and (step.act in ENDINGS or step.act is Act.ADD) for step in self.steps):
             return Next.PREPARE  # only the ancestry shows whether the earlier attempt took effect
@@ -382,7 +378,7 @@ class Proposal:
             if record is None and voted >= self._lost_ballot:
                 return Next.DONE
         elif not is_all:
-            return Next.WAIT  # further answers may still make a quorum for one record
+            return Next.WAIT  # more answers may still form a quorum for one record
         self.note_newest(newest, wall_ms)
         if self.gives_way_to(max(told.promised for told in self.held.values()), wall_ms):
             return Next.GIVE_WAY
@@ -390,25 +386,25 @@ class Proposal:
             return Next.PREPARE  # to write the seal
         if voted is not None or any(step.act is not Act.GET for step in self.steps):
             return Next.PREPARE  # the steps write, or may have to
-        # Only reads are left, and the owners disagree. On a register a writer may be active, and
-        # finish soon. Any other key is read as at QUORUM, unless a ballot has blocked that before.
+        # All steps are reads, and the owners disagree. For a register, an active writer may finish
+        # soon. Any other key is read as at QUORUM, unless a ballot has already blocked such a read.
         if any(told.promised for told in self.held.values()) or (newest and is_ballot(newest)):
             return Next.LOOK if self._looks < LOOKS_MAX else Next.PREPARE
         return Next.PREPARE if any(step.is_blocked for step in self.steps) else Next.READ
 
     def _prepared(self, newest: bytes, wall_ms: int) -> Next:
-        """Make the record to propose from `newest`, now that a quorum has promised the ballot.
+        """Derive the record to propose from `newest`, now that a quorum has promised the ballot.
 
-        If the ancestry shows that an earlier attempt took effect, the steps keep its results and
-        are not executed again.
+        If the ancestry shows that an earlier attempt took effect, the steps keep that attempt's
+        results and are not executed again.
         """
         stamp = rec.stamp_of(newest)
         if newest and hlc_of(stamp) > hlc_of(self.ballot) - STRIDE:
-            return Next.PREPARE  # the ballot has to be at least `STRIDE` later
+            return Next.PREPARE  # the ballot must be at least `STRIDE` readings later
         if newest and is_ballot(newest) and boot_of(stamp) != boot_of(self.ballot):
-            age_ms = wall_ms - (wall_ms_of(stamp))  # of another coordinator's write
+            age_ms = wall_ms - (wall_ms_of(stamp))  # another coordinator wrote it
             self.is_contended = age_ms <= SUCCESSOR_MAX_MS
-        # An owner that got the record as a copy does not know its ancestry; another one may.
+        # An owner that received the record as a copy does not know its ancestry, but another may.
         known = max(t.ancestry for t in self.held.values() if rec.stamp_of(t.record) == stamp)
         ancestry = ancestry_after(stamp, known)
         if newest and not is_ballot(newest) and rec.expiry_of(newest):
@@ -420,10 +416,10 @@ class Proposal:
                 return self._write(
                     rec.rewritten_as(newest, self.ballot), ancestry, self._tried[happened]
                 )
-            if happened is not None:  # empty: the ancestry does not reach back far enough
+            if happened is not None:  # `UNKNOWN`: the ancestry does not go back far enough
                 return Next.UNKNOWN
         record, results = self._execute(newest, self.ballot, wall_ms, ancestry)
-        if record is None:  # ends the open promises, for readers and other writers
+        if record is None:  # write anyway, to clear the open promises
             record = rec.rewritten_as(newest, self.ballot) if newest else rec.absent(self.ballot)
         return self._write(record, ancestry, results)
 
@@ -433,23 +429,23 @@ class Proposal:
         """Execute the steps on a record.
 
         Args:
-            held: that record; empty if there is none.
-            ballot: of the record that the steps write.
-            wall_ms: decides what has expired.
-            ancestry: of the record that the steps write; None if they are only tried.
+            held: the record, or empty if there is none.
+            ballot: the ballot of the record that the steps write.
+            wall_ms: the wall clock, used to decide what has expired.
+            ancestry: the new record's ancestry, or None for a dry run.
 
         Returns:
-            As `atomic.execute_steps`.
+            The same as `atomic.execute_steps`.
         """
         steps = self.steps = [step for step in self.steps if step.open]
-        earlier_results: Results = ()  # of steps that must not be executed a second time
+        earlier_results: Results = ()  # results of steps that must not run again
         if self._has_ordinary_attempts and ancestry is not None:
             earlier_results = _done_before(steps, rec.stamp_of(held), ancestry)
             not_to_repeat = {step for step, _ in earlier_results}
             steps = [step for step in steps if step not in not_to_repeat]
         record, results = execute_steps(steps, held or None, ballot, wall_ms)
-        # If the last step only reads and finds the value expired, a seal is written instead. That
-        # also holds for a value that an earlier step has just written with an expiry in the past.
+        # If the last step writes nothing and finds the value expired, write a seal instead. This
+        # includes a value that an earlier step has just written with an expiry in the past.
         is_read_last = True
         if record is not None:
             _, last_result = results[-1]
@@ -460,26 +456,26 @@ class Proposal:
         return record, [*earlier_results, *results] if earlier_results else results
 
     def _must_seal(self, held: bytes, wall_ms: int) -> bool:
-        """Whether the steps rely on an expiry that a prolongation under way could still undo."""
+        """Return whether the steps rely on an expiry that a concurrent touch could still undo."""
         if not held or is_watermark(held) or not is_unsealed(held, wall_ms):
             return False
         return is_ballot(held) or any(step.act is not Act.GET for step in self.steps)
 
 
 def _show_seal(results: Results, sealed: bytes) -> None:
-    """Put a seal into the results of the steps after the last write: they found no value."""
+    """Put the seal into the results of the steps after the last write, which found no value."""
     for step, result in reversed(results):
         if result.stamp:
             return
-        if step.act is not Act.COMMAND:  # its record holds the answers of the commands
+        if step.act is not Act.COMMAND:  # a command's record holds its replies
             result.record = sealed
 
 
 def _done_before(steps: Sequence[AtomicStep], newest: Stamp, ancestry: bytes) -> Results:
-    """Results of steps that were done at another level before, or for which that is unknown.
+    """Return the results of steps that took effect at another level, or may have.
 
-    `newest` is the stamp of the newest record, and `ancestry` that of the record to be made from
-    it. Steps without a result here are still to be executed.
+    `newest` is the newest record's stamp, and `ancestry` is that of the record to be derived from
+    it. Steps that are missing from the result must still be executed.
     """
     found: list[tuple[AtomicStep, StepResult]] = []
     continued = {stamp for step in steps if step.act in _REWRITING for stamp in step.tried}
@@ -489,12 +485,12 @@ def _done_before(steps: Sequence[AtomicStep], newest: Stamp, ancestry: bytes) ->
         is_left_to_other_step = step.act is Act.ADOPT and step.tried[-1] in continued
         was_replaced = is_replaced(step.tried[-1], ancestry)
         if is_left_to_other_step or (step.act in _YIELDING and was_replaced):
-            found.append((step, StepResult(NOTHING, record=None)))  # it has nothing left to do
+            found.append((step, StepResult(NOTHING, record=None)))  # nothing left to do
             continue
         if step.act is Act.TOUCH and lacks_touch(step.tried[-1], step.expiry_ms, ancestry):
-            continue  # the register has its value, but not its expiry
+            continue  # the register has the value, but not the new expiry
         stamp = ordinary_of(step.tried, newest, ancestry)
-        if stamp:  # it was done under this stamp
+        if stamp:  # it took effect under this stamp
             found.append((step, StepResult(stamp, record=None)))
         elif stamp == UNKNOWN:
             unknown = StepResult(NOTHING, record=None, is_unknown=True, needs_recount=was_replaced)
@@ -503,18 +499,20 @@ def _done_before(steps: Sequence[AtomicStep], newest: Stamp, ancestry: bytes) ->
 
 
 _REWRITING: Final = frozenset((Act.SET, Act.DELETE))
-"""Steps that continue an ordinary write, so that it need not be adopted beside them."""
+"""Steps that continue an ordinary write, which makes an `ADOPT` of that write unnecessary."""
 
 _YIELDING: Final = ENDINGS | {Act.ADOPT, Act.ADD}
 """Steps that change nothing if a newer ordinary write has replaced the value that they wrote."""
 
 LOOKS_MAX: Final = 2
-"""How often a reader looks again before it prepares, which blocks a writer that is active."""
+"""How many times a reader repeats its look before it prepares, which blocks any active writer."""
 
 GIVE_WAY_MAX_S: Final = 1.0
 GIVE_WAY_LOOKS_MAX: Final = 10
-"""The reader of an expired register stops giving way once the other ballot is this old, or half as
-old as the timeout of the read, or after this many looks. The other proposer may have failed."""
+"""A reader of an expired register stops giving way when the other ballot's age reaches
+`GIVE_WAY_MAX_S` or half the read's timeout, or after `GIVE_WAY_LOOKS_MAX` looks. The other proposer
+may have failed.
+"""
 
 _ANY_BALLOT: Final = b"\xff" * 16
-"""Stands for the ballot of steps that are only tried."""
+"""A placeholder ballot for dry runs of steps."""

@@ -1,15 +1,15 @@
-"""The coordinator of operations at level LINEARIZABLE: drives each proposal to its end.
+"""The proposer, which coordinates LINEARIZABLE operations by driving proposals to completion.
 
-`intake` puts steps into `key_queues`. The proposer makes a proposal of the steps on a key, and
-decides when and how it makes an attempt. `proposal` describes how a record is chosen, `ballots`
-under which ballot, and `rounds` which owners are asked. `outcomes` tells the requests.
+`intake` puts steps into `key_queues`. The proposer turns a key's steps into a proposal, and decides
+when and how to make each attempt. `proposal` contains the Paxos rules, `ballots` assigns ballots,
+`rounds` talks to the owners, and `outcomes` reports the results to the requests.
 
-**Duels.** A proposer that meets a higher ballot pauses for a time that is drawn from its own
-ballot, longer with every attempt. Readers of an expired register do not duel: they wait for the
-seal of the higher ballot.
+**Duels.** A proposer that is blocked by a higher ballot backs off exponentially, with jitter
+derived from its own ballot. Readers of an expired register do not duel, but wait for the higher
+ballot's seal.
 
-A *look* asks the owners for their records without a ballot. A *seal* is the record by which they
-agree that a value has expired.
+A *look* asks the owners for their records without a ballot. A *seal* is the record by which the
+owners agree that a value has expired.
 """
 
 from collections.abc import Sequence
@@ -35,16 +35,16 @@ from cluster.core.storage.sealing import is_unsealed_register
 from cluster.core.types import HASH_BITS, Level, hash_of
 
 JITTER_MIN: Final = 0.5
-"""The pause after a duel is multiplied by a factor from this to 1 more."""
+"""The backoff after a duel is multiplied by a factor between `JITTER_MIN` and `JITTER_MIN + 1`."""
 
 GIVE_WAY_PART: Final = 0.125
-"""The longest pause of a read that gives way, as a part of its patience."""
+"""Maximum pause of a read that gives way, as a fraction of `Proposal.patience_s`."""
 
 DUEL: Final = ExponentialBackoff(0.002, 0.128)
-"""The longest pause between two attempts of a proposal is about 0.2 s."""
+"""Backoff between a proposal's attempts. With jitter, the longest pause is about 0.2 s."""
 
 _ALWAYS_WRITE: Final = frozenset((Act.SET, Act.DELETE, Act.INCREMENT, Act.SETTLE))
-"""Steps that need a ballot whatever the key holds."""
+"""Steps that always need a ballot, regardless of the stored record."""
 
 
 class Proposer:
@@ -81,7 +81,7 @@ class Proposer:
     # ------------------------------------------------------------------ the first attempt
 
     def propose(self) -> None:
-        """Propose the waiting steps of keys that have no proposal under way."""
+        """Propose the waiting steps of keys that have no proposal in progress."""
         for key in self._queues.next_keys():
             steps = self._queues.take_steps(key, needs_place=self._only_reads_expired(key))
             if steps:
@@ -91,14 +91,14 @@ class Proposer:
         """Whether all waiting steps on a key are reads, and will have to seal an expired value."""
         steps = self._queues.waiting(key)
         first = steps[0]
-        if first.act is not Act.GET or not _are_reads(steps):  # the first check is the cheap one
+        if first.act is not Act.GET or not _are_reads(steps):  # do the cheap check first
             return False
-        # A node without a replica knows the record if a read of another level has found it.
+        # A node without a replica knows the record if a read at another level has found it.
         known = self._replicas.table.get(key) or first.request.records[first.index]
         return is_unsealed_register(known, self._time.wall_ms)
 
     def _begin(self, key: bytes, steps: list[AtomicStep]) -> None:
-        """Make a proposal of steps, and start it as cheaply as the local replica allows."""
+        """Create a proposal, and start it in the cheapest phase that the local replica allows."""
         route = self._replicas.route_for(key, self._routes.of_key(key))
         joint = route.joints[Level.LINEARIZABLE]
         proposal = Proposal(
@@ -112,7 +112,7 @@ class Proposer:
         if self._finds_rival(proposal):
             self._give_way(proposal)
         elif has_vote and self._ballots.try_successor(proposal, held):
-            self._rounds.ask(proposal)  # the owners can accept at once
+            self._rounds.ask(proposal)  # go straight to the accept phase
         elif _always_write(steps) or (has_vote and proposal.would_write(held, self._time.wall_ms)):
             self._prepare(proposal)
         else:
@@ -126,7 +126,7 @@ class Proposer:
     # ------------------------------------------------------------------ further attempts
 
     def advance(self, proposal: Proposal, wanted: Next) -> None:
-        """Do what a proposal needs after the answers of the owners."""
+        """Take a proposal's next action, now that its owners have answered."""
         assert wanted is not Next.WAIT, "a proposal that waits stays in its round"
         match wanted:
             case Next.DONE:
@@ -148,22 +148,22 @@ class Proposer:
                 self._give_up(proposal)
 
     def restart(self) -> None:
-        """Make a new attempt of each proposal among the owners of the new ring.
+        """Retry each proposal with the owners in the new ring.
 
-        Promises and accepts of the previous ring no longer count, so every write needs a prepare.
-        The promises then show the outcome of the previous attempt, as after any failure.
+        Promises and accepts from the previous ring no longer count, so every write needs a prepare.
+        As after any failure, the prepare reveals the outcome of the previous attempt.
         """
         self._ballots.ring_changed()
         for proposal in self._queues.proposals():
             route = self._routes.of_key(proposal.key)
             proposal.set_owners(route.owners, route.quorum, route.joints[Level.LINEARIZABLE])
-            if not self._queues.is_paused(proposal):  # a paused one makes a new attempt by itself
+            if not self._queues.is_paused(proposal):  # a paused proposal retries when it resumes
                 self._attempt_again(proposal)
 
     def _attempt_again(self, proposal: Proposal) -> None:
-        """Make the next attempt of a proposal, after a pause or a change of the ring."""
+        """Make a proposal's next attempt, after a pause or a ring change."""
         if proposal.reads_expired:
-            # The read waits for the seal of another proposer only while no write queues behind it.
+            # A read waits for another proposer's seal only while no write is queued behind it.
             must_prepare = not _are_reads(self._queues.waiting(proposal.key))
         else:
             # Only a prepare shows the outcome of an attempt that had a ballot.
@@ -179,7 +179,7 @@ class Proposer:
     # ------------------------------------------------------------------ other proposers
 
     def _finds_rival(self, proposal: Proposal) -> bool:
-        """Whether the local replica is promised to another node that a proposal gives way to."""
+        """Return whether the local replica has promised a ballot that the proposal yields to."""
         if not proposal.reads_expired:
             return False
         promised = self._replicas.promises.open_promise(proposal.key)
@@ -188,14 +188,14 @@ class Proposer:
     def _back_off(self, proposal: Proposal) -> None:
         """Pause a proposal that a higher ballot has blocked, so that its rival can finish."""
         self._counters.register_duels += 1
-        # The next ballot comes from the clock, and has to be above the one that blocked.
+        # The next ballot comes from the clock, and must be above the blocking ballot.
         skew = self._clock.observe(hlc_of(proposal.blocked_by), self._time.wall_ms)
         if skew is not None:
             self._counters.stamps_skewed += 1
         if proposal.gives_way_to(proposal.blocked_by, self._time.wall_ms):
             self._give_way(proposal)
             return
-        # Rivals have different ballots, so they draw different factors.
+        # Rivals have different ballots, so they get different jitter.
         jitter = JITTER_MIN + hash_of(proposal.ballot) / 2**HASH_BITS
         earlier_duels = self._queues.count_duel(proposal)
         self._queues.pause(proposal, self._time.now, jitter * DUEL.pause_s(earlier_duels))
@@ -203,24 +203,24 @@ class Proposer:
     def _give_way(self, proposal: Proposal) -> None:
         """Pause the read of an expired register while another proposer replaces the value.
 
-        The pause is about as long as the read has taken, so that its keys go on sharing rounds.
+        The pause is about as long as the read has taken so far, so its keys keep sharing rounds.
         """
         now = self._time.now
         taken_s = now - proposal.steps[0].request.started
         pause_s = min(max(taken_s, DUEL.first_s), proposal.patience_s * GIVE_WAY_PART)
         self._queues.pause(proposal, now, pause_s)
 
-    # ------------------------------------------------------------------ the end
+    # ------------------------------------------------------------------ completion
 
     def _finish(self, proposal: Proposal) -> None:
-        """End a proposal that has its results. After a write, the next may skip the prepare."""
+        """End a successful proposal. If it wrote, the key's next write may skip the prepare."""
         self._outcomes.report_results(proposal)
-        if proposal.record and proposal.steps[0].act is not Act.EVICT:  # no next write is likely
+        if proposal.record and proposal.steps[0].act is not Act.EVICT:  # unlikely to be rewritten
             self._ballots.note_chosen(proposal)
         self._agenda.append(EndProposal(proposal))
 
     def _give_up(self, proposal: Proposal) -> None:
-        """End a proposal whose outcome is unknown: its writes fail, and its reads queue again."""
+        """End a proposal whose outcome is unknown. Fail its writes, and requeue its reads."""
         self._counters.register_unknown += 1
         for step in proposal.steps:
             if step.act is Act.GET:
@@ -230,29 +230,29 @@ class Proposer:
         self._agenda.append(EndProposal(proposal))
 
     def end(self, proposal: Proposal) -> None:
-        """Remove a proposal, which ends the wait of the next steps on its key."""
+        """Remove a proposal, so that the next steps for its key can be proposed."""
         following = self._queues.end(proposal)
         if following:
             self._note_wait(following)
 
     def _note_wait(self, steps: Sequence[AtomicStep], since: float | None = None) -> None:
-        """Note for the trace that steps have waited, by default since their requests came."""
+        """Record for tracing how long steps have waited, by default since their request began."""
         now = self._time.now
         waits = self._output.effects.contention
         for step in steps:
             if step.open:
                 waits[step.request.chain] = now - (since or step.request.started)
 
-    # ------------------------------------------------------------------ time
+    # ------------------------------------------------------------------ timers
 
     def resume_due(self) -> None:
-        """Make the attempts whose pause has ended."""
+        """Retry the proposals whose pause has ended."""
         for proposal, paused_at in self._queues.resume_due(self._time.now):
             self._note_wait(proposal.steps, since=paused_at)
             self._attempt_again(proposal)
 
     def time_out(self, step: AtomicStep) -> None:
-        """Fail an overdue step, and end its proposal if no other step waits for that."""
+        """Fail an overdue step, and end its proposal if that has no other open step."""
         proposal = self._queues.proposal_with(step)
         if proposal is None:
             self._note_wait((step,))
@@ -268,7 +268,7 @@ class Proposer:
 
     @property
     def wake_at(self) -> float | None:
-        """When the next step is overdue or the next pause ends; None if nothing waits."""
+        """The time of the next step deadline or end of a pause, or None if there is neither."""
         deadline = self._open_steps.next_deadline()
         resume_at = self._queues.resume_at
         if resume_at is None:
@@ -277,7 +277,6 @@ class Proposer:
 
 
 def _are_reads(steps: Sequence[AtomicStep]) -> bool:
-    """Whether all these steps only read."""
     return all(step.act is Act.GET for step in steps)
 
 

@@ -1,8 +1,8 @@
 """Sends the prepares and accepts of LINEARIZABLE operations to owners, and collects the answers.
 
 Invariant: an answer affects a proposal only while the proposal still has the ballot and phase with
-which it joined the round (`PaxosRound.current`). When a round of accepts ends, each chosen record
-is queued for the owners that have not accepted it.
+which it joined the round (`PaxosRound.current`). When an accept round ends, each chosen record is
+queued for the owners that have not accepted it.
 
 Example: n1 increments a counter that it wrote a moment ago, so it needs no prepare. It accepts the
 new record itself and asks only n2. When n2 accepts, the record is chosen and the client gets its
@@ -14,19 +14,17 @@ Proposals in the same phase share a round, which is one message per owner plus i
 leave it individually. In a mixed round they wait for each other unless an owner is late, so that
 their next phase shares messages too (`replication.shares`).
 
-**Thrifty rounds.** A round that only looks, or asks owners to accept a few writes that needed no
-prepare, is sent to as many owners as are needed. The others are asked only if these disagree or
-take long. The chosen owners are always the same: the next ones after this node in the order of
-their ids. So messages for many keys share frames, and every node is asked as much as it asks. The
-other owners get chosen records a moment later (`late_accepts`). After a prepare every owner is
-asked to accept, since each has an open promise.
+**Thrifty rounds.** A look, or an accept of a few writes that needed no prepare, is sent to only a
+majority. The remaining owners are asked only if that majority disagrees or is slow. The preferred
+owners are always those that follow this node in id order, so messages for many keys share frames
+and the load is balanced. The skipped owners get the chosen records shortly afterwards
+(`late_accepts`). After a prepare, every owner is asked to accept, because each has an open promise.
 
-A round of accepts stays open until all owners that were asked have answered, or until it would be
-resent.
+An accept round stays open until all owners that were asked have answered, or a resend is due.
 
-A *look* is a prepare without a ballot: it only reads. A round is *mixed*, and has `shares`, if its
-keys have different owners. An answer is `non_voting` where its replica has no vote, as during
-recovery.
+A *look* is a prepare without a ballot, which only reads. A round is *mixed*, and has `shares`, if
+its keys have different owners. An answer is `non_voting` if its replica has no vote, for example
+during recovery.
 """
 
 from bisect import bisect_left
@@ -63,53 +61,56 @@ from cluster.core.types import BootId, NodeId, Stamp
 from cluster.core.values import quorum
 
 SILENCE_MAX_S: Final = 0.05
-"""How long a proposal waits for silent owners, which may be unreachable, once the owners that
-answered disagree or one has refused it."""
+"""How long a proposal waits for silent owners, which may be unreachable, if the answers so far
+disagree or include a refusal.
+"""
 
 SPARED_BYTES_MAX: Final = 4_096
 SPARED_KEYS_MAX: Final = 8
-"""Larger records, and more keys at a time, are sent to all owners at once: they fill frames by
-themselves."""
+"""Size limits for thrifty accepts. Larger records or batches fill frames on their own, so they are
+sent to all owners immediately.
+"""
 SPARED_HEAD_BYTES_MAX: Final = 32 * 1024
-"""The same for the head of an ordered database. It is written all the time, and owners that were
-spared get only the newest one."""
+"""The record size limit for an ordered database's head. It is higher because the head is written
+constantly, and skipped owners get only the newest version.
+"""
 
 
 @attrs.define(eq=False)
 class PaxosRound(Round):
-    """Proposals on their way to the owners of their keys.
+    """A round that sends proposals to the owners of their keys.
 
-    `ballots`, `records` and `ancestries` are those of the proposals when they joined. A round of
-    accepts has records, any other has none.
+    `ballots`, `records` and `ancestries` are copied from the proposals when they join. Only an
+    accept round has records.
     """
 
     accepts: bool
     is_thrifty: bool
-    """Whether only as many owners are asked as are needed."""
+    """Whether only a majority of the owners is asked at first."""
     asked: dict[NodeId, float] = attrs.field(factory=dict)
-    """Other owners, and when they were asked, in seconds on the node's clock."""
+    """When each of the other owners was asked, in seconds on the node's clock."""
     proposals: list[Proposal] = attrs.field(factory=list)
     ballots: list[Stamp] = attrs.field(factory=list)
     records: list[bytes] = attrs.field(factory=list)
     ancestries: list[bytes] = attrs.field(factory=list)
     held: list[bytes] = attrs.field(factory=list)
-    """The record that this node holds for each key; owners with the same record do not send it."""
+    """The local record of each key. Owners that have the same record omit it from their replies."""
     answered: QuorumTally[None] = attrs.field(factory=QuorumTally)
-    """The owners that have answered, with or without a vote; proposals keep the contents."""
+    """The owners that have answered, with or without a vote. The proposals store the answers."""
     not_asked: Sequence[NodeId] = ()
     """Owners that are asked only if the others are not enough."""
     is_over: bool = False
-    """Whether no proposal waits for the round; it stays open for owners that have not answered."""
+    """Whether all proposals have left the round. It may stay open for outstanding answers."""
     is_late: bool = False
     """Whether an owner has been silent for so long that proposals no longer wait for each other."""
     was_refused: bool = False
     """Whether an owner has refused any of the records."""
     asked_again: set[int] = attrs.field(factory=set)
-    """Positions that were missing in an answer, and were asked again in another round."""
+    """Positions that did not fit into an answer, and were resubmitted in another round."""
 
     def join(self, proposal: Proposal, size: int) -> None:
-        """Add a proposal in its present state."""
-        proposal.refusal_codes = self.refused  # shared, so that its errors name later refusals
+        """Add a proposal in its current phase."""
+        proposal.refusal_codes = self.refused  # shared, so that errors include later refusals
         self.proposals.append(proposal)
         self.keys.append(proposal.key)
         self.ballots.append(proposal.ballot)
@@ -117,15 +118,15 @@ class PaxosRound(Round):
             self.records.append(proposal.record)
             self.ancestries.append(proposal.ancestry)
         self.size_bytes += size
-        for step in proposal.steps:  # the round lasts until the last deadline of a step
+        for step in proposal.steps:  # the round lasts until its latest step deadline
             if step.request.deadline != self.deadline:
                 self.deadline = max(self.deadline, step.request.deadline)
 
     def current(self, node: NodeId | None = None) -> list[int]:
-        """Positions whose proposals still have the ballot and the phase that they joined with.
+        """Return the positions whose proposals still have the ballot and phase they joined with.
 
         Args:
-            node: only those in the share of this owner; None: all.
+            node: if given, consider only this owner's share.
         """
         proposals = self.proposals
         ballots = self.ballots
@@ -138,17 +139,17 @@ class PaxosRound(Round):
 
     @property
     def is_too_early(self) -> bool:
-        """Whether the proposals of a mixed round still wait until each has a quorum of answers."""
+        """Whether a mixed round is still waiting for a quorum of answers for every key."""
         if self.shares is None or self.is_late or self.refused:
             return False
         return not self.shares.is_covered(self.answered, quorum(self.owners_per_key))
 
     def awaits(self, node: NodeId) -> bool:
-        """Whether an answer of this owner would still matter."""
+        """Return whether an answer from `node` is still useful."""
         return not self.answered.has_vote(node)
 
     def message(self, node: NodeId = "") -> RegisterRequest:
-        """The message with the keys that an owner gets; only a mixed round needs `node`."""
+        """Build the message with an owner's keys. Only a mixed round needs `node`."""
         steps = [step for each in self.share(node, self.proposals) for step in each.steps]
         chains = [request.chain for request in dict.fromkeys([step.request for step in steps])]
         keys = self.share(node, self.keys)
@@ -159,7 +160,7 @@ class PaxosRound(Round):
         versions = [
             rec.version(held) if held else rec.NO_VERSION for held in self.share(node, self.held)
         ]
-        # An owner that is full of promises still makes those that clear an abandoned one.
+        # An owner at its promise limit still makes promises that clear an abandoned one.
         settles = int(any(step.act is Act.SETTLE for step in steps))
         ballots = self.share(node, self.ballots)
         return RegisterPrepare(
@@ -167,7 +168,7 @@ class PaxosRound(Round):
         )
 
     def void(self, node: NodeId, boot: BootId) -> bool:
-        """Drop the answers that a node gave before this boot; True if there were any."""
+        """Drop the node's answers from boots before `boot`. Return whether there were any."""
         voided = [at for at in self.current() if self.proposals[at].void(node, boot)]
         if voided:
             self.answered.pop(node, None)
@@ -176,12 +177,12 @@ class PaxosRound(Round):
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class PaxosRounds(RoundHandler[PaxosRound]):
-    """The rounds of level LINEARIZABLE of one node. Times are seconds on the node's clock."""
+    """Handles the Paxos rounds of one node. Times are seconds on the node's clock."""
 
     _agenda: Agenda[FollowUp]
     _acceptor: Acceptor
     _hedging: Hedging
-    """Knows when to ask further owners."""
+    """Decides when to ask additional owners."""
     _late_accepts: LateAccepts
 
     # ------------------------------------------------------------------ asking
@@ -189,8 +190,8 @@ class PaxosRounds(RoundHandler[PaxosRound]):
     def ask(self, proposal: Proposal, *, may_mix: bool = True) -> None:
         """Add a proposal to a round, which is sent with the next `flush`.
 
-        Records without a value are kept in rounds of their own: a full owner accepts them, and
-        refuses all others. Without `may_mix`, all keys of the round have the same owners.
+        Records without a value get separate rounds, because a full owner accepts only those. If
+        `may_mix` is False, all keys in the round have the same owners.
         """
         owners = proposal.owners
         record = proposal.record
@@ -226,12 +227,12 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         round_.join(proposal, size)
 
     def start(self, round_: PaxosRound) -> None:
-        """Ask the owners, this node among them."""
+        """Send a round to the other owners, and answer it locally if this node is an owner."""
         self._counters.rounds += 1
         if round_.is_mixed:
             round_.spread([proposal.owners for proposal in round_.proposals])
         need = quorum(round_.owners_per_key)
-        if not round_.accepts:  # the owners then leave out the records that this node has, too
+        if not round_.accepts:  # the owners will omit records that this node already has
             round_.held = [held or b"" for held in self._replicas.table.read_many(round_.keys)]
         round_.early_at = self._time.now + SILENCE_MAX_S
         asked: Sequence[NodeId] = self._routes.reached(round_.owners)
@@ -252,9 +253,9 @@ class PaxosRounds(RoundHandler[PaxosRound]):
     def _choose_owners(
         self, round_: PaxosRound, others: Sequence[NodeId], need: int
     ) -> tuple[Sequence[NodeId], Sequence[NodeId]]:
-        """Split the other owners of a thrifty round into those to ask now, and those to spare.
+        """Split the other owners of a thrifty round into those to ask now and those to skip.
 
-        None is spared if too many late accepts wait for one, the ring changes, or one recovers.
+        No owner is skipped during a ring change, or if any is recovering or far behind on accepts.
         """
         latency = self._rounds.peer_latency
         own = self._settings.node_id
@@ -265,24 +266,24 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         is_changing = view is not None and view.target_table is not None
         if is_changing or any(map(self._routes.recovering_of, others)):
             return others, ()
-        # The ids after this node's come first, then those before it.
+        # Order the ids cyclically, starting after this node's.
         following = sorted(others, key=lambda node: (node < own, node))
         order = latency.order(following, turn=0)
         spared = order[needed:] if round_.shares is None else round_.shares.spare(order, own, need)
         asked = [node for node in order if node not in spared]
-        # Now and then a slow owner is asked as well, to see whether it is quick again.
+        # Occasionally ask a slow owner as well, to see whether it has recovered.
         if latency.any_slow and (node := latency.to_try(spared, self._time.now)) is not None:
             return [*asked, node], [each for each in spared if each != node]
         return asked, spared
 
     def _ask_self(self, round_: PaxosRound) -> None:
-        """Ask the local replicas. Recovering ones store the records, and have no vote."""
+        """Answer a round locally. Recovering replicas store the records but do not vote."""
         node = self._settings.node_id
         keys = round_.share(node, round_.keys)
         records = round_.share(node, round_.records) if round_.accepts else []
         is_closed = self._routes.closed and self._routes.is_closed(keys)
         if is_closed or self._replicas.is_above_ceiling(records):
-            return  # a new owner takes no writes yet, or the disk could forget a lock; see `repeat`
+            return  # not accepting writes yet, or the disk could lose a lock; `repeat` retries
         own = QuorumAnswer(node, self._settings.boot, self._replicas.non_voting_in(keys), None)
         round_.answered.add(own)
         if round_.accepts and not own.non_voting:  # the usual case: all keys at once
@@ -290,7 +291,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             return
         for proposal in [round_.proposals[at] for at in round_.current(node)]:
             answer = own
-            if own.non_voting:  # that may concern only some of the keys
+            if own.non_voting:  # this may apply to only some of the keys
                 answer = own._replace(non_voting=self._replicas.non_voting_in((proposal.key,)))
             if not counts(node, answer.non_voting, round_.joint):
                 if round_.accepts:  # the replica has no vote, and only stores the record
@@ -301,7 +302,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
                 self._promise_one(round_, proposal, answer)
 
     def _promise_one(self, round_: PaxosRound, proposal: Proposal, own: QuorumAnswer[None]) -> None:
-        """Let the local replica answer the prepare or the look of one proposal."""
+        """Answer one proposal's prepare or look from the local replica."""
         key = proposal.key
         if proposal.ballot:
             told = self._acceptor.prepare(key, proposal.ballot)
@@ -318,7 +319,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         proposal.on_answer(QuorumAnswer(own.node, own.boot, own.non_voting, answer))
 
     def _accept_one(self, round_: PaxosRound, proposal: Proposal, own: QuorumAnswer[None]) -> None:
-        """Let the local replica accept the record of one proposal."""
+        """Offer one proposal's record to the local acceptor."""
         key = proposal.key
         record = proposal.record
         limit = self._replicas.memory_limit
@@ -332,7 +333,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
     def _accept_share(
         self, round_: PaxosRound, own: QuorumAnswer[None], keys: list[bytes], records: list[bytes]
     ) -> None:
-        """Let the local replicas accept their whole share of a round, in which they all vote."""
+        """Offer this node's whole share to the local acceptor. All its replicas must vote."""
         node = own.node
         memory_limit = self._replicas.memory_limit
         if memory_limit is not None and not memory_limit.has_room_for(keys, records, Origin.CLIENT):
@@ -358,14 +359,14 @@ class PaxosRounds(RoundHandler[PaxosRound]):
                 round_.proposals[at].accepted.add(answer)
 
     def _go_on(self, round_: PaxosRound, *, is_all: bool = False) -> list[Proposal]:
-        """Advance each proposal of a round as far as the answers allow.
+        """Advance each proposal in a round as far as the answers allow.
 
         Args:
-            round_: has got an answer, or has waited long.
-            is_all: whether to go on without the owners that are still silent.
+            round_: a round that has received an answer, or whose timer has fired.
+            is_all: whether to continue without the owners that have not answered.
 
         Returns:
-            The proposals that wait for further answers.
+            The proposals that are waiting for more answers.
         """
         others = self._routes.reached(round_.owners)
         silent = {n for n in others if n not in round_.answered and n not in round_.refused}
@@ -375,15 +376,15 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         if not waiting:
             round_.is_over = True
             if not round_.accepts or have_asked_answered:
-                self.expire(round_)  # else it stays open to learn which owners lack the records
-        elif silent and have_asked_answered:  # only the spared owners can still help
+                self.expire(round_)  # otherwise it stays open to learn who lacks the records
+        elif silent and have_asked_answered:  # only the skipped owners can still help
             self._ask_remaining(round_)
         return waiting
 
     def _advance(self, round_: PaxosRound, awaited: set[NodeId]) -> list[Proposal]:
-        """Put on the agenda what each proposal needs next; returns those that have to wait."""
+        """Queue each proposal's next action, and return the proposals that must wait."""
         waiting = []
-        # A proposal that two other rounds have asked again is in this one twice.
+        # Deduplicate, because a proposal resubmitted by two other rounds is in this one twice.
         positions = {round_.proposals[at]: at for at in round_.current()}
         for proposal, at in positions.items():
             if not proposal.listens:
@@ -399,9 +400,9 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         return waiting
 
     def _note_evicted(self, proposal: Proposal, table: EvictingTable) -> None:
-        """Log an eviction if a proposal ignores an owner's value only because of it.
+        """Log an eviction if it causes a proposal to ignore an owner's value.
 
-        That is so if the newest answer is a watermark, which stands for an evicted key, while
+        This happens if the newest answer is a watermark, which represents an evicted key, while
         another owner still holds a value.
         """
         held = [told.record for told in proposal.held.values() if told.record]
@@ -412,7 +413,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             table.evictions.note(proposal.key, newest, self._time.now)
 
     def _ask_remaining(self, round_: PaxosRound) -> None:
-        """Ask the spared owners, too: the others disagree or take long."""
+        """Ask the skipped owners too, because the others disagree or are slow."""
         self._rounds.send(round_, round_.not_asked)
         round_.asked.update(dict.fromkeys(round_.not_asked, self._time.now))
         round_.not_asked = ()
@@ -422,11 +423,11 @@ class PaxosRounds(RoundHandler[PaxosRound]):
     # ------------------------------------------------------------------ answers
 
     def refused(self, round_: PaxosRound) -> None:
-        """Continue with the other owners, since one refuses to answer."""
+        """Continue with the other owners after one has refused."""
         self._go_on(round_)
 
     def on_answer(self, round_: PaxosRound, sender: NodeId, reply: NodeReply) -> bool:
-        """Pass an owner's answer to the proposals."""
+        """Pass an owner's answer to the proposals. Return False if it is invalid."""
         if isinstance(reply, RegisterAccepted) and round_.accepts:
             is_valid = self._take_accepted(round_, sender, reply)
         elif isinstance(reply, RegisterPromise) and not round_.accepts:
@@ -441,7 +442,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         return is_valid
 
     def _take_accepted(self, round_: PaxosRound, sender: NodeId, reply: RegisterAccepted) -> bool:
-        """Count the answer to an accept; False if it is invalid."""
+        """Count the answer to an accept. Return False if it is invalid."""
         higher = reply.higher and round_.located(sender, reply.higher)
         if higher is None:
             return False
@@ -454,10 +455,10 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         return True
 
     def _take_promise(self, round_: PaxosRound, sender: NodeId, reply: RegisterPromise) -> bool:
-        """Count the answer to a prepare or a look; False if it is invalid.
+        """Count the answer to a prepare or a look. Return False if it is invalid.
 
-        The answer leaves out records that this node holds, too. If it is full, it covers only the
-        first keys, and the others are asked again.
+        The answer omits records that this node already has. If it was truncated, the keys that it
+        does not cover are resubmitted.
         """
         if not counts(sender, reply.warming, round_.joint):
             round_.refused[sender] = FailureCode.WARMING
@@ -469,10 +470,10 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         pairs = zip(reply.records, round_.share(sender, round_.held)[:covered], strict=True)
         records = [held if record is None else record for record, held in pairs]
         if not self._believes([record for record in records if record]):
-            return True  # it is ignored, and `_believes` has counted why
+            return True  # ignore it; `_believes` has already counted the failure
         round_.answered.add(QuorumAnswer(sender, reply.boot, reply.warming, None))
         for at in round_.current(sender):
-            index = bisect_left(positions, at)  # in the share of this owner
+            index = bisect_left(positions, at)  # the index in this owner's share
             if index < covered:
                 told = OwnerAnswer(reply.promised[index], records[index], reply.ancestries[index])
                 round_.proposals[at].on_answer(
@@ -483,22 +484,22 @@ class PaxosRounds(RoundHandler[PaxosRound]):
                 self.ask(round_.proposals[at])
         return True
 
-    # ------------------------------------------------------------------ time and peers
+    # ------------------------------------------------------------------ timers and peers
 
     def early(self, round_: PaxosRound) -> None:
-        """Ask the spared owners if there are any; otherwise continue without the silent ones."""
+        """Ask the skipped owners, if any. Otherwise continue without the silent ones."""
         round_.early_at = inf
         round_.is_late = True
         if round_.not_asked:
             self._note_missed(round_)
             self._ask_remaining(round_)
-            if round_.shares is not None:  # proposals with enough answers wait no longer
+            if round_.shares is not None:  # release the proposals that have enough answers
                 self._go_on(round_)
         else:
             self._go_on(round_, is_all=True)
 
     def _note_missed(self, round_: PaxosRound) -> None:
-        """Register silent owners as slow, so that others are asked first from now on."""
+        """Mark owners that have not answered as slow, so that others are asked first."""
         for node, asked_at in round_.asked.items():
             if node not in round_.answered:
                 self._rounds.peer_latency.missed(node, self._time.now - asked_at)
@@ -512,7 +513,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         if not any(each.listens and not each.is_chosen for each in proposals):
             self.expire(round_)
             return
-        round_.not_asked = ()  # from now on no owner is spared
+        round_.not_asked = ()  # stop skipping owners
         round_.early_at = inf
         super().repeat(round_)
         own = self._settings.node_id
@@ -521,7 +522,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         self._go_on(round_, is_all=True)
 
     def _take_apart(self, round_: PaxosRound) -> None:
-        """End a mixed round; the proposals that still wait continue in rounds by owners.
+        """End a mixed round, and move the proposals that are still waiting to unmixed rounds.
 
         An owner refuses or ignores its whole share, even if only one key is the cause.
         """
@@ -533,7 +534,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             self.expire(round_)
 
     def restart(self, round_: PaxosRound) -> None:
-        """End the round. Its proposals make new attempts by themselves (see `Proposer.restart`)."""
+        """End the round. `Proposer.restart` retries its proposals."""
         self.expire(round_)
 
     def expire(self, round_: PaxosRound) -> None:

@@ -1,23 +1,24 @@
-"""Limits how many expired registers a node reads at a time, since each read writes a seal."""
+"""Limits a node's concurrent reads of expired registers, because each one writes a seal."""
 
 from collections import OrderedDict
 from typing import Final
 
 SEALING_MAX: Final = 1_000
-"""Reads of expired registers that one node has under way; others wait for their turn. So a large
-read that misses its deadline leaves seals for the next try, and not just open promises."""
+"""Maximum number of such reads in progress. The limit ensures that a large read which times out
+leaves some seals for its retry, rather than only open promises.
+"""
 
 
 class SealingPlaces:
-    """The keys that may be sealed now, and those that wait for a place among them."""
+    """A semaphore with a FIFO queue, which limits the keys that are being sealed."""
 
     def __init__(self) -> None:
         self._holders: Final[set[bytes]] = set()
         self._waiting: Final[OrderedDict[bytes, None]] = OrderedDict()
-        """Keys without a place, oldest first."""
+        """The keys that are waiting for a place, oldest first."""
 
     def take(self, key: bytes) -> bool:
-        """Give a key a place, or let it wait for one. Returns whether it has a place."""
+        """Give a key a place, or queue it for one. Return whether it has a place."""
         if key in self._holders:
             return True
         if len(self._holders) >= SEALING_MAX:
@@ -28,14 +29,14 @@ class SealingPlaces:
         return True
 
     def stop_waiting(self, key: bytes) -> None:
-        """Forget that a key waits, if it does: it goes on without a place."""
+        """Remove a key from the queue, if present, because it continues without a place."""
         self._waiting.pop(key, None)
 
     def release(self, key: bytes) -> bytes | None:
-        """Pass the place of a key, if it has one, to the key that has waited longest.
+        """Pass a key's place, if it has one, to the key that has waited longest.
 
         Returns:
-            The key that has got the place; None if no key has.
+            The key that got the place, or None.
         """
         if key not in self._holders:
             return None
