@@ -1,11 +1,11 @@
-"""`host:port` text and its parts; IPv6 hosts stand in brackets, as in `[::1]:7946`."""
+"""Parses and formats `host:port` addresses. IPv6 hosts are bracketed, as in `[::1]:7946`."""
 
 import re
 from typing import Final
 
 PORT_MAX: Final = 65_535
 HOST_CHARS_MAX: Final = 253
-"""Longest host name, without the dot that may end it."""
+"""The maximum length of a host name, excluding a trailing dot."""
 
 _BRACKETED: Final = re.compile(
     r"\[(?P<host>[0-9A-Fa-f:.]+(?:%[A-Za-z0-9_.-]+)?)\]:(?P<port>[0-9]{1,5})"
@@ -14,10 +14,10 @@ _PLAIN: Final = re.compile(r"(?P<host>[A-Za-z0-9_-]+(?:\.[A-Za-z0-9_-]+)*\.?):(?
 
 
 def parse_address(text: str) -> tuple[str, int]:
-    """Splits `host:port` or `[ipv6]:port`; removes the brackets.
+    """Split `host:port` or `[ipv6]:port` into host and port, removing the brackets.
 
     Raises:
-        ValueError: the text is neither, or the port is above 65535.
+        ValueError: the text has neither form, or the port is above 65535.
     """
     match = _BRACKETED.fullmatch(text) or _PLAIN.fullmatch(text)
     if match is None or len(match["host"].removesuffix(".")) > HOST_CHARS_MAX:
@@ -25,11 +25,11 @@ def parse_address(text: str) -> tuple[str, int]:
     port = int(match["port"])
     if port > PORT_MAX:
         raise ValueError(f"a port must be 0 to {PORT_MAX}, not {port}")
-    # Few resolvers know `localhost` with a dot at the end, so leave it out.
+    # Drop the trailing dot of `localhost.`, which few resolvers accept.
     host = "localhost" if match["host"].lower() == "localhost." else match["host"]
     return host, port
 
 
 def format_address(host: str, port: int) -> str:
-    """Joins host and port; the inverse of `parse_address`."""
+    """Join host and port; the inverse of `parse_address`."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

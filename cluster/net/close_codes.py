@@ -1,4 +1,4 @@
-"""Reasons to close a connection (RFC 6455, section 7.4.1), which every transport uses."""
+"""The websocket close codes (RFC 6455, section 7.4.1), which all transports use."""
 
 from typing import Final
 

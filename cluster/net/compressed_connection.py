@@ -9,7 +9,7 @@ from cluster.wire.formats.frame_compression import FrameCompressor
 
 
 class CompressedConnection:
-    """A `Connection` around another one that compresses frames and decompresses them."""
+    """Wraps a `Connection`, compressing sent frames and decompressing received ones."""
 
     def __init__(self, inner: Connection, compressor: FrameCompressor) -> None:
         self._inner: Final = inner
@@ -17,7 +17,7 @@ class CompressedConnection:
         self.remote: Final = inner.remote
         """The other end, as `host:port`."""
         self.certificate_names: Final = inner.certificate_names
-        """Names in the certificate that the other side has proven to own; empty without one."""
+        """The names in the other side's verified certificate, or () if it presented none."""
         self.aclose: Final = inner.aclose
         self.flush: Final = inner.flush
         self.watch: Final = inner.watch
@@ -31,15 +31,15 @@ class CompressedConnection:
         return self._inner.has_unsent
 
     async def send(self, frame: bytes) -> None:
-        """Sends a whole frame; see `Connection.send`."""
+        """Send a whole frame; see `Connection.send`."""
         await self._inner.send(self._packer.compress(frame))
 
     def send_now(self, frame: bytes) -> bool:
-        """Sends a whole frame if that is possible without waiting; see `Connection.send_now`."""
+        """Send a whole frame if that is possible without waiting; see `Connection.send_now`."""
         return self._inner.send_now(self._packer.compress(frame))
 
     async def receive(self) -> bytes:
-        """Waits for the next frame; see `Connection.receive`.
+        """Wait for the next frame; see `Connection.receive`.
 
         Raises:
             ConnectionLost: the connection has ended.
@@ -48,7 +48,7 @@ class CompressedConnection:
         return self._packer.decompress(await self._inner.receive())
 
     def take_arrived(self) -> bytes | None:
-        """Returns the next frame if it has been read already; see `Connection.take_arrived`.
+        """Return the next frame if it has been read already; see `Connection.take_arrived`.
 
         Raises:
             ProtocolError: the frame cannot be decompressed.
@@ -58,7 +58,7 @@ class CompressedConnection:
 
 
 def compressed(connection: Connection, compression: str, frame_bytes_max: int) -> Connection:
-    """The connection with the agreed compression; the same object if there is none."""
+    """Wrap a connection in the negotiated compression, or return it as is if there is none."""
     if not compression:
         return connection
     return CompressedConnection(connection, _packer(frame_bytes_max, threading.get_ident()))
@@ -66,5 +66,5 @@ def compressed(connection: Connection, compression: str, frame_bytes_max: int) -
 
 @lru_cache
 def _packer(frame_bytes_max: int, _thread: int) -> FrameCompressor:
-    """One compressor for all connections of a thread, as each takes a megabyte."""
+    """Return the compressor that a thread's connections share, since each one takes a megabyte."""
     return FrameCompressor(frame_bytes_max)

@@ -1,4 +1,4 @@
-"""Why a dial has failed, as a value: `status` reports it, and the doctor decides by it."""
+"""Classifies dial failures, for `status` to report and `doctor` to diagnose."""
 
 import enum
 from typing import Final
@@ -10,31 +10,31 @@ class DialCause(enum.StrEnum):
     """Why there is no connection to an address."""
 
     NOT_LISTENING = "not_listening"
-    """Its machine refuses connections to that port."""
+    """The remote machine refuses connections to that port."""
     NO_ANSWER = "no_answer"
-    """The connection has not opened in time."""
+    """The connection attempt timed out."""
     SECRET = "secret"  # noqa: S105 - the name of a cause
-    """Both nodes have a secret, and the other one does not accept that of the dialler."""
+    """Both nodes have a secret, but the other node does not accept the dialler's."""
     HANDSHAKE = "handshake"
-    """The handshake is refused for another cause, such as the name of the cluster."""
+    """The handshake was refused for another reason, such as a different cluster name."""
     OTHER = "other"
 
     @property
     def is_refusal(self) -> bool:
-        """Whether a node runs there and the network is well, but the two refuse each other."""
+        """Whether a node is running and reachable there, but one side refuses the handshake."""
         return self in (DialCause.SECRET, DialCause.HANDSHAKE)
 
 
 class NotListening(ConnectionLost):
-    """The machine at an address has refused the connection."""
+    """The remote machine refused the connection."""
 
 
 class NoAnswer(ConnectionLost):
-    """A connection has not opened in time."""
+    """The connection attempt timed out."""
 
     @classmethod
     def of(cls, address: str, timeout_s: float) -> "NoAnswer":
-        """Return the error of a dial with this time limit."""
+        """Return the error for a dial that timed out after `timeout_s`."""
         return cls(f"cannot connect to {address}: no answer within {timeout_s:g} s")
 
 
@@ -46,7 +46,7 @@ _CAUSES: Final = {
 
 
 def cause_of(error: BaseException | None) -> DialCause:
-    """Return the cause of an error of a dial or handshake, or of one that was raised from it."""
+    """Classify a dial or handshake error, looking at the error itself and its `__cause__`."""
     errors = () if error is None else (error, error.__cause__)
     for each in errors:
         for kind, cause in _CAUSES.items():

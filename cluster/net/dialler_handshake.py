@@ -22,14 +22,14 @@ _NO_HEADER: Final = FrameHeader(0, 0, 0)
 
 
 class DialledSelfError(HandshakeRefused):
-    """Raised when a node has dialled itself; seed lists may name every node."""
+    """Raised when a node dials itself, which is normal if a seed list names every node."""
 
 
 class DuplicateNodeIdError(HandshakeRefused):
-    """Raised when another running node has the same id as the one that dials.
+    """Raised when another running node has the dialler's id.
 
     Attributes:
-        namesake: address of the other node; empty if it is the one that was dialled.
+        namesake: the other node's address; empty if it is the node that was dialled.
         taken: whether the node that was dialled has the id and keeps it.
     """
 
@@ -40,7 +40,7 @@ class DuplicateNodeIdError(HandshakeRefused):
 
 
 class OutdatedBootError(DuplicateNodeIdError):
-    """Raised when the other end knows a later boot of the node that dials.
+    """Raised when the other end knows a later boot of the dialling node.
 
     Attributes:
         known_boot: the id of that boot.
@@ -52,14 +52,14 @@ class OutdatedBootError(DuplicateNodeIdError):
 
 
 class DiallerHandshake:
-    """The dialling side of a handshake: its messages, and its checks of the answers.
+    """Creates the dialler's handshake messages, and validates the answers.
 
     Args:
         hello: introduces the dialler.
-        codec: of the handshake.
-        remote: the other end, for messages.
-        credential: proves the dialler's identity; None if it cannot, like releases without
-            identities.
+        codec: encodes and decodes the handshake frames.
+        remote: the other end's address.
+        credential: proves the dialler's identity. With None, the dialler cannot authenticate, like
+            releases that predate identities.
     """
 
     def __init__(
@@ -73,14 +73,14 @@ class DiallerHandshake:
         self._transcript: Transcript | None = None
         self._keys: Sequence[bytes] = ()
         self.has_sent_token = False
-        """Whether the other side has got the token itself, which only a token verifier needs."""
+        """Whether the token itself was sent, which happens only for a token verifier."""
 
     def begin(self, now: float) -> bytes:
-        """The first frame."""
+        """Return the first frame to send."""
         return self._codec.encode(_NO_HEADER, [self._hello], now)
 
     def answered(self, frame: bytes, now: float) -> Welcome | bytes:
-        """Handle an answer of the other side.
+        """Handle an answer from the other side.
 
         Returns:
             `Welcome` if the handshake is complete, or else the next frame to send.
@@ -90,7 +90,7 @@ class DiallerHandshake:
                 `Unauthorized` if the other end does not know the dialler's identity,
                 `DialledSelfError` if it is this node, `DuplicateNodeIdError` if another node has
                 the same id, `OutdatedBootError` if it knows a later boot of this node.
-            ProtocolError: the frame holds something else.
+            ProtocolError: the frame is not a valid handshake answer.
         """
         answer, remote = single(self._codec, frame, now), self._remote
         if (
@@ -116,7 +116,7 @@ class DiallerHandshake:
         return answer
 
     def _doubt(self, welcome: Welcome) -> str:
-        """Why the identity of the other node is in doubt; empty if it is not."""
+        """Return the reason to distrust the other node's identity, or "" if there is none."""
         if self._transcript is None:
             return "" if self._credential is None else self._credential.objection(welcome)
         if not self._keys:
@@ -132,10 +132,10 @@ class DiallerHandshake:
 
 
 def single(codec: Codec, frame: bytes, now: float) -> object:
-    """The only message of a handshake frame.
+    """Decode a handshake frame and return its only message.
 
     Raises:
-        ProtocolError: the frame has no message, or several.
+        ProtocolError: the frame does not hold exactly one message.
     """
     messages = codec.decode(frame, now).messages
     if len(messages) != 1:

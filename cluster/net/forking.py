@@ -1,20 +1,20 @@
-"""Gives up inherited connections in a forked process.
+"""Closes inherited connections in a forked process.
 
 `os.fork` copies descriptors, not connections. Whatever the child reads, the parent misses, and
-whatever the child writes is mixed into the parent's frames. So in the child, every
-`notify_after_fork` object is notified at once and closes its descriptors, without telling the other
-side. Nothing changes for the parent.
+whatever the child writes is mixed into the parent's frames. In the child, every object registered
+with `notify_after_fork` therefore closes its descriptors immediately, without notifying the other
+side. The parent is not affected.
 
-Parent and child also share the kernel's list of the descriptors that trio waits for, and the
-sockets that wake trio. A child that continues in trio would take events from its parent and change
-what the parent waits for. So it gets an empty list, and sockets of its own.
+Parent and child also share trio's epoll instance and wakeup sockets. A child that keeps running
+trio would steal its parent's events and change what the parent waits for, so it gets an empty epoll
+instance and its own sockets.
 
-A child that was forked by another thread than trio's has no running trio. Its calls into trio
-(`trio.from_thread.run`) would wait for ever; they raise `trio.RunFinishedError` instead.
+A child forked from a thread other than trio's has no running event loop. Its calls into trio
+(`trio.from_thread.run`) would block forever, so they raise `trio.RunFinishedError` instead.
 
-There is no documented way for either, so both use private names of trio: only in the child, where
-no node runs. If a release of trio has moved them, a child still works as long as it stays out of
-trio. A child that continues in trio is then ended, with the reason, before it does harm.
+Trio has no public API for either fix, so both use its private names, but only in the child, where
+no node runs. If a trio release changes those names, a child still works as long as it does not use
+trio. A child that keeps running trio then exits with an explanation before it can do harm.
 """
 
 import contextlib
@@ -29,10 +29,10 @@ from typing import Any, Final, NoReturn, Protocol
 import trio
 
 FORKED: Final = "it belongs to the parent of this forked process"
-"""Why this process cannot use a connection."""
+"""The reason given when a forked process tries to use an inherited connection."""
 
 _RUN_MODULE: Final = "trio._core._run"
-"""The module in which trio keeps its running state."""
+"""The private module that holds trio's run state."""
 
 
 class _Descriptor(Protocol):
@@ -40,13 +40,13 @@ class _Descriptor(Protocol):
 
 
 class Inherited(Protocol):
-    """An object that belongs to the process in which it was made."""
+    """An object that may only be used by the process that created it."""
 
     def forked(self, in_trio: bool) -> None:
-        """Close in a forked process, without notifying any other process.
+        """Close this object in a forked child, without notifying any other process.
 
         Args:
-            in_trio: whether this thread continues in trio; if not, trio must not be notified
+            in_trio: whether this thread is still running trio. If not, trio must not be notified
                 either.
         """
 
@@ -54,18 +54,18 @@ class Inherited(Protocol):
 _watched: weakref.WeakKeyDictionary[Inherited, tuple[int, trio.lowlevel.TrioToken]] = (
     weakref.WeakKeyDictionary()
 )
-"""Each watched object with the process and the run of trio that it belongs to."""
+"""Maps each registered object to the process id and trio run that own it."""
 
 
 def notify_after_fork(inherited: Inherited) -> None:
-    """Have `forked` called in forked processes; call this in the object's own run of trio."""
+    """Arrange for `forked` to be called in child processes. Call this in the object's trio run."""
     _watched[inherited] = os.getpid(), trio.lowlevel.current_trio_token()
 
 
 def notify_late() -> None:
-    """Notify the inherited objects after a fork that Python was not told of.
+    """Notify the inherited objects after a fork that bypassed Python's fork hooks.
 
-    Objects and runs of trio that this process has made since are left alone.
+    Objects and trio runs that this process has created since the fork are not affected.
     """
     own = os.getpid()
     runs = {each: run for each, (process, run) in _watched.items() if process != own}
@@ -79,7 +79,7 @@ def _notify_inherited() -> None:
 
 
 def _notify(runs: dict[Inherited, trio.lowlevel.TrioToken], *, in_trio: bool) -> None:
-    """Detach the inherited runs of trio from the parent, then call `forked` of each object."""
+    """Detach the inherited trio runs from the parent, then call `forked` on each object."""
     if not runs:
         return
     runs_without_thread = set(runs.values())
@@ -94,11 +94,11 @@ def _notify(runs: dict[Inherited, trio.lowlevel.TrioToken], *, in_trio: bool) ->
 
 
 def _replace_trio_descriptors() -> bool:
-    """Replace the descriptors that trio shares with the parent by new ones.
+    """Replace the descriptors that trio shares with the parent process.
 
     Returns:
-        Whether that worked. If not, trio has moved them, and this process must not continue in
-        trio.
+        Whether that worked. If not, trio's internals have changed, and this process must not keep
+        running trio.
     """
     try:
         runner: Any = importlib.import_module(_RUN_MODULE).GLOBAL_RUN_CONTEXT.runner
@@ -121,10 +121,10 @@ def _replace_trio_descriptors() -> bool:
 
 
 class _ExitAfterStep(trio.abc.Instrument):
-    """Ends the process before trio waits for anything."""
+    """Exits the process before trio next waits for I/O."""
 
     def after_task_step(self, task: trio.lowlevel.Task) -> NoReturn:  # noqa: ARG002  # trio's signature
-        """End the process: the task that forked has yielded to trio, or has ended."""
+        """Exit as soon as the task that forked yields to trio or finishes."""
         warning = (
             "this process was forked inside trio.run and cannot continue there: with trio "
             f"{trio.__version__} it would take events from its parent. Start processes with "
@@ -135,16 +135,16 @@ class _ExitAfterStep(trio.abc.Instrument):
 
 
 def _replace(old: _Descriptor, new: _Descriptor) -> None:
-    """Make the old descriptor refer to what the new one refers to."""
+    """Point the old descriptor at the new descriptor's open file."""
     os.dup2(new.fileno(), old.fileno(), inheritable=False)
 
 
 def _refuse_calls_into(token: trio.lowlevel.TrioToken) -> None:
-    """Refuse calls from other threads into a run whose thread exists in the parent only."""
-    with contextlib.suppress(AttributeError):  # moved: they wait, as trio lets them
+    """Reject calls from other threads into a trio run whose thread exists only in the parent."""
+    with contextlib.suppress(AttributeError):  # if trio's internals changed, such calls block
         queue: Any = token._reentry_queue  # noqa: SLF001
-        queue.lock, queue.done = threading.RLock(), True  # that thread may have held the old lock
-        queue.wakeup.close()  # else signals of this process wake the parent
+        queue.lock, queue.done = threading.RLock(), True  # trio's thread may hold the old lock
+        queue.wakeup.close()  # otherwise the child's signals would wake the parent
 
 
 if hasattr(os, "register_at_fork"):

@@ -21,12 +21,12 @@ async def run_handler(
     on_error: OnError,
     on_end: Callable[[], None] = lambda: None,
 ) -> None:
-    """Serves one connection, calls `on_end`, and closes the connection. Raises no `Exception`.
+    """Serve one connection, call `on_end`, and close the connection. Never raises an `Exception`.
 
-    An exception from the handler ends the connection. `ConnectionLost` does so quietly, except that
-    `BadFrame`, of which the other side has been told, goes to `on_error`. Any other exception is
-    reported to the other side (`ProtocolError` and `HandshakeRefused` with their text) and to
-    `on_error`.
+    An exception from the handler closes the connection. `ConnectionLost` is not reported, except
+    for `BadFrame`, which is passed to `on_error`; the other side has already been notified. Any
+    other exception is reported to both `on_error` and the other side, which sees the error message
+    only for `ProtocolError` and `HandshakeRefused`.
     """
     code, reason = CLOSE_GOING_AWAY, "going away"
     try:
@@ -46,10 +46,10 @@ async def run_handler(
 
 
 class ErrorLog:
-    """Logs errors of handlers, each in one line; the default `on_error` of a transport.
+    """Logs each handler error on one line. This is a transport's default `on_error`.
 
-    The same error from the same host is logged once a minute. Only internal errors have a
-    traceback.
+    The same error from the same host is logged at most once a minute. Only internal errors include
+    a traceback.
     """
 
     def __init__(self) -> None:

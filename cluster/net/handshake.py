@@ -1,10 +1,10 @@
-"""The handshake on a connection: `Hello` one way, `Welcome` or `Reject` the other.
+"""Runs the handshake: the dialler sends `Hello` and receives `Welcome` or `Reject`.
 
 In between, the acceptor may ask the dialler to prove its identity.
 
-The dialler chooses the codec; the acceptor recognises it and answers in the same. `wire.handshake`
-and the given `judge` decide whether to accept. The caller decides how the connection is used
-afterwards.
+The dialler chooses the codec, and the acceptor detects it and answers in the same format.
+`wire.handshake` and the given `judge` decide whether to accept. The caller decides how the
+connection is used afterwards.
 """
 
 from collections.abc import Awaitable, Callable
@@ -36,7 +36,7 @@ Admit: TypeAlias = Callable[[Hello, Ask], Awaitable[Seal | Reject]]
 
 HANDSHAKE_TIMEOUT_S: Final = 5.0
 HELLO_BYTES_MAX: Final = 16 * 1024
-"""Largest frame of a dialler before it is accepted."""
+"""The largest frame that a dialler may send before it is accepted."""
 _NO_HEADER: Final = FrameHeader(0, 0, 0)
 
 
@@ -48,17 +48,17 @@ async def dial_handshake(
     credential: Credential | None = None,
     on_token_sent: Callable[[], None] = lambda: None,
 ) -> Welcome:
-    """Introduces the dialler, which proves its identity by its credential.
+    """Run the dialler's side of the handshake, authenticating with `credential` if challenged.
 
-    `on_token_sent` is called when the wait for a token verifier begins.
+    `on_token_sent` is called when the dialler starts waiting for a token verifier.
 
     Raises:
         HandshakeRefused: one side refused the other; the message says which and why.
             `DialledSelfError` if the other end is this node, `DuplicateNodeIdError` if another node
             has the same id, `OutdatedBootError` if the other end knows a later boot of this node,
             `Unauthorized` if it does not know the dialler's identity.
-        ProtocolError: the other side answered something else.
-        ConnectionLost: the connection ended, or there was no answer in time.
+        ProtocolError: the other side sent an invalid answer.
+        ConnectionLost: the connection closed, or the handshake timed out.
     """
     now = trio.current_time()
     with trio.move_on_after(timeout_s):
@@ -86,20 +86,20 @@ async def accept_handshake(
     admit: Admit | None = None,
     doubt: Doubt | None = None,
 ) -> tuple[Hello, Welcome, Codec]:
-    """Answers the `Hello` of a dialler; returns the codec that the connection uses.
+    """Answer a dialler's `Hello`. Return it, the `Welcome` and the connection's codec.
 
     Args:
-        connection: has just been accepted.
+        connection: the newly accepted connection.
         judge: decides whether to accept the `Hello`.
-        limits: of frames.
-        timeout_s: for the whole handshake.
-        admit: authenticates the dialler first; None accepts every dialler.
-        doubt: makes further checks, which may take a while, if `judge` accepts; None makes none.
+        limits: the frame limits.
+        timeout_s: the timeout for the whole handshake.
+        admit: authenticates the dialler first. If None, no authentication is required.
+        doubt: optional further checks, which may be slow, and run only if `judge` accepts.
 
     Raises:
-        HandshakeRefused: the dialler was refused; it has got the reason.
-        ProtocolError: the dialler sent no `Hello`; it has got an error.
-        ConnectionLost: the connection ended, or no `Hello` came in time.
+        HandshakeRefused: the dialler was refused, and has been sent the reason.
+        ProtocolError: the dialler sent an invalid message, and has been sent the error.
+        ConnectionLost: the connection closed, or the handshake timed out.
     """
     now = trio.current_time()
     connection.limit_frames(HELLO_BYTES_MAX)
@@ -119,12 +119,12 @@ async def accept_handshake(
         seal = None if admit is None else await admit(hello, ask)
         answer = seal if isinstance(seal, Reject) else judge(hello)
         if doubt is not None and isinstance(answer, Welcome):
-            answer = await doubt(hello) or judge(hello)  # again, since time has passed
+            answer = await doubt(hello) or judge(hello)  # state may have changed meanwhile
         if isinstance(answer, Welcome) and callable(seal):
             answer = seal(answer)
         await connection.send(codec.encode(_NO_HEADER, [answer], trio.current_time()))
         if isinstance(answer, Reject):
-            # Leave out the port that the other side dials from: it is different each time.
+            # Omit the dialler's source port, which differs on every attempt.
             who = hello.id or "a client"
             where = hello.address or connection.remote.rpartition(":")[0] or connection.remote
             raise HandshakeRefused(f"refused {who:.80} at {where:.80}: {answer.reason}")
@@ -137,7 +137,7 @@ async def _expected(connection: Connection, codec: Codec, frame: bytes, kind: ty
     """Decode the single message of a frame.
 
     Raises:
-        ProtocolError: it is not a message of this kind; the other side has got the same error.
+        ProtocolError: the message is not of type `kind`. The other side is sent the same error.
     """
     try:
         message = single(codec, frame, trio.current_time())
@@ -152,5 +152,5 @@ async def _expected(connection: Connection, codec: Codec, frame: bytes, kind: ty
 
 @lru_cache
 def _shared_codec(name: CodecName, limits: FrameLimits) -> Codec:
-    """One codec for all connections: its buffer grows to the largest message it has seen."""
+    """Return a codec shared by all connections, since its buffer grows to the largest message."""
     return Codec(name, limits)

@@ -1,10 +1,10 @@
 """The transport interface: connections that carry whole frames, and how to open and accept them.
 
-A frame is `bytes`. It arrives whole and in order, or not at all. A connection has one writer and
-one reader task. It ends once, with a reason; from then on `send` and `receive` raise
-`ConnectionLost` with that reason. If the other end has closed it, `receive` first returns the
-frames that have arrived, even after a `send` has failed. Callers decide what frames contain, which
-host is at the other end and when to dial again.
+A frame is `bytes`. It arrives whole and in order, or not at all. A connection has one writer task
+and one reader task. It ends once, with a reason, and from then on `send` and `receive` raise
+`ConnectionLost` with that reason. If the other end closed it, `receive` first returns the frames
+that have already arrived, even after a `send` has failed. Frame contents, peer identification and
+reconnecting are left to the caller.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
@@ -22,17 +22,17 @@ if TYPE_CHECKING:
     from cluster.core.telemetry.metrics import Counter
 
 CLOSE_TIMEOUT_S: Final = 1.0
-"""Longest time that closing a connection takes, whatever the other side does."""
+"""The maximum time to close a connection, whatever the other side does."""
 
 SEND_TIMEOUT_S: Final = 5.0
 """A connection ends if the other side accepts no bytes for this long."""
 
 
 class BadFrame(ConnectionLost, ProtocolError):
-    """Raised by `receive` when the transport itself ended the connection because of invalid input.
+    """Raised by `receive` when the transport closed the connection because of invalid input.
 
-    The input was a frame over the limit, a text frame, or bytes that are no frames. The other side
-    has been told.
+    The input was an oversized frame, a text frame, or malformed data. The other side has been
+    notified.
     """
 
 
@@ -45,12 +45,12 @@ class Connection(Protocol):
 
     @property
     def certificate_names(self) -> tuple[str, ...]:
-        """Names in the certificate that the other side has proven to own; empty without one."""
+        """The names in the other side's verified certificate, or () if it presented none."""
 
     async def send(self, frame: bytes) -> None:
-        """Sends a whole frame; waits up to `SEND_TIMEOUT_S` while the other side accepts no bytes.
+        """Send a whole frame, failing if the other side accepts no bytes for `SEND_TIMEOUT_S`.
 
-        If this is cancelled, the connection is dropped: half a frame may be on the wire.
+        Cancellation drops the connection, because half a frame may be on the wire.
 
         Raises:
             ConnectionLost: the connection has ended.
@@ -58,7 +58,7 @@ class Connection(Protocol):
         """
 
     def send_now(self, frame: bytes) -> bool:
-        """Sends a whole frame if that is possible without waiting.
+        """Send a whole frame if that is possible without waiting.
 
         Afterwards the connection may have bytes left to send (`has_unsent`). Then call `flush`, or
         `send` another frame.
@@ -72,62 +72,63 @@ class Connection(Protocol):
         """Whether bytes that `send_now` has accepted are still unsent."""
 
     async def flush(self) -> None:
-        """Waits until all accepted bytes are sent. Errors and cancellation are as in `send`."""
+        """Wait until all accepted bytes are sent. Errors and cancellation are as in `send`."""
 
     async def receive(self) -> bytes:
-        """Waits for the next frame.
+        """Wait for the next frame.
 
         Raises:
             ConnectionLost: the connection has ended; the message says why.
         """
 
     def take_arrived(self) -> bytes | None:
-        """Returns the next frame if it has been read already, without a checkpoint.
+        """Return the next frame if it has already been read, without a checkpoint.
 
-        None means that `receive` has to go on. Only that reports the end of the connection.
+        If this returns None, call `receive`. Only `receive` reports the end of the connection.
         """
 
     def watch(self, on_sign: OnSign) -> None:
-        """Calls `on_sign` for signs of life other than whole frames, while a task receives."""
+        """Call `on_sign` for signs of life other than whole frames, while a task is receiving."""
 
     def ping(self) -> bool:
-        """Asks the other end for a `Sign.PONG`; returns False if that would have to wait."""
+        """Ask the other end for a `Sign.PONG`. Return False if sending the ping would block."""
 
     def send_receipt(self) -> None:
-        """Gives the other end a `Sign.PROGRESS`, unless that would have to wait."""
+        """Send the other end a `Sign.PROGRESS`, unless that would block."""
 
     def abort(self, reason: str) -> None:
-        """Ends the connection at once, without waiting for the other end."""
+        """Close the connection immediately, without waiting for the other end."""
 
     async def aclose(self, reason: str = "", code: int = CLOSE_NORMAL) -> None:
-        """Ends the connection and tells the other side why, within `CLOSE_TIMEOUT_S`.
+        """Close the connection and send the other side the reason, within `CLOSE_TIMEOUT_S`.
 
-        Completes even if the caller is cancelled. Returns at once if the connection has ended.
+        This completes even if the caller is cancelled. It does nothing if already closed.
         """
 
 
 Keep: TypeAlias = Callable[[int], AbstractAsyncContextManager[trio.CancelScope]]
-"""Waits until this many bytes of memory are available, and reserves them during the block. The
-block is cancelled if the memory goes to others."""
+"""Waits until the given number of bytes of memory is available, and reserves it for the duration of
+the block. The block is cancelled if the memory is reclaimed for other connections.
+"""
 
 
 class AcceptedConnection(Connection, Protocol):
-    """A connection from the accepting side.
+    """The accepting side of a connection.
 
     Attributes:
-        keep: limits the unfinished messages of many connections together; None does not. It is of
-            no use where frames arrive whole.
+        keep: enforces a memory limit, shared by many connections, on partly received messages. None
+            means no limit. Transports that deliver whole frames do not use it.
     """
 
     keep: Keep | None
 
     def limit_frames(self, bytes_max: int | None) -> None:
-        """Accepts no larger frames from now on; None restores the limit of the transport."""
+        """Set the maximum size of received frames. None restores the transport's limit."""
 
     def read_ahead(self) -> bool:
-        """Reads once without waiting, for `take_arrived`; returns whether there was something.
+        """Read once without blocking, to feed `take_arrived`. Return whether anything was read.
 
-        Only `receive` reads the rest of a large message, since it waits for room (`keep`).
+        Only `receive` reads the rest of a large message, since that waits for memory (`keep`).
         """
 
 
@@ -138,14 +139,14 @@ OnError: TypeAlias = Callable[[str, Exception], None]
 
 @attrs.frozen(kw_only=True)
 class ConnectionLimits:
-    """Limits of a transport.
+    """The limits of a transport.
 
     Attributes:
-        frame_bytes_max: largest frame in either direction.
-        connections_max: most accepted connections open at a time; further ones are told that there
-            is no room, and closed.
-        handshakes_max: most accepted connections that are still opening at a time.
-        handshake_timeout_s: longest time that opening may take on the accepting side.
+        frame_bytes_max: the maximum frame size in either direction.
+        connections_max: the maximum number of open accepted connections. Further ones are sent a
+            refusal and closed.
+        handshakes_max: the maximum number of accepted connections that are still opening.
+        handshake_timeout_s: the timeout for opening a connection on the accepting side.
     """
 
     frame_bytes_max: int = 4 * 1024 * 1024
@@ -162,15 +163,15 @@ class Transport(Protocol):
 
     @property
     def turned_away(self) -> "Mapping[str, Counter]":
-        """Counters of connections that failed to open here, by the reasons in `accept_loop`."""
+        """Counters of incoming connections that failed to open, by reason; see `accept_loop`."""
 
     def dial(self, address: str, *, timeout_s: float) -> AbstractAsyncContextManager[Connection]:
-        """Opens a connection to `host:port`; leaving the context closes it.
+        """Open a connection to `host:port`. Leaving the context closes it.
 
-        The host name is resolved at every dial and all its addresses are tried.
+        The host name is resolved on every dial, and all its addresses are tried.
 
         Raises:
-            ConnectionLost: no connection within `timeout_s`; the message says why.
+            ConnectionLost: the attempt failed or timed out; the message says why.
         """
 
     async def serve(
@@ -180,14 +181,14 @@ class Transport(Protocol):
         *,
         task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Accepts connections at `host:port` until cancelled; port 0 picks a free one.
+        """Accept connections at `host:port` until cancelled. Port 0 picks a free port.
 
-        A connection lives as long as its handler runs. `ConnectionLost` from a handler is the
-        ordinary end. Any other exception ends only its connection: `handlers.run_handler` tells the
-        other side, and the exception goes to the transport's `on_error` hook. `task_status` is
-        started with the bound `host:port`.
+        A connection stays open as long as its handler runs. A handler normally ends by raising
+        `ConnectionLost`. Any other exception closes only that connection: `handlers.run_handler`
+        notifies the other side and calls the transport's `on_error` hook. `task_status.started`
+        receives the bound `host:port`.
 
         Raises:
             OSError: the address cannot be bound; the message names it.
-            ValueError: `address` is no address.
+            ValueError: `address` is malformed.
         """

@@ -8,7 +8,7 @@ import trio
 
 @asynccontextmanager
 async def plain_nursery() -> AsyncIterator[trio.Nursery]:
-    """A nursery for tasks that never raise; they are cancelled when the block ends."""
+    """Open a nursery for tasks that never raise. They are cancelled when the block ends."""
     failure: BaseException | None = None
     try:
         async with trio.open_nursery() as nursery:
@@ -18,8 +18,8 @@ async def plain_nursery() -> AsyncIterator[trio.Nursery]:
                 failure = error
             nursery.cancel_scope.cancel()
     except BaseExceptionGroup:
-        # The tasks never raise, so this is the outer cancellation, already held in `failure` unless
-        # it came while the nursery closed.
+        # The tasks never raise, so this is an outer cancellation. `failure` already holds it,
+        # unless it arrived while the nursery was closing.
         if failure is None:
             raise
     if failure is not None:

@@ -1,4 +1,4 @@
-"""Signs of life of a connection, other than whole frames; see `core.progress`."""
+"""Signs of life on a connection, other than whole frames; see `core.progress`."""
 
 import enum
 from collections.abc import Callable
@@ -18,4 +18,4 @@ OnSign: TypeAlias = Callable[[Sign], None]
 
 
 def ignore_sign(_sign: Sign) -> None:
-    """Do nothing, for a connection that is not watched."""
+    """Do nothing. This is the default for a connection that is not watched."""

@@ -1,4 +1,4 @@
-"""Limits log lines that others cause: one a minute for each subject, with the number of repeats."""
+"""Limits remotely triggered log lines to one per minute and subject, and counts the repeats."""
 
 from typing import Final
 
@@ -8,7 +8,7 @@ from cluster.core.telemetry.log_throttle import LogThrottle
 
 
 class ThrottledLog:
-    """Writes warnings, and errors with their traceback."""
+    """A rate-limited log for warnings, and for errors with their tracebacks."""
 
     def __init__(self) -> None:
         self._lines: Final = LogThrottle()
@@ -16,13 +16,13 @@ class ThrottledLog:
     def say(
         self, subject: str, text: str, error: Exception | None = None, *, peer: str = ""
     ) -> None:
-        """Write a line, unless there was one with the same subject within the last minute.
+        """Log a line, unless one with the same subject was logged within the last minute.
 
         Args:
             subject: lines with the same subject count as repeats.
             text: the line.
-            error: an internal error, logged with its traceback; None logs a warning.
-            peer: address of the other side, for programs that read logs.
+            error: an internal error to log with its traceback. If None, the line is a warning.
+            peer: the other side's address, added as a structured log field.
         """
         more = self._lines.suffix(subject, trio.current_time())
         if more is None:

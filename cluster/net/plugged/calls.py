@@ -1,4 +1,4 @@
-"""Calls the methods of a transport and its streams, and describes how they have failed."""
+"""Calls the methods of a transport plug-in and its streams, and describes their failures."""
 
 import inspect
 import math
@@ -12,7 +12,7 @@ _INTERRUPTIONS: Final = (trio.Cancelled, KeyboardInterrupt, GeneratorExit)
 
 
 class TransportFailed(Exception):
-    """A method has raised, hung or returned a wrong type. Its own error is the cause."""
+    """A plug-in method raised, hung or returned the wrong type. Any original error is the cause."""
 
 
 async def call(
@@ -22,10 +22,10 @@ async def call(
     returns: tuple[type, ...] = (object,),
     within_s: float = math.inf,
 ) -> Any:
-    """Await a method, and check its result. Other tasks run even if it never waits.
+    """Await a plug-in method and check its result. This is a checkpoint even if the method is not.
 
     Raises:
-        TransportFailed: one line that names class and method.
+        TransportFailed: the call failed. The one-line message names the class and method.
     """
     name = f"{type(plugin).__name__}.{method}"
     await trio.lowlevel.checkpoint()

@@ -1,7 +1,7 @@
-"""Makes a `TcpStream` of any trio stream.
+"""Adapts any trio stream to a `TcpStream`.
 
-A plain `trio.SocketStream` gives up its socket. The bytes of any other stream are copied to and
-from one end of a socket pair, and the connection gets the other end.
+The socket of a plain `trio.SocketStream` is taken over directly. Any other stream is relayed to one
+end of a socket pair, and the connection uses the other end.
 """
 
 import math
@@ -21,22 +21,22 @@ from cluster.parsing.plugin_errors import described
 OnFailure: TypeAlias = Callable[[TransportFailed], None]
 
 _ENDED: Final = (trio.BrokenResourceError, trio.ClosedResourceError)
-"""By these a stream reports the ordinary loss of its connection."""
+"""The exceptions with which a stream reports an ordinary disconnect."""
 
 
 async def adopt(
     nursery: trio.Nursery, stream: trio.abc.Stream, remote: str, on_failure: OnFailure
 ) -> TcpStream:
-    """Take over a stream.
+    """Take ownership of a stream and return it as a `TcpStream`.
 
     Args:
-        nursery: runs the relay, which ends soon after it is cancelled.
-        stream: from a transport.
-        remote: the name of the other end, unless a TCP socket knows it.
+        nursery: runs the relay task, which ends soon after it is cancelled.
+        stream: a stream created by a transport plug-in.
+        remote: the name of the other end. A TCP socket uses its peer address instead.
         on_failure: called if a method of the stream fails.
 
     Raises:
-        OSError: no descriptors are left, or the socket is closed. The stream is closed then.
+        OSError: no descriptors are left, or the socket is closed. The stream has been closed.
     """
     try:
         if type(stream) is trio.SocketStream and stream.socket.fileno() >= 0:
@@ -70,16 +70,16 @@ class _Relay:
         near, far = socket.socketpair()
         self._stream: Final = stream
         self._on_failure: Final = on_failure
-        self._near_end: Final = TcpStream(near, math.inf, remote)  # a reader may pause for long
+        self._near_end: Final = TcpStream(near, math.inf, remote)  # no timeout: readers may pause
         self.far_end: Final = TcpStream(far, None, remote)
         self._copying: Final = trio.CancelScope(shield=True)
-        """Shielded, since a cancelled connection still tells the other side why it ends."""
+        """Shielded, because a cancelled connection still sends its close reason."""
         notify_after_fork(self.far_end)
         notify_after_fork(self)
 
-    @trio.lowlevel.enable_ki_protection  # Ctrl-C is for the program, which has no part in this
+    @trio.lowlevel.enable_ki_protection  # deliver Ctrl-C to the main task, not this one
     async def run(self) -> None:
-        """Copy until the connection ends, and close the stream. Returns only if cancelled."""
+        """Relay until the connection ends and close the stream, then wait to be cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._copy_both_ways)
             try:
@@ -88,7 +88,7 @@ class _Relay:
                 self._end_soon()
 
     def forked(self, in_trio: bool) -> None:
-        """Stop in a forked process, since the bytes are those of the parent; see `forking`."""
+        """Stop relaying in a forked child, since the data belongs to the parent; see `forking`."""
         self._near_end.forked(in_trio)
         if in_trio:
             self._copying.cancel()
@@ -110,14 +110,14 @@ class _Relay:
 
     @trio.lowlevel.enable_ki_protection
     async def _copy(self, direction: Callable[[], Awaitable[None]]) -> None:
-        """Run one direction. After an ordinary loss, the other one may pass on its last bytes."""
+        """Relay one direction. After an ordinary disconnect, give the other one time to finish."""
         try:
             await direction()
         except _ENDED:
             self._end_soon()
         except TransportFailed as failure:
             if isinstance(failure.__cause__, _ENDED):
-                if reason := failure.__cause__.__cause__:  # where trio's streams put it
+                if reason := failure.__cause__.__cause__:  # trio chains the underlying error
                     self.far_end.trouble = f"{failure} ({described(reason)})"
                 self._end_soon()
                 return

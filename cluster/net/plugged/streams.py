@@ -1,4 +1,4 @@
-"""Dials and listens by a `StreamTransport`. Its failures end one attempt or one connection."""
+"""Dials and listens through a `StreamTransport`. A failure affects one attempt or connection."""
 
 import errno
 import itertools
@@ -24,19 +24,19 @@ from cluster.plugins import StreamTransport
 LISTEN_TIMEOUT_S: Final = 10.0
 FREE_PORTS: Final = range(49_152, PORT_MAX + 1)
 PORTS_TRIED_MAX: Final = 20
-"""In place of port 0, up to this many of `FREE_PORTS` are tried."""
+"""The number of `FREE_PORTS` to try when listening on port 0."""
 
 _CHANCE: Final = random.Random()  # noqa: S311 - no secret, and never simulated
 _Handle: TypeAlias = Callable[[TcpStream], Awaitable[None]]
 
 
 class PluggedStreams:
-    """Opens and accepts the streams of one transport.
+    """Opens and accepts streams through a transport plug-in.
 
     Args:
         transport: the plug-in.
-        failures: where a node records its errors.
-        also_tcp: whether the node listens on TCP too, at the same address.
+        failures: where the node records the plug-in's errors.
+        also_tcp: whether the node also listens on TCP, at the same address.
     """
 
     def __init__(
@@ -54,9 +54,9 @@ class PluggedStreams:
         self._accepted: Final = itertools.count(1)
 
     async def dial(self, nursery: trio.Nursery, address: str) -> TcpStream:
-        """Open a stream that lasts no longer than the nursery. Raises `ConnectionLost`."""
+        """Open a stream that lives no longer than the nursery, or raise `ConnectionLost`."""
         try:
-            parse_address(address)  # it may come from another node
+            parse_address(address)  # validate it, since it may come from another node
             stream = await call(self._transport, "dial", address, returns=(trio.abc.Stream,))
             return await adopt(nursery, stream, address, self._log_failure)
         except (TransportFailed, OSError, ValueError) as error:
@@ -84,7 +84,7 @@ class PluggedStreams:
                     raise OSError(errno.EIO, f"cannot listen on {bound}: {failure}") from failure
                 if not ports:
                     text = f"cannot listen on {bound}: address already in use"
-                    if self.also_tcp:  # another --bind would not help, so this is no EADDRINUSE
+                    if self.also_tcp:  # not EADDRINUSE, since another --bind would not help
                         text += f"; with --also-tcp, {self.name} must leave that TCP port free"
                         raise OSError(errno.EIO, text) from None
                     raise OSError(errno.EADDRINUSE, text) from failure
@@ -113,7 +113,7 @@ class PluggedStreams:
             await close(listener, self._log_failure)
 
     async def _serve_one(self, stream: trio.abc.Stream, handle: _Handle, failures: Counter) -> None:
-        # A stream need not have an address, so it gets a made-up one.
+        # A stream may have no address, so give it a synthetic one.
         remote = format_address("transport", next(self._accepted) % PORT_MAX)
         async with plain_nursery() as nursery:
             try:

@@ -1,10 +1,10 @@
-"""One end of a simulated connection: its inbox, its send window, and the reason of its end.
+"""One end of a simulated connection, with its inbox, send window and close reason.
 
-Whatever comes from the other end comes by a plain call of the clock (`deliver`, `end_from_afar`),
-outside of any task. A task that waits is woken.
+The clock delivers everything from the other end through plain calls (`deliver`, `end_from_afar`),
+outside any task. These calls wake any waiting task.
 
-If the processor of its host has a limit, an end behaves like a socket: frames wait until the reader
-gets a turn, which reads those that have arrived by then. The processor is charged for all frames.
+If the host has a CPU limit, the end behaves like a socket: frames wait until the reader gets a turn
+and reads those that have arrived by then. Every frame is charged to the host's processor.
 """
 
 from collections import deque
@@ -22,10 +22,10 @@ from cluster.net.simulation.fault_rules import FaultTable
 from cluster.net.simulation.processor import READ_S, FrameCosts, Processor, contents_of
 
 WINDOW_BYTES: Final = 1024 * 1024
-"""Most bytes of frames that are sent but not received yet; beyond it the sender waits."""
+"""The sender blocks once this many bytes have been sent but not yet received."""
 _FRAME_COST_BYTES: Final = 64
 READ_BYTES: Final = 64 * 1024
-"""A read ends with the frame that reaches this size."""
+"""A read stops after the frame that brings its total to this size."""
 
 
 class Carrier(Protocol):
@@ -36,37 +36,37 @@ class Carrier(Protocol):
         """The active faults."""
 
     def carry_signal(self, end: "MemoryConnection", event: Callable[[], None]) -> None:
-        """Runs `event` when a control frame of this end reaches the other one."""
+        """Run `event` when a control frame from `end` reaches the other end."""
 
     def carry(self, end: "MemoryConnection", frame: bytes) -> None:
-        """Sends a frame to the other end; `booked` and `received` count what is on its way."""
+        """Send a frame to the other end. `booked` and `received` track the bytes in flight."""
 
     def carry_end(self, end: "MemoryConnection", reason: str) -> None:
-        """Tells the other end, after all frames, that this end is closed."""
+        """Notify the other end that `end` has closed, once all earlier frames have arrived."""
 
     def forget(self, end: "MemoryConnection") -> None:
-        """Removes this end, which is closed."""
+        """Unregister a closed end."""
 
 
 class MemoryConnection:
     """A `Connection` over the simulated network.
 
     Attributes:
-        number: number of this end in its network; it has no other meaning.
-        host: name of the host of this end.
+        number: identifies this end within its network.
+        host: the name of this end's host.
         peer: the other end.
-        last_arrival: when the last frame sent so far arrives; later frames do not arrive earlier.
-        greeting: the first frame that either end has sent.
-        generation: decides which blackholes affect it; see `FaultTable`.
-        processor: that of its host; None if the host is real.
-        contents_of: counts what a frame carries, for the processor.
+        last_arrival: the arrival time of the last frame sent. Later frames cannot arrive earlier.
+        greeting: the first frame sent by either end.
+        generation: determines which blackholes affect the connection; see `FaultTable`.
+        processor: the host's simulated processor, or None on a real host.
+        contents_of: counts a frame's messages and keys, to calculate its CPU cost.
     """
 
     has_unsent: Final = False
-    """`send_now` accepts whole frames only, so no part of one is ever left."""
+    """Always false, because `send_now` never sends part of a frame."""
 
     certificate_names: tuple[str, ...] = ()
-    """There are no certificates, as nothing is encrypted here."""
+    """Empty, because simulated connections are not encrypted."""
 
     def __init__(
         self,
@@ -97,11 +97,11 @@ class MemoryConnection:
         """Unused, since frames arrive whole here; see `AcceptedConnection`."""
         self._inbox: deque[bytes] = deque()
         self._read_frames = 0
-        """How many frames of the inbox a limited processor has read already."""
+        """The number of inbox frames already read from the "socket". Used only with a CPU limit."""
         self._reader: trio.lowlevel.Task | None = None
-        """The task that waits for a frame or the end; None if there is none."""
+        """The task blocked in `receive`, if any."""
         self.on_readable: Callable[[], object] | None = None
-        """Called when a frame or the end has come, for users that wait for several connections."""
+        """Called when a frame arrives or the connection ends, for code that polls connections."""
         self._room: trio.Event | None = None
         self._unreceived_bytes = 0
         self._ended: str | None = None
@@ -110,7 +110,7 @@ class MemoryConnection:
     # ----------------------------------------------------------------------- for its user
 
     async def send(self, frame: bytes) -> None:
-        """Sends a whole frame; see `Connection.send`."""
+        """Send a whole frame; see `Connection.send`."""
         if len(frame) > self._frame_bytes_max:
             raise ValueError(f"a frame of {len(frame)} bytes, at most {self._frame_bytes_max}")
         try:
@@ -133,7 +133,7 @@ class MemoryConnection:
 
     @property
     def limited_processor(self) -> Processor | None:
-        """The processor of its host, while that has a limit."""
+        """The host's processor if it currently has a CPU limit, otherwise None."""
         processor = self.processor
         return None if processor is None or processor.share is None else processor
 
@@ -147,7 +147,7 @@ class MemoryConnection:
         self._end(f"the other side accepted no bytes for {SEND_TIMEOUT_S:g} s")
 
     async def wait_received(self, left_bytes_max: int) -> None:
-        """Waits until no more than this is on its way, or the connection has ended."""
+        """Wait until at most `left_bytes_max` bytes are in flight, or the connection ends."""
         while self._ended is None and self._unreceived_bytes > left_bytes_max:
             if self._room is None:
                 self._room = trio.Event()
@@ -155,11 +155,11 @@ class MemoryConnection:
 
     @property
     def has_room(self) -> bool:
-        """Whether the window takes another frame."""
+        """Whether the send window has room for another frame."""
         return self._unreceived_bytes < WINDOW_BYTES
 
     def send_now(self, frame: bytes) -> bool:
-        """Sends a whole frame if there is room for it; see `Connection.send_now`."""
+        """Send a whole frame if there is room for it; see `Connection.send_now`."""
         fits = self.has_room and len(frame) <= self._frame_bytes_max
         if self._ended is not None or not fits:
             return False
@@ -167,17 +167,17 @@ class MemoryConnection:
         return True
 
     async def flush(self) -> None:
-        """Returns at once: there are never unsent bytes."""
+        """Only yield to other tasks, since there are never unsent bytes."""
         await trio.lowlevel.checkpoint()
 
     def limit_frames(self, bytes_max: int | None) -> None:
-        """Accepts no larger frames from now on; see `AcceptedConnection.limit_frames`."""
+        """Set the maximum size of received frames; see `AcceptedConnection.limit_frames`."""
         self._received_bytes_max = bytes_max or self._frame_bytes_max
 
     async def receive(self) -> bytes:
-        """Waits for the next frame; see `Connection.receive`."""
+        """Wait for the next frame; see `Connection.receive`."""
         if self._inbox:
-            await trio.lowlevel.checkpoint()  # waiting for the event below is a checkpoint, too
+            await trio.lowlevel.checkpoint()  # an empty inbox checkpoints in the wait below
         while True:
             if self._inbox and (processor := self.limited_processor):
                 await processor.wait_for_turn()
@@ -193,11 +193,11 @@ class MemoryConnection:
 
     @property
     def is_readable(self) -> bool:
-        """Whether a frame or the end has come."""
+        """Whether a frame has arrived or the connection has ended."""
         return bool(self._inbox) or self._ended is not None
 
     def receive_now(self) -> bytes | None:
-        """Returns the next frame, or None if none has come; raises as `receive`."""
+        """Return the next frame, or None if none has arrived. Errors are as in `receive`."""
         if not self._read_frames:
             self.read_ahead()
         frame = self.take_arrived()
@@ -206,7 +206,7 @@ class MemoryConnection:
         return frame
 
     def take_arrived(self) -> bytes | None:
-        """Returns the next frame if it has come; see `Connection.take_arrived`."""
+        """Return the next frame if it has arrived; see `Connection.take_arrived`."""
         if self._ignores_inbox or not self._inbox:
             return None
         if processor := self.limited_processor:
@@ -219,7 +219,7 @@ class MemoryConnection:
         return frame
 
     def read_ahead(self) -> bool:
-        """Reads the frames that have come; only a limited processor leaves any unread."""
+        """Mark arrived frames as read. Without a CPU limit, all frames already count as read."""
         processor = self.limited_processor
         if processor is None or self._ignores_inbox or self._read_frames == len(self._inbox):
             return False
@@ -231,34 +231,34 @@ class MemoryConnection:
         return True
 
     def _abort_wait(self, _: object) -> trio.lowlevel.Abort:
-        """Forget the waiting reader, which is cancelled."""
+        """Unregister the waiting reader when it is cancelled."""
         self._reader = None
         return trio.lowlevel.Abort.SUCCEEDED
 
     async def aclose(self, reason: str = "", code: int = CLOSE_NORMAL) -> None:
-        """Ends the connection; see `Connection.aclose`."""
+        """Close the connection; see `Connection.aclose`."""
         self.shut(reason, code)
 
     def abort(self, reason: str) -> None:
-        """Ends the connection at once; see `Connection.abort`."""
+        """Close the connection immediately; see `Connection.abort`."""
         self._ignores_inbox = True
         self._end(reason)
 
     def watch(self, on_sign: OnSign) -> None:
-        """Reports signs of life other than frames; see `Connection.watch`."""
+        """Report signs of life other than frames; see `Connection.watch`."""
         self._on_sign = on_sign
 
     def ping(self) -> bool:
-        """Asks the other end for a pong; see `Connection.ping`."""
+        """Ask the other end for a pong; see `Connection.ping`."""
         self._carrier.carry_signal(self, partial(self.peer.send_sign, Sign.PONG))
         return True
 
     def send_receipt(self) -> None:
-        """Reports progress to the other end; see `Connection.send_receipt`."""
+        """Report progress to the other end; see `Connection.send_receipt`."""
         self.send_sign(Sign.PROGRESS)
 
     def shut(self, reason: str, code: int) -> None:
-        """Ends the connection by a plain call, as there is nothing to wait for."""
+        """Close the connection synchronously, since there is nothing to wait for."""
         self._ignores_inbox = True
         if self._ended is None:
             text = f"closed by the other side ({code})" + (f": {reason}" if reason else "")
@@ -267,34 +267,34 @@ class MemoryConnection:
     # ----------------------------------------------------------------------- for the network
 
     def send_sign(self, sign: Sign) -> None:
-        """Sends a pong or a receipt to the other end."""
+        """Send a pong or a receipt to the other end."""
         if self._ended is None:
             self._carrier.carry_signal(self, partial(self.peer.deliver_sign, sign))
 
     def deliver_sign(self, sign: Sign) -> None:
-        """Accepts a sign of life of the other end."""
+        """Handle a sign of life from the other end."""
         if self._ended is None:
             self._receipts += sign is Sign.PROGRESS
             self._on_sign(sign)
 
     def progressed(self) -> None:
-        """Tells both ends that another part of a large frame of this end has arrived."""
+        """Notify both ends that another part of a large frame from this end has arrived."""
         self.peer.deliver_sign(Sign.PROGRESS)
         self.peer.send_receipt()
 
     def booked(self, frame: bytes) -> None:
-        """Counts a frame that is on its way to the other end."""
+        """Count a frame against the send window."""
         self._unreceived_bytes += len(frame) + _FRAME_COST_BYTES
 
     def received(self, frame: bytes) -> None:
-        """Stops counting a frame that the other end has received, or that was lost."""
+        """Free the send window space of a frame that was received or lost."""
         self._unreceived_bytes -= len(frame) + _FRAME_COST_BYTES
         if self._room is not None and self._unreceived_bytes < WINDOW_BYTES:
             self._room.set()
             self._room = None
 
     def deliver(self, frame: bytes) -> None:
-        """Accepts a frame that has arrived from the other end."""
+        """Handle a frame that has arrived from the other end."""
         if self._ended is not None:
             self._carrier.carry_end(self, "reset: the other side had closed")
         elif len(frame) > self._received_bytes_max:
@@ -305,14 +305,14 @@ class MemoryConnection:
             self._wake()
 
     def end_from_afar(self, reason: str) -> None:
-        """Ends this end after the other one has closed. Earlier frames can still be received."""
+        """Handle the other end's close. Frames that arrived earlier can still be received."""
         if self._ended is None:
             self._ended = reason
             self._carrier.forget(self)
             self._wake()
 
     def fence(self) -> None:
-        """Ends without sending anything or waking any task, as the host was killed."""
+        """Close without sending anything or waking any task, because the host was killed."""
         self._ended = "the host was killed"
         self._ignores_inbox = True
         self._reader = self._room = self.on_readable = None

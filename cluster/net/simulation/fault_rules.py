@@ -1,11 +1,11 @@
-"""Rules for network faults, by sending and receiving host.
+"""Rules for network faults between a sending and a receiving host.
 
-A `FaultTable` holds the active rules. Faults add up: a frame passes if every rule lets it, and its
-delays are summed. `path` combines the rules for one direction between two hosts. `frame_faults`
-then decides what happens to a frame, and `frame_delivery` when it arrives. The same table serves
-the simulated network and, on real nodes, `faulty_transport`.
+A `FaultTable` holds the active rules. Faults combine: a frame passes only if no rule drops it, and
+its delays are summed. `path` combines the rules for one direction between two hosts. `frame_faults`
+then decides what happens to a frame, and `frame_delivery` decides when it arrives. The simulated
+network and, on real nodes, `faulty_transport` use the same kind of table.
 
-Nothing here draws a random number, reads a clock or knows a connection.
+This module uses no random numbers, clocks or connections.
 """
 
 import math
@@ -18,10 +18,10 @@ import attrs
 from cluster.wire.messages import MESSAGE_TYPES
 
 Hosts: TypeAlias = str | Collection[str]
-"""One name or several."""
+"""One or more host names."""
 
 Host: TypeAlias = str | tuple[str, ...]
-"""One host: its name, or all the names that rules may call it by."""
+"""A host's name, or all the names by which rules may refer to it."""
 
 Kind: TypeAlias = Literal[
     "drop", "delay", "duplicate", "reorder", "corrupt", "cut", "clog", "slow_link", "blackhole"
@@ -31,28 +31,28 @@ Distribution: TypeAlias = Literal["uniform", "exponential", "pareto"]
 KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
 DISTRIBUTIONS: Final[tuple[Distribution, ...]] = get_args(Distribution)
 KINDS_BY_MESSAGE: Final = ("drop", "delay", "duplicate", "reorder")
-"""Kinds that may apply to one type of message instead of whole frames."""
+"""The fault kinds that can target one message type instead of whole frames."""
 
 CLIENTS: Final = "clients"
-"""The name of all clients together, where their faults are applied by the node."""
+"""The host name that stands for all clients when the node applies their faults."""
 
 RULES_MAX: Final = 1000
-"""Most active rules at a time."""
+"""The maximum number of active rules."""
 
 DELAY_S_MAX: Final = 3600.0
-"""Longest delay and widest window of a rule."""
+"""The maximum delay and reorder window of a rule."""
 
 _MESSAGE_NAMES: Final = frozenset(each.__name__ for each in MESSAGE_TYPES.values())
 
 
 @attrs.define(eq=False)
 class FaultTally:
-    """Counts for all rules of one fault, which may be in the tables of several threads.
+    """A hit counter shared by all rules of one fault, which may be used by several threads.
 
     Attributes:
-        text: the fault in words; without any, it leaves no marks in traces.
-        frames_max: a fault that has a rate hits no more frames than this.
-        frames: how many it has hit. To open or close a connection takes a frame, too.
+        text: a description of the fault. If it is empty, hits are not traced.
+        frames_max: the maximum number of hits, for a fault that has a rate.
+        frames: the number of frames hit. Opening or closing a connection also counts as a frame.
     """
 
     text: str = ""
@@ -65,7 +65,7 @@ class FaultTally:
             raise ValueError(f"times: expected a number of frames, not {self.frames_max!r:.80}")
 
     def hit(self) -> bool:
-        """Count a frame; False if the fault is used up."""
+        """Count a hit and return True, or return False if the fault has reached its limit."""
         with self._lock:
             is_hit = self.frames < self.frames_max
             if is_hit:
@@ -74,7 +74,7 @@ class FaultTally:
 
 
 class FrameHit(NamedTuple):
-    """A fault has hit a frame on the `way` `n1>n2`, whose connection began with `greeting`."""
+    """A fault's hit on a frame. `way` looks like `n1>n2`; `greeting` identifies the connection."""
 
     at: float
     way: str
@@ -86,25 +86,25 @@ class FrameHit(NamedTuple):
 
 @attrs.frozen(kw_only=True)
 class FaultRule:
-    """One fault, as data.
+    """The description of one fault.
 
     Attributes:
         kind: "drop" loses frames; "delay" delivers them late, in order; "duplicate" sends them
             twice in a row; "reorder" delivers them late while others overtake them; "corrupt"
-            damages them; "cut" loses everything, including frames on their way; "clog" holds
-            everything until the fault ends; "slow_link" limits the bytes per second; "blackhole"
-            is a cut of only the connections that were opened before the fault began.
-        sources: names of the hosts that send.
-        targets: names of the hosts that receive.
-        rate: share of the frames that it strikes, 0 to 1 (drop, duplicate, reorder, corrupt).
-        low_s: shortest delay.
-        high_s: longest delay; in distributions with a tail, 1 % of the delays are longer.
-        distribution: of the delay.
-        window_s: longest delay of a reordered frame.
-        bytes_per_second: capacity of a slow link.
-        message: name of a message type. The rule then applies to these messages alone, and each of
-            them travels in a frame of its own if necessary (drop, delay, duplicate, reorder).
-        tally: counts the frames that it hits.
+            damages them; "cut" loses everything, including frames in flight; "clog" holds
+            everything until the fault ends; "slow_link" limits the bandwidth; "blackhole" cuts only
+            the connections that were opened before the fault began.
+        sources: the names of the sending hosts.
+        targets: the names of the receiving hosts.
+        rate: the fraction of frames affected, from 0 to 1 (drop, duplicate, reorder, corrupt).
+        low_s: the minimum delay.
+        high_s: the maximum delay, or the 99th percentile for a distribution with a tail.
+        distribution: how delays are distributed.
+        window_s: the maximum delay of a reordered frame.
+        bytes_per_second: the bandwidth of a slow link.
+        message: restricts the rule to this message type. Affected messages are split into frames of
+            their own (drop, delay, duplicate, reorder).
+        tally: counts the affected frames.
     """
 
     kind: Kind
@@ -164,29 +164,29 @@ class FaultRule:
 
 @attrs.define(eq=False)
 class Fault:
-    """One active rule, until `stop`."""
+    """A rule that is active until `stop` is called."""
 
     rule: FaultRule
     _table: "FaultTable"
     generation: int = 0
-    """`FaultTable.generation` since this rule was added."""
+    """The value of `FaultTable.generation` just after this rule was added."""
 
     def stop(self) -> None:
-        """Ends this fault; has no effect if it has ended."""
+        """End this fault, if it is still active."""
         self._table.remove(self)
 
 
 @attrs.frozen(kw_only=True)
 class Path:
-    """The combined faults of one direction between two hosts.
+    """The combined faults in one direction between two hosts.
 
     Attributes:
-        is_cut: everything is lost.
-        is_clogged: everything waits.
-        bytes_per_second: capacity of the slowest of the slow links; infinite without one.
-        rules: rules for whole frames, in the order in which they were added.
-        by_message: rules for single message types.
-        barriers: a rule of each fault that cuts the path or, if none does, that holds frames.
+        is_cut: whether all frames are lost.
+        is_clogged: whether all frames are held back.
+        bytes_per_second: the lowest bandwidth of any slow link, or infinity if there is none.
+        rules: the rules for whole frames, in the order in which they were added.
+        by_message: the rules for single message types.
+        barriers: one rule per fault that cuts the path or, if it is not cut, that holds frames.
     """
 
     is_cut: bool = False
@@ -208,7 +208,7 @@ class Path:
 
 
 CLEAR: Final = Path()
-"""No fault. `FaultTable.path` returns this very object if no rule applies."""
+"""The path without faults. `FaultTable.path` returns this same object if no rule applies."""
 
 COUNTED: Final = ("lost", "delayed", "duplicated", "reordered", "corrupted", "held")
 
@@ -217,9 +217,9 @@ class FaultTable:
     """The active faults.
 
     Attributes:
-        counters: frames that were "lost", "delayed", "duplicated", "reordered", "corrupted" or
-            "held" (at a clog or a slow link) by faults since the start.
-        on_hit: is told of each hit, for a trace.
+        counters: the total numbers of frames that faults have "lost", "delayed", "duplicated",
+            "reordered", "corrupted" or "held" (at a clog or a slow link).
+        on_hit: called for each hit, to record it in a trace.
         generation: the number of blackholes so far. A connection records it when it opens, and is
             affected only by later blackholes.
     """
@@ -237,7 +237,7 @@ class FaultTable:
     def drop(
         self, sources: Hosts, targets: Hosts, rate: float, *, message: str | None = None
     ) -> Fault:
-        """Loses a share of the frames, or of the messages of one type."""
+        """Drop a fraction of the frames, or of the messages of one type."""
         return self._make("drop", sources, targets, rate=rate, message=message)
 
     def delay(
@@ -250,7 +250,7 @@ class FaultTable:
         distribution: Distribution = "uniform",
         message: str | None = None,
     ) -> Fault:
-        """Adds latency; later frames wait behind a late one, as with TCP."""
+        """Add latency. Later frames wait behind a delayed one, as with TCP."""
         return self._make(
             "delay",
             sources,
@@ -264,7 +264,7 @@ class FaultTable:
     def duplicate(
         self, sources: Hosts, targets: Hosts, rate: float, *, message: str | None = None
     ) -> Fault:
-        """Sends a share of the frames twice in a row."""
+        """Send a fraction of the frames twice in a row."""
         return self._make("duplicate", sources, targets, rate=rate, message=message)
 
     def reorder(
@@ -276,39 +276,39 @@ class FaultTable:
         *,
         message: str | None = None,
     ) -> Fault:
-        """Delays a share of the frames by up to `window_s`, while others overtake them."""
+        """Delay a fraction of the frames by up to `window_s`, so that others overtake them."""
         return self._make(
             "reorder", sources, targets, rate=rate, window_s=window_s, message=message
         )
 
     def corrupt(self, sources: Hosts, targets: Hosts, rate: float) -> Fault:
-        """Damages a share of the frames before they are decoded."""
+        """Corrupt a fraction of the frames before they are decoded."""
         return self._make("corrupt", sources, targets, rate=rate)
 
     def cut(self, sources: Hosts, targets: Hosts) -> Fault:
-        """Loses everything in one direction, including frames on their way."""
+        """Drop everything in one direction, including frames in flight."""
         return self._make("cut", sources, targets)
 
     def blackhole(self, sources: Hosts, targets: Hosts) -> Fault:
-        """Loses everything in one direction of the established connections; new ones work."""
+        """Drop everything in one direction on established connections. New connections work."""
         return self._make("blackhole", sources, targets)
 
     def clog(self, sources: Hosts, targets: Hosts) -> Fault:
-        """Holds everything in one direction until the fault ends, then delivers it in order."""
+        """Hold everything in one direction until the fault ends, then deliver it in order."""
         return self._make("clog", sources, targets)
 
     def slow_link(self, sources: Hosts, targets: Hosts, bytes_per_second: int) -> Fault:
-        """Limits the bytes per second in one direction; the rest waits in order."""
+        """Limit the bandwidth in one direction, queueing excess frames in order."""
         return self._make("slow_link", sources, targets, bytes_per_second=bytes_per_second)
 
     def partition(self, one: Hosts, other: Hosts) -> tuple[Fault, Fault]:
-        """Cuts both directions between two groups of hosts."""
+        """Cut both directions between two groups of hosts."""
         return self.cut(one, other), self.cut(other, one)
 
     # ----------------------------------------------------------------------- the table
 
     def add(self, rule: FaultRule) -> Fault:
-        """Adds a rule.
+        """Add a rule.
 
         Raises:
             ValueError: `RULES_MAX` rules are active already.
@@ -323,29 +323,29 @@ class FaultTable:
         return fault
 
     def remove(self, fault: Fault) -> None:
-        """Ends one fault; has no effect if it has ended."""
+        """End a fault, if it is still active."""
         if fault in self._faults:
             self._faults.remove(fault)
             self._changed()
 
     def clear(self) -> None:
-        """Ends all faults. Lost frames stay lost."""
+        """End all faults. Lost frames stay lost."""
         self._faults.clear()
         self._changed()
 
     def rules(self) -> list[FaultRule]:
-        """The active rules, in the order in which they were added."""
+        """Return the active rules, in the order in which they were added."""
         return [fault.rule for fault in self._faults]
 
     def path(self, source: Host, target: Host, generation: float = math.inf) -> Path:
-        """The combined faults for a connection, by default a new one; `CLEAR` if there are none."""
+        """Return the combined faults for a connection (by default a new one), or `CLEAR`."""
         path = self._paths.get((source, target, generation))
         if path is None:
             path = self._paths[source, target, generation] = self._path(source, target, generation)
         return path
 
     def watch(self, changed: Callable[[], None]) -> Callable[[], None]:
-        """Calls `changed` after each change of the rules. Call the result to stop that."""
+        """Call `changed` whenever the rules change. Return a function that unsubscribes."""
         self._watchers.append(changed)
         return lambda: self._watchers.remove(changed)
 
@@ -387,7 +387,7 @@ class FaultTable:
 
 
 def names(hosts: str | Iterable[str]) -> frozenset[str]:
-    """The names of one or several hosts."""
+    """Return one or more host names as a set."""
     return frozenset((hosts,)) if isinstance(hosts, str) else frozenset(hosts)
 
 

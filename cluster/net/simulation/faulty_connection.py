@@ -1,8 +1,8 @@
-"""One real connection under faults: frames travel on simulated lines, too.
+"""Injects faults into a real connection by also routing its frames over simulated lines.
 
-The program uses one end of a simulated connection (`connection`), whose lines have the
-faults. Two tasks pass frames on between its other end and the real connection. Late frames wait on
-the lines, up to a window of bytes: beyond it senders wait, and reading stops.
+The program uses one end of a simulated connection (see `connection`), whose lines apply the faults.
+Two tasks forward frames between its other end and the real connection. Delayed frames queue on the
+lines until the send window is full; then senders block and reading stops.
 """
 
 import heapq
@@ -26,14 +26,14 @@ from cluster.net.simulation.fault_rules import FaultTable, Host
 from cluster.net.simulation.frame_delivery import FrameDelivery
 
 FLUSH_S: Final = CLOSE_TIMEOUT_S / 2
-"""Longest time that closing waits for frames that are still under way."""
+"""The maximum time that closing waits for frames in flight."""
 
 
 class FaultyConnection(MemoryConnection):
-    """The end that the program uses.
+    """The end of the simulated connection that the program uses.
 
     Args:
-        lines: carry its frames.
+        lines: the simulated lines that carry its frames.
         inner: the real connection.
         frame_bytes_max: largest frame that may be sent.
     """
@@ -54,13 +54,13 @@ class FaultyConnection(MemoryConnection):
         self._receipt_at = -math.inf
 
     def _pass_on_progress(self, _sign: Sign) -> None:
-        """Tell the real other end of progress on the lines, well within its limit for pongs."""
+        """Report simulated progress to the real peer, staying well within its pong rate limit."""
         if trio.current_time() >= self._receipt_at:
             self._receipt_at = trio.current_time() + 2 * PROGRESS_S
             self._inner.send_receipt()
 
     def ping(self) -> bool:
-        """Pings the real connection, unless a fault loses the ping; see `Connection.ping`."""
+        """Ping over the real connection, unless a fault drops the ping; see `Connection.ping`."""
 
         def ping_inner() -> None:
             self._inner.ping()
@@ -69,25 +69,25 @@ class FaultyConnection(MemoryConnection):
         return not self._inner.has_unsent
 
     def abort(self, reason: str) -> None:
-        """Ends the connection at once; see `Connection.abort`."""
+        """Close the connection immediately; see `Connection.abort`."""
         super().abort(reason)
         self._inner.abort(reason)
 
     async def aclose(self, reason: str = "", code: int = CLOSE_NORMAL) -> None:
-        """Ends the connection; see `Connection.aclose`. Frames still under way then are lost."""
+        """Close the connection; see `Connection.aclose`. Frames that do not drain are lost."""
         await self.drain()
         self.shut(reason, code)
         await self._inner.aclose(reason, code)
 
     async def drain(self) -> None:
-        """Waits a short time for the frames that are under way."""
+        """Wait up to `FLUSH_S` for the frames in flight."""
         with trio.move_on_after(FLUSH_S, shield=True):
             await self.wait_received(0)
-            async with self._passing:  # the last frame may not have left yet
+            async with self._passing:  # the last frame may still be being sent
                 pass
 
     async def pass_on(self) -> None:
-        """Sends the frames that have travelled on the lines by the real connection."""
+        """Forward frames from the simulated lines to the real connection."""
         inner = self._inner
         try:
             while True:
@@ -99,7 +99,7 @@ class FaultyConnection(MemoryConnection):
         await inner.aclose()
 
     async def _send_arrived(self, first: bytes) -> None:
-        """Sends a frame and all that wait behind it, in one step while the kernel takes them."""
+        """Send a frame and those queued behind it, yielding only if the socket is full."""
         for frame in chain((first,), iter(self.peer.take_arrived, None)):
             if not self._inner.send_now(frame):
                 await self._inner.send(frame)
@@ -107,7 +107,7 @@ class FaultyConnection(MemoryConnection):
             await self._inner.flush()
 
     async def read(self) -> None:
-        """Sends the frames of the real connection on the lines."""
+        """Forward frames from the real connection to the simulated lines."""
         try:
             while True:
                 await self.peer.wait_received(WINDOW_BYTES - 1)
@@ -122,13 +122,13 @@ class FaultyConnection(MemoryConnection):
 
 
 class FaultyLines:
-    """The lines of one connection to and from another host.
+    """The simulated lines that carry one connection's frames to and from another host.
 
     Args:
-        me: name of this host in rules.
-        other: returns the names of the other host.
+        me: this host's name in fault rules.
+        other: returns the other host's names.
         table: the active faults.
-        rng: source of the random numbers for faults.
+        rng: the source of randomness for faults.
     """
 
     def __init__(
@@ -140,12 +140,12 @@ class FaultyLines:
         self._timers: Final = LineTimers()
         self._delivery: Final = FrameDelivery(self._timers, rng, table, self)
         self.keep_time: Final = self._timers.run
-        """Delivers late frames when they are due, until cancelled."""
+        """Delivers delayed frames when they are due, until cancelled."""
         self.close: Final = self._delivery.close
-        """Stops following changes of the fault table."""
+        """Unsubscribes from changes to the fault table."""
 
     async def ask(self, address: str, timeout_s: float) -> None:
-        """Waits while the request for a connection travels to the other side.
+        """Wait while the connection request travels to the other side.
 
         Raises:
             ConnectionLost: the request does not arrive in time.
@@ -153,7 +153,7 @@ class FaultyLines:
         await self._travel(self._me, self._other(), address, timeout_s, timeout_s)
 
     async def answer(self, address: str, left_s: float, timeout_s: float) -> None:
-        """Waits while the answer travels back. Raises as `ask`."""
+        """Wait while the answer travels back. Raises the same error as `ask`."""
         await self._travel(self._other(), self._me, address, left_s, timeout_s)
 
     async def _travel(
@@ -167,44 +167,44 @@ class FaultyLines:
         raise NoAnswer.of(address, timeout_s)
 
     def _way(self, end: MemoryConnection) -> tuple[Host, Host]:
-        """Where a frame that is sent at this end comes from, and where it goes."""
+        """Return the source and target hosts of a frame sent from `end`."""
         is_own = isinstance(end, FaultyConnection)
         return (self._me, self._other()) if is_own else (self._other(), self._me)
 
     # ----------------------------------------------------------------------- for the ends
 
     def carry(self, end: MemoryConnection, frame: bytes) -> None:
-        """Sends a frame to the other end."""
+        """Send a frame to the other end."""
         self._delivery.send(*self._way(end), end, frame)
 
     def carry_signal(self, end: MemoryConnection, event: Callable[[], None]) -> None:
-        """Runs `event` when a control frame of `end` reaches the other end."""
+        """Run `event` when a control frame from `end` reaches the other end."""
         self._delivery.signal(*self._way(end), end, event)
 
     def carry_end(self, end: MemoryConnection, reason: str) -> None:
-        """Tells the other end, after all frames, that `end` has ended."""
+        """Notify the other end that `end` has closed, once all earlier frames have arrived."""
         self._delivery.follow(*self._way(end), end, partial(end.peer.end_from_afar, reason))
 
     def forget(self, end: MemoryConnection) -> None:
-        """Does nothing: no list has the ends."""
+        """Do nothing, since the ends are not registered anywhere."""
 
     # ----------------------------------------------------------------------- for the delivery
 
     def booked(self, end: MemoryConnection, frame: bytes) -> None:
-        """A frame of `end` is on its way."""
+        """Record that a frame from `end` is in flight."""
         end.booked(frame)
 
     def deliver(self, end: MemoryConnection, frame: bytes) -> None:
-        """A frame of `end` has arrived."""
+        """Deliver a frame from `end` to its peer."""
         end.peer.deliver(frame)
 
     def lose(self, end: MemoryConnection, frame: bytes, why: str) -> None:  # noqa: ARG002 - the table counts
-        """A frame of `end` is lost."""
+        """Record that a frame from `end` was lost."""
         end.received(frame)
 
 
 class LineTimers:
-    """A timer heap that a task works through; a `frame_delivery.Scheduler`."""
+    """A `frame_delivery.Scheduler` whose timer heap is run by a trio task."""
 
     def __init__(self) -> None:
         self._heap: list[tuple[float, int, Callable[[], None]]] = []
@@ -212,11 +212,11 @@ class LineTimers:
         self._sooner = trio.Event()
 
     def current_time(self) -> float:
-        """Seconds on trio's clock."""
+        """Return the time on trio's clock, in seconds."""
         return trio.current_time()
 
     def call_at(self, when: float, fn: Callable[[], None], /) -> None:
-        """Calls `fn` at `when`; calls for the same time run in the order of booking."""
+        """Call `fn` at `when`. Calls for the same time run in the order they were scheduled."""
         self._count += 1
         heapq.heappush(self._heap, (when, self._count, fn))
         _, first_booking, _ = self._heap[0]
@@ -224,7 +224,7 @@ class LineTimers:
             self._sooner.set()
 
     async def run(self) -> None:
-        """Makes the calls that are due, until cancelled."""
+        """Run each callback when it is due, until cancelled."""
         while True:
             while self._next_due_at() <= trio.current_time():
                 _, _, call = heapq.heappop(self._heap)

@@ -1,7 +1,7 @@
-"""Faults for a TCP connection of another protocol: the bytes of each read count as one frame.
+"""Injects faults into a TCP connection of another protocol, treating each read as one frame.
 
-TCP never delivers bytes after a gap. So a lost frame ends the connection, as soon as no cut hides
-that. The handler gets one end of a socket pair, so that it can poll and encrypt it as always.
+TCP never delivers bytes after a gap, so a lost frame closes the connection as soon as the path is
+not cut. The handler gets one end of a socket pair, so that it can poll it and use TLS as usual.
 """
 
 import math
@@ -21,11 +21,11 @@ from cluster.net.tcp.keep_alive import UNREACHABLE_AFTER_S
 from cluster.net.tcp.stream import TcpStream
 
 WINDOW_FRAMES: Final = 64
-"""Most frames on their way in one direction; beyond it reading stops."""
+"""Reading pauses when this many frames are in flight in one direction."""
 
 
 class _StreamLine:
-    """One direction. In its queue, empty bytes stand for the end of the stream, or a gap."""
+    """One direction of the connection. In its queue, `b""` marks the end of the stream or a gap."""
 
     greeting = b""
     last_arrival = 0.0
@@ -41,7 +41,7 @@ class _StreamLine:
         """Do nothing: other protocols have no receipts."""
 
     def booked(self, _order: object, _frame: bytes) -> None:
-        """Do nothing: the reader has counted the frame."""
+        """Do nothing: `_read` has already counted the frame."""
 
     def deliver(self, _order: object, frame: bytes) -> None:
         self._queue.send_nowait(frame)
@@ -50,7 +50,7 @@ class _StreamLine:
         self._queue.send_nowait(b"")
 
     async def run(self, reader: TcpStream, writer: TcpStream, rng: random.Random) -> None:
-        """Pass bytes on until the end, a gap or an error."""
+        """Forward bytes until the stream ends, has a gap or fails."""
         timers = LineTimers()
         delivery = FrameDelivery(timers, rng, self._table, self)
         try:
@@ -68,11 +68,11 @@ class _StreamLine:
             delivery.close()
 
     async def _read(self, reader: TcpStream, delivery: FrameDelivery) -> None:
-        with suppress(trio.BrokenResourceError):  # passed on as the end of the stream
+        with suppress(trio.BrokenResourceError):  # treated as the end of the stream
             while frame := await reader.receive_some():
                 await self._room.acquire()
                 delivery.send(*self._way, self, frame)
-        for _ in range(WINDOW_FRAMES):  # the end comes after all frames
+        for _ in range(WINDOW_FRAMES):  # wait until all frames have been written
             await self._room.acquire()
         self._queue.send_nowait(b"")
 
@@ -90,10 +90,10 @@ async def serve_with_faults(
     me: str, table: FaultTable, rng: random.Random,
     handle: Callable[[TcpStream], Awaitable[None]], outer: TcpStream,
 ) -> None:  # fmt: skip
-    """Run the handler of a client's connection, with the faults between `me` and all clients."""
+    """Run a client connection's handler, applying the faults between `me` and `CLIENTS`."""
     try:
         ends = [TcpStream(each, UNREACHABLE_AFTER_S, outer.remote) for each in socket.socketpair()]
-    except OSError:  # no descriptors are left: the client is turned away
+    except OSError:  # out of descriptors, so reject the client
         outer.close()
         return
     for each in ends:

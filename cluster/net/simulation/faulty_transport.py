@@ -1,11 +1,11 @@
-"""Adds faults to real connections: wraps the transport of nodes started with `--chaos`.
+"""Adds faults to real connections by wrapping the transport of nodes started with `--chaos`.
 
-A node applies faults to the connections that it dials, in both directions. On an accepted
-connection, the node that dialled it does so. A `FaultTable`, which may change at any time,
-describes the faults. The same lines as in the simulated network apply them. Nodes in the process of
-a test also apply the faults of its clients, which know nothing of them.
+A node applies faults in both directions to the connections that it dials, and leaves accepted
+connections to the node that dialled them. The faults come from a `FaultTable`, which may change at
+any time, and are applied by the same code as in the simulated network. Nodes that run inside a
+test's process also apply the faults for its clients, which are unaware of them.
 
-A real socket cannot end silently: when this side closes a connection, the other end notices even
+A real socket cannot close silently: when this side closes a connection, the other end notices even
 through a cut. When the other end closes while its direction is cut, this side does not notice, so a
 connection can be half open.
 """
@@ -45,18 +45,18 @@ class FaultyTransport:
         limits: ConnectionLimits = DEFAULT_LIMITS,
         dialled: set[FaultyConnection] | None = None,
     ) -> None:
-        """Wraps a transport.
+        """Wrap a transport.
 
         Args:
             inner: the transport that carries the frames.
-            me: name of this host in rules.
+            me: this host's name in fault rules.
             table: the active faults.
-            name_of: returns the name in rules of the host at an address, or the address itself
-                while the name is unknown. Rules may always use the address.
-            rng: source of the random numbers for faults.
-            limits: of `inner`.
-            dialled: the open connections that any node has dialled; all others are those of
-                `CLIENTS`. None: they are unknown, and accepted connections get no faults here.
+            name_of: maps an address to the host's name in fault rules, or to itself while the name
+                is unknown. Rules may always use the address.
+            rng: the source of randomness for faults.
+            limits: the limits of `inner`.
+            dialled: the open connections dialled by any node. All other connections belong to
+                `CLIENTS`. If None, this transport applies no faults to accepted connections.
         """
         self._inner: Final = inner
         self.turned_away: Final = inner.turned_away
@@ -69,7 +69,7 @@ class FaultyTransport:
         self._limits: Final = limits
 
     def around(self, inner: Transport, limits: ConnectionLimits) -> "FaultyTransport":
-        """Return another transport of this host, with the same faults."""
+        """Wrap another of this host's transports with the same faults."""
         faults = self._me, self._table, self._name_of, self._rng
         return FaultyTransport(inner, *faults, limits=limits, dialled=self._dialled)
 
@@ -82,9 +82,9 @@ class FaultyTransport:
     async def _handle(self, handler: Handler, inner: AcceptedConnection) -> None:
         @cache
         def other() -> Host:
-            # The role in the greeting would not do: nodes dial as clients, too.
+            # The role in the greeting is not enough, because nodes also dial as clients.
             is_node = any(each.greeting == connection.greeting for each in self._dialled.copy())
-            return "" if is_node else CLIENTS  # no rule names "": the dialling node applies them
+            return "" if is_node else CLIENTS  # "" matches no rule; the dialler applies faults
 
         lines = FaultyLines(self._me, other, self._table, self._rng)
         connection = FaultyConnection(lines, inner, self._limits.frame_bytes_max)
@@ -99,7 +99,7 @@ class FaultyTransport:
 
     @asynccontextmanager
     async def dial(self, address: str, *, timeout_s: float) -> AsyncIterator[Connection]:
-        """Opens a connection; see `Transport.dial`."""
+        """Open a connection; see `Transport.dial`."""
 
         def other() -> Host:
             name = self._name_of(address)

@@ -1,12 +1,12 @@
-"""Lines between hosts: deliver frames at the right time, with all active faults.
+"""Delivers frames between hosts at the right time, applying all active faults.
 
-A line is one direction between two hosts. `FrameDelivery` books arrivals at a timer heap: there is
-no task per frame, and sending is a plain call. It keeps the order of each connection, as TCP does,
-unless a fault reorders frames. It holds frames at a clog or a slow link, and loses frames at a cut,
-also when they arrive. The simulated network and the faults of real nodes both use it.
+A line is one direction between two hosts. `FrameDelivery` schedules arrivals on a timer heap, so
+sending is a plain call and needs no task per frame. Like TCP, it keeps each connection's frames in
+order, unless a fault reorders them. It holds frames at a clog or a slow link, and drops them at a
+cut, even if they were sent before it began. Both simulated and real nodes use it.
 
-The owner of the lines is notified of every frame: first `booked`, then, at once or later, `deliver`
-or `lose`.
+The `Owner` is notified of every frame: first with `booked`, and then, immediately or later, with
+`deliver` or `lose`.
 """
 
 import math
@@ -24,27 +24,27 @@ from cluster.net.simulation.frame_faults import apply_faults, delay_of
 from cluster.net.tcp.keep_alive import UNREACHABLE_AFTER_S
 
 LatencyS: TypeAlias = tuple[float, float]
-"""Lowest and highest latency in seconds; drawn uniformly."""
+"""The minimum and maximum of a uniformly distributed latency, in seconds."""
 
 _VERBS: Final = {"lost": "dropped", "reordered": "delayed"}
-"""Where traces have another word than the counters."""
+"""Maps counter names to the verbs used in traces, where they differ."""
 
 
 class Scheduler(Protocol):
-    """A timer heap; `actors.testing.VirtualClock` is one."""
+    """A timer heap, such as `actors.testing.VirtualClock`."""
 
     def current_time(self) -> float:
-        """The time in seconds."""
+        """Return the time in seconds."""
 
     def call_at(self, when: float, fn: Callable[[], None], /) -> Any:
-        """Calls `fn` at `when`; calls for the same time run in the order of booking."""
+        """Call `fn` at `when`. Calls for the same time run in the order they were scheduled."""
 
 
 class Direction(Protocol):
     """One direction of one connection, in which frames stay in order.
 
     Attributes:
-        last_arrival: when the last frame sent so far arrives; later frames do not arrive earlier.
+        last_arrival: the arrival time of the last frame sent. Later frames cannot arrive earlier.
         greeting: the first frame of the connection.
         generation: `FaultTable.generation` when the connection was opened.
     """
@@ -54,24 +54,24 @@ class Direction(Protocol):
     generation: int
 
     def progressed(self) -> None:
-        """Another part of a large frame has crossed a slow link."""
+        """Record that another part of a large frame has crossed a slow link."""
 
 
 class Owner(Protocol):
-    """Is notified of what happens to frames; `order` is the argument of `FrameDelivery.send`."""
+    """Receives notifications about frames. `order` is the value passed to `FrameDelivery.send`."""
 
     def booked(self, order: Any, frame: bytes, /) -> None:
-        """The frame is on its way."""
+        """Record that the frame is in flight."""
 
     def deliver(self, order: Any, frame: bytes, /) -> None:
-        """The frame has arrived."""
+        """Handle the frame's arrival."""
 
     def lose(self, order: Any, frame: bytes, why: str, /) -> None:
-        """The frame is lost."""
+        """Handle the frame's loss."""
 
 
 class _Held(NamedTuple):
-    """A frame, or an event without a size, and the functions that report what happens to it."""
+    """A held frame or zero-size event, with the callbacks for its delivery and loss."""
 
     size_bytes: int
     deliver: Callable[[], None]
@@ -81,16 +81,15 @@ class _Held(NamedTuple):
 
 @attrs.define
 class _HeldFrames:
-    """The frames and events that wait on one line for the end of a clog, or for a slow link."""
+    """The frames and events queued on one line because of a clog or a slow link."""
 
     source: Host
     target: Host
     items: deque[_Held] = attrs.field(factory=deque)
     bytes_per_second: float = 0.0
-    """Speed of the current transmission; 0 if there is none."""
+    """The speed of the current transmission, or 0 if there is none."""
     turn: int = 0
-    """Number of the current transmission. A restarted one gets a new number, which makes the timer
-    of the old one void."""
+    """Identifies the current transmission. A restart changes it to invalidate the old timer."""
 
 
 class FrameDelivery:
@@ -104,14 +103,14 @@ class FrameDelivery:
         owner: Owner,
         latency_s: LatencyS | None = None,
     ) -> None:
-        """Creates lines without faults.
+        """Create the lines.
 
         Args:
-            scheduler: clock and timers.
-            rng: source of the random numbers for latencies and faults.
-            faults: the table of faults.
+            scheduler: provides the clock and timers.
+            rng: the source of randomness for latencies and faults.
+            faults: the active faults.
             owner: notified of every frame.
-            latency_s: latency of every frame, besides faults; None adds none and draws no number.
+            latency_s: the base latency of every frame. If None, it is 0 and `rng` is not used.
         """
         self._scheduler = scheduler
         self._rng = rng
@@ -121,15 +120,15 @@ class FrameDelivery:
         self._waiting: dict[tuple[str, str], _HeldFrames] = {}
         self._turn = 0
         self.busy_s: dict[Host, float] = {}
-        """By host, the seconds between the moments at which it takes all frames that wait."""
+        """Maps each busy host to the interval, in seconds, at which it receives queued frames."""
         self.on_backlog: Callable[[Host], None] = lambda _: None
-        """Called before a busy host takes several frames."""
+        """Called before a busy host receives several frames at once."""
         self._unread: dict[tuple[Host, float], list[Callable[[], None]]] = {}
         self.close = faults.watch(self._faults_changed)
         """Call this when the lines are no longer used."""
 
     def send(self, source: Host, target: Host, order: Direction, frame: bytes) -> None:
-        """Sends a frame from `source` to `target`, behind all earlier frames of `order`."""
+        """Send a frame from `source` to `target`, behind all earlier frames of `order`."""
         path = self._faults.path(source, target, order.generation)
         if path is CLEAR:
             self._owner.booked(order, frame)
@@ -154,9 +153,9 @@ class FrameDelivery:
     def follow(
         self, source: Host, target: Host, order: Direction, event: Callable[[], None]
     ) -> None:
-        """Runs `event`, the end of a connection, after all frames of `order` have arrived.
+        """Run `event`, which closes a connection, after all frames of `order` have arrived.
 
-        Behind a cut, it runs when TCP's keep-alive would give up.
+        If the path is cut, it runs when TCP's keep-alive would time out.
         """
         arrival = self._scheduler.current_time() + self._travel_s(source, target)
         order.last_arrival = arrival = max(arrival, order.last_arrival)
@@ -170,7 +169,7 @@ class FrameDelivery:
     def signal(
         self, source: Host, target: Host, order: Direction, event: Callable[[], None]
     ) -> None:
-        """Runs `event` when a control frame arrives. It needs no bandwidth and no random number."""
+        """Run `event` when a control frame arrives. This uses no bandwidth and no randomness."""
         path = self._faults.path(source, target, order.generation)
         if path.is_cut:
             return
@@ -185,7 +184,7 @@ class FrameDelivery:
         self._scheduler.call_at(self._scheduler.current_time() + delay_s, arrive)
 
     def run_after_latency(self, source: Host, target: Host, event: Callable[[], None]) -> None:
-        """Runs `event` after the latency and delay of one frame; a cut loses it."""
+        """Run `event` after the latency and delay of one frame, unless the path is cut."""
         arrival = self._scheduler.current_time() + self._travel_s(source, target)
         self._scheduler.call_at(
             arrival, partial(self._event_arrives, source, target, event, _nothing)
@@ -214,7 +213,7 @@ class FrameDelivery:
     def _schedule(
         self, source: Host, target: Host, order: Direction, frame: bytes, delay_s: float
     ) -> None:
-        """Book a frame's arrival behind earlier ones. A busy host takes frames at intervals."""
+        """Schedule a frame's arrival after earlier ones. A busy host receives at intervals."""
         arrival = self._scheduler.current_time() + delay_s
         if busy_s := self.busy_s.get(target):
             arrival = math.ceil(arrival / busy_s) * busy_s
@@ -236,7 +235,7 @@ class FrameDelivery:
             arrive()
 
     def _arrive(self, source: Host, target: Host, order: Direction, frame: bytes) -> None:
-        """Deliver a frame at the end of its way, unless a fault holds it up or loses it."""
+        """Deliver a frame that has reached its target, unless a fault holds or drops it."""
         path = self._faults.path(source, target, order.generation)
         if path is CLEAR and not self._waiting:
             self._owner.deliver(order, frame)
@@ -256,7 +255,7 @@ class FrameDelivery:
             self._owner.lose(order, frame, "cut")
 
         if path.is_clogged and not path.is_cut:
-            mark("held", path.barriers[0])  # perhaps for ever
+            mark("held", path.barriers[0])  # it may never be released
         self._deliver_or_hold(path, source, target, _Held(len(frame), deliver, lose, order))
 
     def _event_arrives(
@@ -273,7 +272,7 @@ class FrameDelivery:
     # ----------------------------------------------------------------------- clogs, slow links
 
     def _deliver_or_hold(self, path: Path, source: Host, target: Host, item: _Held) -> None:
-        """Lose, hold or deliver a frame or event that has reached the end of its line."""
+        """Drop, hold or deliver a frame or event that has reached the end of its line."""
         for rule in path.barriers:
             rule.tally.hit()
         if path.is_cut:
@@ -293,7 +292,7 @@ class FrameDelivery:
             self._resume(line)
 
     def _resume(self, line: tuple[str, str]) -> None:
-        """Deliver the waiting frames that are free to go, and start the next transmission."""
+        """Deliver the queued frames that are no longer held, and start the next transmission."""
         waiting = self._waiting.get(line)
         if waiting is None:
             return
@@ -339,7 +338,7 @@ class FrameDelivery:
         (item.lose if is_cut else item.deliver)()
 
     def _faults_changed(self) -> None:
-        """Adapt waiting lines to the changed faults: release them, or transmit at the new speed."""
+        """Resume queued lines whose speed has changed, to release or retransmit their frames."""
         for line, waiting in self._waiting.items():
             path = self._faults.path(waiting.source, waiting.target)
             rate = 0.0 if path.is_clogged else path.bytes_per_second
@@ -350,9 +349,9 @@ class FrameDelivery:
 
 
 def _place(host: Host) -> str:
-    """The stable name of a host: its address, which is the last of several names."""
+    """Return a host's stable name. If it has several names, that is the last one, its address."""
     return host if isinstance(host, str) else host[-1]
 
 
 def _nothing() -> None:
-    """Do nothing: no owner is notified of the loss of an event."""
+    """Do nothing, since the owner is not notified of lost events."""

@@ -1,11 +1,11 @@
-"""Decides what happens to one frame: lost, delayed, duplicated, reordered, damaged, or delivered.
+"""Decides whether a frame is lost, delayed, duplicated, reordered, corrupted or just delivered.
 
-One pure function serves the simulated network and the faults of real nodes. Random numbers are
-drawn only where a rule needs one.
+The simulated network and real nodes share one function, `apply_faults`. It draws random numbers
+only when a rule needs them.
 
-A reader can always detect the damage. A frame carries no checksum of its own, because TCP has one,
-so a flipped bit inside a value would go unnoticed. A damaged frame therefore has an invalid first
-byte, lacks its end, or has extra bytes after its end.
+Corruption is always detectable. Frames rely on TCP's checksum and have none of their own, so a
+flipped bit inside a value would go unnoticed. A corrupted frame therefore has an invalid first
+byte, is truncated, or has trailing garbage.
 """
 
 import math
@@ -18,35 +18,35 @@ from cluster.net.simulation.fault_rules import FaultRule, Path
 from cluster.wire.dissect import dissect
 
 _TAIL_SHARE: Final = 0.01
-"""Share of delays beyond `high_s`, for distributions that have a tail."""
+"""The fraction of delays above `high_s`, for distributions that have a tail."""
 _TAIL_LENGTH: Final = 10.0
-"""Longest delay beyond `low_s`, as a multiple of the span from `low_s` to `high_s`."""
+"""The maximum delay above `low_s`, as a multiple of `high_s - low_s`."""
 _PARETO_SHAPE: Final = 1.5
 _PARETO_HIGH: Final = _TAIL_SHARE ** (-1 / _PARETO_SHAPE) - 1
 _EXPONENTIAL_HIGH: Final = -math.log(_TAIL_SHARE)
 
 _NO_FIRST_BYTE: Final = 0xC1
-"""Begins no frame: msgpack never uses this byte, and JSON cannot begin with it. It is always the
-same, so that a second rule does not repair what the first one has damaged.
+"""An invalid first byte in both msgpack and JSON. It is assigned rather than flipped, so that a
+second rule cannot undo the corruption.
 """
 _FLIPS_MAX: Final = 8
 _GARBAGE_BYTES_MAX: Final = 16
 
 _ALSO_CALLED: Final = {"DirectWrite": "ReplicaWrite", "DirectRead": "ReplicaRead"}
-"""A rule for the requests to replicas also applies to those of the direct path."""
+"""A rule for a replica request also applies to its direct path equivalent."""
 
 Hits: TypeAlias = list[tuple[str, FaultRule, bytes, float]]
-"""Of each hit: its key in `FaultTable.counters`, the rule, the frame before, the added delay."""
+"""Each hit holds its key in `FaultTable.counters`, the rule, the original frame and the delay."""
 
 
 @attrs.frozen
 class Arrival:
-    """A frame that arrives.
+    """A frame that will be delivered.
 
     Attributes:
         frame: its bytes.
-        delay_s: added to the latency.
-        in_order: whether later frames that are in order stay behind it.
+        delay_s: the delay added to the base latency.
+        in_order: whether it keeps its position among the connection's other in-order frames.
     """
 
     frame: bytes
@@ -59,9 +59,9 @@ class FaultedFrame:
     """The effects of all faults on a frame.
 
     Attributes:
-        parts: the frames that arrive, in the order of sending; empty if none does.
-        lost: the frames that are lost, each with the reason.
-        hits: the faults that struck; their tallies have counted them.
+        parts: the frames to deliver, if any, in sending order.
+        lost: the lost frames, each with the reason.
+        hits: the faults that were applied. Their tallies have already been updated.
     """
 
     parts: tuple[Arrival, ...]
@@ -90,11 +90,11 @@ def apply_faults(path: Path, frame: bytes, rng: random.Random) -> FaultedFrame:
 
 
 def delay_of(rule: FaultRule, rng: random.Random) -> float:
-    """A delay in seconds, drawn from the rule's distribution."""
+    """Return a random delay in seconds from the rule's distribution."""
     low_s, span_s = rule.low_s, rule.high_s - rule.low_s
     if rule.distribution == "uniform":
         return rng.uniform(low_s, rule.high_s)
-    share_longer = 1.0 - rng.random()  # above 0
+    share_longer = 1.0 - rng.random()  # never 0
     if rule.distribution == "exponential":
         spans = -math.log(share_longer) / _EXPONENTIAL_HIGH
     else:
@@ -107,7 +107,7 @@ def _applies(rule: FaultRule, rng: random.Random) -> bool:
 
 
 def _apply(rule: FaultRule, part: Arrival, rng: random.Random, hits: Hits) -> list[Arrival]:
-    """Apply a rule other than a drop to a frame that arrives."""
+    """Apply any rule except a drop to a frame, and return the frames to deliver."""
     if rule.kind == "delay":
         rule.tally.hit()
         hits.append(("delayed", rule, part.frame, late_s := delay_of(rule, rng)))
@@ -127,7 +127,7 @@ def _apply(rule: FaultRule, part: Arrival, rng: random.Random, hits: Hits) -> li
 def _by_message(
     rules: tuple[FaultRule, ...], frame: bytes, rng: random.Random, hits: Hits
 ) -> tuple[list[Arrival], list[tuple[bytes, str]]]:
-    """Take the messages that a rule strikes out of the frame; the others travel on together."""
+    """Split the messages affected by a rule out of the frame. The others stay in one frame."""
     whole = dissect(frame)
     if whole is None:
         return [Arrival(frame)], []
@@ -158,7 +158,7 @@ def _by_message(
 
 
 def _damaged(frame: bytes, rng: random.Random) -> bytes:
-    """The frame, damaged so that every reader rejects it."""
+    """Return the frame, corrupted so that every reader rejects it."""
     how = rng.choice(("flip bits", "truncate", "extend")) if frame else "extend"
     if how == "flip bits":
         damaged = bytearray(frame)

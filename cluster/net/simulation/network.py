@@ -1,13 +1,14 @@
 """The simulated network: carries encoded frames between hosts of one process on a virtual clock.
 
-It uses the timer heap of the clock. Sending is a plain call that draws a latency and books the
-delivery; delivery is a plain call by the clock. There is no task per message. Order is kept per
-direction, as in TCP; a lost frame is lost whole. All random numbers come from one generator, so
-equal seeds give equal runs. `faults` holds the active faults (see `fault_rules`).
+Sending is a plain call that picks a latency and schedules the delivery on the clock's timer heap,
+so there is no task per message. As in TCP, each direction keeps its order. A frame is never partly
+lost. All random numbers come from one generator, so the same seed gives the same run. `faults`
+holds the active faults (see `fault_rules`).
 
-Hosts are names. `kill` does to a host what SIGKILL does to a process: its connections and listeners
-vanish at once, and none of its code runs because of it. A new `transport` of the same name is its
-next boot. Faults apply to frames; opening and closing are only affected by cuts, clogs and delays.
+Hosts are identified by name. `kill` does to a host what SIGKILL does to a process: its connections
+and listeners vanish immediately, without running any of its code. A new `transport` with the same
+name is its next boot. Faults apply to frames; only cuts, clogs and delays affect opening and
+closing.
 """
 
 import errno
@@ -35,7 +36,7 @@ from cluster.net.tcp.accept_loop import turned_away
 LATENCY_S_DEFAULT: Final[LatencyS] = (0.0002, 0.001)
 _EPHEMERAL_PORT_MIN: Final = 49_152
 SYN_RETRANSMIT_S: Final = 1.0
-"""TCP repeats a lost request for a connection after this time (RFC 6298)."""
+"""TCP retransmits a lost connection request after this time (RFC 6298)."""
 
 
 class MemoryNetwork:
@@ -43,7 +44,7 @@ class MemoryNetwork:
 
     Attributes:
         faults: the active faults; may change at any time.
-        frames_sent: number of frames that are under way, delivered or lost.
+        frames_sent: number of frames that are in flight, delivered or lost.
         frames_carried: number of delivered frames.
         frames_lost: number of lost frames.
     """
@@ -57,12 +58,12 @@ class MemoryNetwork:
         on_frame: Callable[[float, str, str, bytes], None] | None = None,
         on_lost: Callable[[float, str, str, bytes, str], None] | None = None,
     ) -> None:
-        """Creates a network without hosts.
+        """Create a network without hosts.
 
         Args:
-            scheduler: clock and timers.
-            rng: source of the random numbers for latencies and faults.
-            latency_s: lowest and highest latency of a frame.
+            scheduler: provides the clock and timers.
+            rng: the source of randomness for latencies and faults.
+            latency_s: the minimum and maximum latency of a frame.
             on_frame: called for each delivery with time, source, target and frame.
             on_lost: called for each loss with time, source, target, frame and reason.
         """
@@ -98,7 +99,7 @@ class MemoryNetwork:
         return self._processors[host]
 
     def kill(self, host: str) -> None:
-        """Ends a host without running any of its code."""
+        """Kill a host without running any of its code."""
         transport = self._hosts[host]
         for end in transport.fence():
             self.carry_end(end, "reset: the other side is gone")
@@ -106,37 +107,37 @@ class MemoryNetwork:
     # ----------------------------------------------------------------------- for connections
 
     def carry(self, end: MemoryConnection, frame: bytes) -> None:
-        """Sends a frame to the other end."""
+        """Send a frame to the other end."""
         self.delivery.send(end.host, end.peer.host, end, frame)
 
     def carry_signal(self, end: MemoryConnection, event: Callable[[], None]) -> None:
-        """Runs `event` when a control frame of `end` reaches the other end."""
+        """Run `event` when a control frame from `end` reaches the other end."""
         self.delivery.signal(end.host, end.peer.host, end, event)
 
     def carry_end(self, end: MemoryConnection, reason: str) -> None:
-        """Tells the other end, after all frames, that `end` has ended."""
+        """Notify the other end that `end` has closed, once all earlier frames have arrived."""
         self.delivery.follow(end.host, end.peer.host, end, partial(end.peer.end_from_afar, reason))
 
     def forget(self, end: MemoryConnection) -> None:
-        """Removes an ended connection from its host."""
+        """Remove a closed connection from its host."""
         self._hosts[end.host].forget(end)
 
     # ----------------------------------------------------------------------- for the lines
 
     def booked(self, end: MemoryConnection, frame: bytes) -> None:
-        """A frame of `end` is on its way."""
+        """Record that a frame from `end` is in flight."""
         self.frames_sent += 1
         end.booked(frame)
 
     def deliver(self, end: MemoryConnection, frame: bytes) -> None:
-        """A frame of `end` has arrived."""
+        """Deliver a frame from `end` to its peer."""
         self.frames_carried += 1
         if self._on_frame is not None:
             self._on_frame(self._scheduler.current_time(), end.host, end.peer.host, frame)
         end.peer.deliver(frame)
 
     def lose(self, end: MemoryConnection, frame: bytes, why: str) -> None:
-        """A frame of `end` is lost."""
+        """Record that a frame from `end` was lost."""
         self.frames_lost += 1
         if self._on_lost is not None:
             self._on_lost(self._scheduler.current_time(), end.host, end.peer.host, frame, why)
@@ -145,7 +146,7 @@ class MemoryNetwork:
     # ----------------------------------------------------------------------- opening
 
     def open(self, dialler: "MemoryTransport", address: str, dial: "_Dial") -> None:
-        """Sends a request for a connection to the host at `address`."""
+        """Send a connection request to the host at `address`."""
         host, port = parse_address(address)
         if host not in self._hosts:
             dial.fail(f"no host named {host}")
@@ -182,12 +183,12 @@ class MemoryNetwork:
         return MemoryConnection(self, self._numbers, transport.host, remote, limit, processor)
 
     def call_later(self, delay_s: float, event: Callable[[], None]) -> None:
-        """Books `event` on the network's clock."""
+        """Schedule `event` on the network's clock."""
         self._scheduler.call_at(self._scheduler.current_time() + delay_s, event)
 
 
 class _Dial:
-    """A dial in progress; its first result counts. The dial of a killed host never completes."""
+    """A dial in progress. The first result wins, and a killed host's dial never completes."""
 
     def __init__(self, dialler: "MemoryTransport") -> None:
         self._dialler = dialler
@@ -207,7 +208,7 @@ class _Dial:
 
 
 class _Listener:
-    """A bound port with the connections that wait to be served."""
+    """A bound port and its backlog of connections."""
 
     def __init__(self, processor: Processor) -> None:
         self._processor: Final = processor
@@ -224,7 +225,7 @@ class _Listener:
         return waiting
 
     async def next(self, at_once: int) -> list[MemoryConnection]:
-        """Accept connections: as a real port, a limited number in each pass."""
+        """Accept up to `at_once` connections, as a real port does in one event loop pass."""
         while not self._waiting:
             self._arrived = trio.Event()
             await self._arrived.wait()
@@ -254,7 +255,7 @@ class MemoryTransport:
 
     @asynccontextmanager
     async def dial(self, address: str, *, timeout_s: float) -> AsyncIterator[Connection]:
-        """Opens a connection; see `Transport.dial`."""
+        """Open a connection; see `Transport.dial`."""
         connection = await self._connect(address, timeout_s)
         try:
             yield connection
@@ -269,7 +270,7 @@ class MemoryTransport:
         at_once: int = 1,
         task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Accepts connections, `at_once` in each pass, until cancelled; see `Transport.serve`."""
+        """Accept up to `at_once` connections per pass until cancelled; see `Transport.serve`."""
         host, port = parse_address(address)
         port = port or self._free_port()
         if port in self._listeners or not self.alive:
@@ -329,7 +330,7 @@ class MemoryTransport:
     # ----------------------------------------------------------------------- for the network
 
     def refusal(self, port: int) -> tuple[str, type[ConnectionLost]] | None:
-        """Why a connection to `port` is refused, and its error; None if it is accepted."""
+        """Return the reason and error type if a connection to `port` is refused, else None."""
         if not self.alive or port not in self._listeners:
             return "connection refused", NotListening
         if self._open >= self.limits.connections_max:
@@ -338,20 +339,20 @@ class MemoryTransport:
         return None
 
     def accept(self, port: int, end: MemoryConnection) -> None:
-        """Queues an incoming connection for its listener."""
+        """Queue an incoming connection for its listener."""
         self._open += 1
         self._listeners[port].put(end)
 
     def adopt(self, end: MemoryConnection) -> None:
-        """Registers an open connection of this host."""
+        """Register an open connection of this host."""
         self._ends[end.number] = end
 
     def forget(self, end: MemoryConnection) -> None:
-        """Removes an ended connection of this host."""
+        """Unregister a closed connection of this host."""
         self._ends.pop(end.number, None)
 
     def fence(self) -> list[MemoryConnection]:
-        """Ends this boot; returns the connections that were open."""
+        """End this boot, and return the connections that were open."""
         self.alive = False
         self._listeners.clear()
         ends = list(self._ends.values())

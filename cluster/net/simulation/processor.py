@@ -1,13 +1,13 @@
-"""The processor of a simulated host: it does one thing at a time, and its work takes virtual time.
+"""The processor of a simulated host, which does one thing at a time and consumes virtual time.
 
-Code takes no virtual time, so connections charge for it: for each turn, read and frame that is
-received or sent. The tasks of the host see the time at which the work charged so far ends (see
-`VirtualClock.follow`). So their frames leave, and their timers begin, no earlier than that.
+Running code takes no virtual time, so connections charge an estimated cost for each turn, read and
+frame. The host's tasks see the time at which the work charged so far ends (see
+`VirtualClock.follow`), so they send frames and start timers no earlier than that.
 
-Meanwhile frames wait unread. When the work has ended, a *pass* begins, as in trio's loop: all tasks
-that wait for a turn run, and those that ask again wait for the next pass.
+Meanwhile, incoming frames stay unread. When the work ends, a *pass* begins, as in trio's event
+loop: every task that is waiting for a turn runs, and any that asks again waits for the next pass.
 
-A processor without a share has no limit. It charges nothing, and no task waits for it.
+A processor whose `share` is None is unlimited. It charges nothing, and no task waits for it.
 """
 
 import json
@@ -30,12 +30,12 @@ _OUTCOMES: Final = (op.WriteReply, op.ReadReply, op.TouchReply, op.AtomicReply)
 
 @attrs.frozen
 class Contents:
-    """What a frame carries.
+    """A summary of a frame's contents, used to calculate its CPU cost.
 
     Attributes:
-        requested: the keys of each request that a node is to coordinate, by its id.
-        answered: the ids of such requests whose outcomes it has.
-        refused: the ids of those that it refuses.
+        requested: maps the id of each request that a node must coordinate to its number of keys.
+        answered: the ids of the coordinated requests that the frame answers.
+        refused: the ids of the requests that the frame refuses.
     """
 
     messages: int
@@ -48,7 +48,7 @@ class Contents:
 
 @attrs.frozen(kw_only=True)
 class Prices:
-    """The microseconds of a whole core that a frame takes, and each thing in it."""
+    """The CPU cost of a frame and of each message, key and byte in it, in microseconds."""
 
     frame_us: float
     message_us: float
@@ -56,18 +56,19 @@ class Prices:
     byte_us: float
 
     def seconds(self, contents: Contents) -> float:
-        """Return the time for one frame."""
+        """Return the CPU time for one frame."""
         items_us = contents.messages * self.message_us + contents.keys * self.key_us
         return (self.frame_us + items_us + contents.size_bytes * self.byte_us) * MICROSECOND_S
 
 
 RECEIVING: Final = Prices(frame_us=15.0, message_us=10.0, key_us=4.0, byte_us=0.002)
 SENDING: Final = Prices(frame_us=110.0, message_us=20.0, key_us=2.0, byte_us=0.002)
-"""They include the work that a frame causes. `tests/net/simulation/compare_prices.py` compares
-them with real nodes."""
+"""These prices include the work that a frame causes. `tests/net/simulation/compare_prices.py`
+compares them with real nodes.
+"""
 
 DECODED_KEY_US: Final = 0.2
-"""The part of the price of a received key that is due even if its request is refused."""
+"""The part of a received key's cost that is charged even if its request is refused."""
 
 TURN_S: Final = 100 * MICROSECOND_S
 """The time to wake a task, and to pass what it reads through the actors as one batch."""
@@ -75,14 +76,14 @@ READ_S: Final = 50 * MICROSECOND_S
 """The time to read from a socket, however many frames have arrived."""
 ACCEPT_S: Final = 100 * MICROSECOND_S
 OPENING_S: Final = 400 * MICROSECOND_S
-"""The time to accept a connection, and to open that of a Redis client."""
+"""The time to accept a connection, and the time to set up a Redis client's connection."""
 
 SLICE_S: Final = 1000 * MICROSECOND_S
-"""A host works at full speed until it is this far ahead of its share, and then stands still."""
+"""A host runs at full speed until it exceeds its CPU share by this much, and is then throttled."""
 
 
 def contents_of(frame: bytes) -> Contents:
-    """Count what a frame of the protocol carries; any other bytes count as one message."""
+    """Count the contents of a protocol frame. Any other data counts as one message."""
     plain = decompressed(frame)
     try:
         fields = json.loads(plain) if plain.startswith(b"[") else msgpack.unpackb(plain)
@@ -110,21 +111,21 @@ def _count(messages: list[Any], size_bytes: int) -> Contents:
 
 
 def _keys_in(message: Any) -> int:
-    """Return the length of the longest list of a message, which has an item for each key."""
+    """Count a message's keys as the length of its longest list, which has one item per key."""
     fields = message if isinstance(message, list) else ()
     return max((len(field) for field in fields if isinstance(field, list)), default=0)
 
 
 class FrameCosts:
-    """Prices the frames of one end of a connection.
+    """Calculates the CPU cost of the frames at one end of a connection.
 
-    A node only decodes a request that it refuses. So the work on the keys of a request is charged
-    with its outcome, and not when it is received.
+    A refused request costs a node only the decoding. The rest of the per-key work is therefore
+    charged when the reply is sent, not when the request is received.
     """
 
     def __init__(self) -> None:
         self._owed_s: Final[dict[int, float]] = {}
-        """By the id of each request that has no answer yet."""
+        """The CPU time still to be charged for each unanswered request, by request id."""
 
     def receiving_s(self, contents: Contents) -> float:
         """Return the time to charge for a frame that is received."""
@@ -142,12 +143,12 @@ class FrameCosts:
 
 
 class Processor:
-    """The processor of one host, through all its boots; see the module.
+    """The processor of one host, shared by all its boots; see the module docstring.
 
     Attributes:
-        share: the part of a core that the host gets; None: no limit. It may change at any time.
-        busy_until: when the work that was charged so far ends.
-        worked_s: the seconds of a whole core that were charged so far.
+        share: the host's fraction of a core, or None for no limit. It may change at any time.
+        busy_until: when the work charged so far ends.
+        worked_s: the total CPU time charged so far.
     """
 
     def __init__(self, scheduler: Scheduler) -> None:
@@ -156,18 +157,18 @@ class Processor:
         self.worked_s = 0.0
         self._scheduler: Final = scheduler
         self._earned_at = 0.0
-        """When the share has made up for all work so far."""
+        """The time by which the host's CPU share will have paid for all work so far."""
         self._next_pass: trio.Event | None = None
         self._idle: trio.Event | None = None
-        """Events that tasks wait for; None if no task does."""
+        """These events exist only while a task is waiting for them."""
         self._is_pass_booked = False
 
     def current_time(self) -> float:
-        """Return the time as the code of the host sees it."""
+        """Return the current time as seen by the host's code."""
         return max(self._scheduler.current_time(), self.busy_until)
 
     def charge(self, work_s: float) -> None:
-        """Keep the host busy with work for which a whole core takes this time."""
+        """Keep the host busy with `work_s` seconds of CPU time."""
         share = self.share
         if share is None:
             return
@@ -186,7 +187,7 @@ class Processor:
         self.charge(TURN_S)
 
     async def wait_until_idle(self) -> None:
-        """Wait for a pass in which no other task wants a turn; without a limit, only yield."""
+        """Wait for a pass in which no other task wants a turn. Without a CPU limit, just yield."""
         if self.share is None:
             await trio.lowlevel.checkpoint()
             return
@@ -201,7 +202,7 @@ class Processor:
             self._scheduler.call_at(self.current_time(), self._finish_work)
 
     def _finish_work(self) -> None:
-        """Put off the pass, only once, until the work that was charged since its booking ends."""
+        """Postpone the pass once, until the work charged since it was scheduled has ended."""
         self._scheduler.call_at(self.current_time(), self._begin_pass)
 
     def _begin_pass(self) -> None:

@@ -1,7 +1,7 @@
-"""The TLS configuration of one node, reloaded from files while it runs.
+"""A node's TLS configuration, which can be reloaded from its files at run time.
 
-All files are read again together. Their new content applies to connections opened from then on;
-open ones stay as they are. If the new set of files cannot work, nothing changes.
+All files are reloaded together. The new configuration applies only to connections opened
+afterwards. If the new files are unusable, nothing changes.
 """
 
 import ssl
@@ -23,22 +23,22 @@ CLIENT_AUTH: Final[Mapping[str, ssl.VerifyMode]] = {
 }
 EXPIRY: Final = "hypercache_dist_certificate_expiry_timestamp_seconds"
 _EXCHANGES_MAX: Final = 8
-"""Most round trips of a trial handshake. By then it has succeeded, or never will."""
+"""The maximum number of round trips in a trial handshake, which is enough for any valid one."""
 
 
 @attrs.frozen
 class CurrentFiles:
-    """The TLS contexts made from one set of files.
+    """The TLS contexts created from one set of files.
 
     Attributes:
-        websocket: for accepted connections of peers and clients.
-        http: for accepted connections at the HTTP port.
+        websocket: for connections accepted from peers and clients.
+        http: for connections accepted at the HTTP port.
         dialling: for connections to other nodes.
-        itself: for connections to this node itself, by whatever name it is reached.
-        names: the names that the certificate is for.
-        ends_at_s: when the certificate expires, seconds since the epoch; 0 if unknown.
-        why_rejected: why other nodes would reject the certificate, in one line; empty if they would
-            accept it.
+        itself: for this node's connections to itself, under any name.
+        names: the names for which the certificate is valid.
+        ends_at_s: when the certificate expires, in seconds since the epoch, or 0 if unknown.
+        why_rejected: a one-line reason why other nodes would reject the certificate, or "" if they
+            would accept it.
     """
 
     websocket: ssl.SSLContext
@@ -51,21 +51,21 @@ class CurrentFiles:
 
 
 class Certificates:
-    """The TLS contexts of a node; also the `Trust` for connections that it dials.
+    """A node's TLS contexts. This is also the `Trust` for the connections that it dials.
 
     Args:
-        files: certificate, key and authorities of this node.
-        client_auth: whether clients and peers show a certificate: `none`, `optional` or `required`.
-        takes_plain: whether connections without TLS are accepted too, while a cluster changes to
-            TLS.
+        files: this node's certificate, key and CA files.
+        client_auth: whether clients and peers must present a certificate: `none`, `optional` or
+            `required`.
+        takes_plain: whether to also accept plaintext connections, during a migration to TLS.
 
     Attributes:
         files: as given.
-        plain: registers connections without TLS; None if they are refused.
-        current: the contexts made from the files as they were last read.
+        plain: tracks plaintext connections, or is None if they are refused.
+        current: the contexts created when the files were last loaded.
 
     Raises:
-        ConfigError: a file cannot be used; one line that says which and why.
+        ConfigError: a file cannot be used. The one-line message says which and why.
     """
 
     def __init__(self, files: TlsFiles, client_auth: str, *, takes_plain: bool = False) -> None:
@@ -75,7 +75,7 @@ class Certificates:
         self.current = self._read()
 
     def context_for(self, address: str) -> ssl.SSLContext:
-        """The context for a connection that this node dials; see `Trust`."""
+        """Return the context for a connection that this node dials; see `Trust`."""
         del address
         return self.current.dialling
 
@@ -87,7 +87,7 @@ class Certificates:
             self.plain.add_metrics(registry)
 
     def reload(self) -> None:
-        """Read the files again and apply them; raises as `read`."""
+        """Read the files again and apply them. Raises the same errors as `read`."""
         put_in_force = self.read()
         put_in_force()
 
@@ -111,7 +111,7 @@ class Certificates:
         return put_in_force
 
     def _read(self) -> CurrentFiles:
-        """Read the certificate files into TLS contexts, and try whether peers would accept them."""
+        """Load the files into TLS contexts, and test whether peers would accept the certificate."""
         files, verify = self.files, self._verify
         websocket = accepting_context(files, verify, ["http/1.1"])
         dialling, trial_context = dialling_context(files), dialling_context(files)
@@ -134,10 +134,10 @@ class Certificates:
 
 
 class TrustInItself:
-    """The `Trust` of a client within a node, which may also connect to that node itself.
+    """The `Trust` of a node's internal client, which may also connect to the node itself.
 
     Args:
-        certificates: of the node.
+        certificates: the node's TLS contexts.
         bind: returns the address that the node listens on.
     """
 
@@ -146,13 +146,13 @@ class TrustInItself:
         self._bind: Final = bind
 
     def context_for(self, address: str) -> ssl.SSLContext:
-        """The context to use now; see `Trust`."""
+        """Return the current context for this address; see `Trust`."""
         current = self._certificates.current
         return current.itself if address == self._bind() else current.dialling
 
 
 def _itself(files: TlsFiles) -> ssl.SSLContext:
-    """A context that trusts this node's certificate only, whatever name was dialled."""
+    """Return a context that trusts only this node's certificate, whatever name was dialled."""
     context = dialling_context(attrs.evolve(files, ca=files.cert))
     context.check_hostname = False
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
@@ -160,7 +160,7 @@ def _itself(files: TlsFiles) -> ssl.SSLContext:
 
 
 def _certificate_as_seen(accepting: ssl.SSLContext, dialling: ssl.SSLContext) -> dict[str, Any]:
-    """The certificate of this node as another node with the same files sees it.
+    """Return this node's certificate as another node with the same files would see it.
 
     Raises:
         TlsFailed: the other node would reject it.

@@ -1,7 +1,7 @@
-"""Explains failures of TLS, and how to fix them.
+"""Explains TLS failures and how to fix them.
 
-Each text is half a sentence about the other side, for the user of this side. The other side, which
-may be a stranger, only gets the alert of TLS itself.
+Each message is a clause about the other side ("it ..."), written for the local user. The other side
+may be untrusted, so it only receives the standard TLS alert.
 """
 
 import ssl
@@ -71,15 +71,15 @@ _VERDICTS: Final[Mapping[int, str]] = {
         "create a new one, or pass its file path instead of a context"
     ),
 }
-"""Texts by the numbers of X.509 errors in OpenSSL."""
+"""Messages for OpenSSL's X.509 verification error codes."""
 
 
 def why_not(error: ssl.SSLError, *, accepts: bool = False) -> str:
-    """Why TLS has failed, as half a sentence.
+    """Return a clause that explains why TLS failed.
 
     Args:
-        error: as raised.
-        accepts: whether this is the side that was dialled.
+        error: the error raised by `ssl`.
+        accepts: whether this is the accepting side.
     """
     if isinstance(error, ssl.SSLCertVerificationError):
         code = error.verify_code
@@ -94,7 +94,7 @@ def why_not(error: ssl.SSLError, *, accepts: bool = False) -> str:
 
 
 def _name_in(message: str) -> str:
-    """The name that OpenSSL quotes in `... certificate is not valid for 'NAME'.`."""
+    """Extract the name from OpenSSL's `... certificate is not valid for 'NAME'.`."""
     _, _, after_quote = message.partition("'")
     name, _, _ = after_quote.partition("'")
     return name or "the name that was dialled"

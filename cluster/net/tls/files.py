@@ -1,7 +1,7 @@
-"""Reads certificates and keys from files into contexts of `ssl`, and explains invalid files.
+"""Loads certificate and key files into `ssl` contexts, and explains invalid files.
 
-Versions and ciphers are the ones that Python considers safe, with TLS 1.2 as the minimum. A context
-never reads its files again: to use their new content, make a new context.
+The contexts use Python's default ciphers and require TLS 1.2 or later. A context never rereads its
+files, so create a new one when they change.
 """
 
 import ssl
@@ -16,17 +16,17 @@ from cluster.errors import ConfigError
 from cluster.parsing.values import shown_path
 
 FILE_BYTES_MAX: Final = 4 * 1024 * 1024
-"""Largest file; the certificates of all public authorities take a tenth of that."""
+"""The maximum file size. A bundle of all public CA certificates is about a tenth of this."""
 
 
 @attrs.frozen
 class TlsFiles:
-    """Paths of PEM files; an empty path means that there is none.
+    """The paths of the PEM files. An empty path means that the file is not given.
 
     Attributes:
-        cert: the certificate, and the intermediate ones between it and its authority.
-        key: its private key; empty if it is in the file of the certificate.
-        ca: trusted authorities; empty for those of this machine.
+        cert: the certificate, followed by any intermediate certificates.
+        key: the private key, or empty if it is in the certificate file.
+        ca: the trusted CA certificates, or empty to use the system's.
     """
 
     cert: str = ""
@@ -35,21 +35,21 @@ class TlsFiles:
 
     @property
     def paths(self) -> tuple[str, ...]:
-        """The paths that are given."""
+        """The non-empty paths."""
         return tuple(filter(None, (self.cert, self.key, self.ca)))
 
 
 def dialling_context(files: TlsFiles, option: str = "--tls-ca") -> ssl.SSLContext:
-    """A context for the dialling side: it checks certificate and name of the other side.
+    """Create a client context, which verifies the other side's certificate and host name.
 
-    It shows a certificate of its own if it has one.
+    It presents its own certificate if `files` has one.
 
     Args:
-        files: to read.
-        option: the option that named the file of authorities, for messages.
+        files: the files to load.
+        option: the name of the CA file option, for error messages.
 
     Raises:
-        ConfigError: a file cannot be used; one line that says which and why.
+        ConfigError: a file cannot be used. The one-line message says which and why.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     _load_authorities(context, files.ca, option)
@@ -61,17 +61,17 @@ def dialling_context(files: TlsFiles, option: str = "--tls-ca") -> ssl.SSLContex
 def accepting_context(
     files: TlsFiles, verify: ssl.VerifyMode, protocols: Sequence[str]
 ) -> ssl.SSLContext:
-    """A context for the accepting side.
+    """Create a server context.
 
-    Each connection authenticates again: TLS sessions are not resumed.
+    Session resumption is disabled, so every connection is authenticated again.
 
     Args:
-        files: to read.
-        verify: whether the other side has to show a certificate.
-        protocols: names of the protocols inside TLS, the preferred one first.
+        files: the files to load.
+        verify: whether the other side must present a certificate.
+        protocols: the ALPN protocol names, in order of preference.
 
     Raises:
-        ConfigError: a file cannot be used; one line that says which and why.
+        ConfigError: a file cannot be used. The one-line message says which and why.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
@@ -121,7 +121,7 @@ def _load_own_certificate(context: ssl.SSLContext, files: TlsFiles) -> None:
             ) from None
         reason = (error.reason or "it is not valid PEM").lower().replace("_", " ")
         raise ConfigError(f"--tls-cert: cannot use {files.cert} with {key}: {reason}") from None
-    except OSError as error:  # the file was removed a moment ago
+    except OSError as error:  # the file was removed since it was read
         raise ConfigError(f"--tls-cert: cannot read {files.cert}: {error.strerror}") from None
 
 
@@ -132,7 +132,7 @@ def _read(path: str, option: str) -> str:
             data = file.read(FILE_BYTES_MAX)
     except OSError as error:
         raise ConfigError(f"{option}: cannot read {shown_path(path)}: {error.strerror}") from None
-    # Comments may be in any encoding, but `ssl` takes a text in ASCII only.
+    # Comments in the file may use any encoding, but `ssl` accepts only ASCII strings.
     text = data.removeprefix(BOM_UTF8).decode("ascii", errors="replace").replace("\ufffd", "?")
     if text.count("-----BEGIN ") != text.count("-----END "):
         raise ConfigError(f"{option}: {path} is incomplete: its last entry is truncated")

@@ -1,7 +1,7 @@
-"""Registers connections without TLS while a cluster changes to TLS (`--tls-mode prefer`).
+"""Tracks plaintext connections while a cluster migrates to TLS (`--tls-mode prefer`).
 
-They work like all others. Operators need to know which hosts still use them: once there is none,
-the node can be started without that option.
+They work like any other connection. Operators need to know which hosts still use them, because the
+option can be removed once there are none.
 """
 
 from collections.abc import Sequence
@@ -17,13 +17,13 @@ from cluster.net.tls.errors import NO_TLS
 
 PLAIN_HOSTS: Final = "hypercache_dist_plain_hosts"
 REMEMBERED_S: Final = 300.0
-"""How long a host counts after it has connected: probes and scrapes connect only briefly."""
+"""How long a host is reported after it connects, since probes and scrapes connect only briefly."""
 HOSTS_MAX: Final = 1_000
-"""Most hosts that are remembered; the one that connected longest ago is forgotten first."""
+"""The maximum number of hosts remembered. The least recently connected is forgotten first."""
 
 
 class PlainConnections:
-    """The connections without TLS of one node."""
+    """A node's plaintext connections."""
 
     def __init__(self) -> None:
         self._open: Final[WeakSet[TcpStream]] = WeakSet()
@@ -36,20 +36,20 @@ class PlainConnections:
         self._log.say(host, f"{host} connects without TLS, which --tls-mode prefer allows")
 
     def add_dialled(self, stream: TcpStream, address: str, why: str) -> None:
-        """Register and log a connection that this node dialled without TLS, since TLS failed."""
+        """Register and log a connection that this node dialled without TLS after TLS failed."""
         self._note(stream)
         reason = "it has none yet" if why == NO_TLS else f"with it, {why}"
         text = f"connected to {address} without TLS, as --tls-mode prefer allows: {reason}"
         self._log.say(f"{address} {why}", text)
 
     def hosts(self) -> Sequence[str]:
-        """The hosts that are connected without TLS, or were within the last `REMEMBERED_S`."""
+        """Return the hosts that are connected without TLS or connected within `REMEMBERED_S`."""
         since = trio.current_time() - REMEMBERED_S
         hosts = {host for host, came in self._came.items() if came >= since}
         return sorted(hosts.union(_host_of(each) for each in self._open if not each.is_closed))
 
     def add_metrics(self, registry: Registry) -> None:
-        """Add their number to the metrics of the node."""
+        """Register a gauge for the number of these hosts."""
         text = "Hosts without TLS in the last five minutes; with --tls-mode prefer only."
         registry.gauge(PLAIN_HOSTS, text).labels().follow(lambda: len(self.hosts()))
 

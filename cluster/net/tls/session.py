@@ -1,7 +1,7 @@
-"""TLS on one connection without I/O: decrypts received bytes and encrypts those to send.
+"""TLS for one connection, without I/O: decrypts received bytes and encrypts outgoing ones.
 
-Sockets are driven in the same way with TLS as without. Nothing here waits, and no received data
-stays here while `select` would report nothing to read.
+This lets callers drive sockets in the same way with and without TLS. No method blocks, and no
+decrypted data is kept here, where `select` would not report it.
 """
 
 import contextlib
@@ -12,24 +12,24 @@ from typing import Any, Final
 from cluster.net.tls.errors import why_not
 
 _READ_BYTES: Final = 16 * 1024
-"""Most bytes in one record of TLS, so that each read returns all of it."""
+"""The maximum payload of a TLS record, so that each read returns a whole record."""
 
 
 class TlsFailed(Exception):
-    """TLS ended the connection; the message is half a sentence about the other side."""
+    """TLS failed on this connection. The message is a clause about the other side."""
 
 
 class TlsSession:
-    """One TLS connection, from its first byte to its last.
+    """The TLS state of one connection.
 
     Args:
-        context: own certificate, and trusted authorities.
-        host: the dialled name or address, which the other side's certificate must be for; None on
-            the side that accepts.
+        context: holds this side's certificate and trusted CAs.
+        host: the dialled name or address, which the other side's certificate must match, or None on
+            the accepting side.
 
     Attributes:
-        is_open: whether the handshake is complete; before that nothing can be encrypted.
-        has_ended: whether the other side sends no more data.
+        is_open: whether the handshake is complete. Nothing can be encrypted until then.
+        has_ended: whether the other side has finished sending.
     """
 
     __slots__ = ("_incoming", "_outgoing", "_tls", "has_ended", "is_open")
@@ -37,7 +37,7 @@ class TlsSession:
     def __init__(self, context: ssl.SSLContext, host: str | None) -> None:
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
-        name = None if host is None else host.removesuffix(".")  # no certificate has the last dot
+        name = None if host is None else host.removesuffix(".")  # certificates omit the final dot
         self._tls = context.wrap_bio(
             self._incoming, self._outgoing, server_side=host is None, server_hostname=name
         )
@@ -47,10 +47,10 @@ class TlsSession:
 
     @property
     def certificate(self) -> dict[str, Any]:
-        """The other side's certificate, as `ssl` describes it; empty if it has shown none.
+        """The other side's certificate in `getpeercert` format, or {} if it presented none.
 
         Raises:
-            TlsFailed: it cannot be read.
+            TlsFailed: the certificate cannot be decoded.
         """
         try:
             return self._tls.getpeercert() or {}
@@ -58,19 +58,19 @@ class TlsSession:
             raise TlsFailed("its certificate has a name that is not valid UTF-8") from None
 
     def take_outgoing(self) -> bytes:
-        """Messages of TLS itself, to be sent before all other data; often empty."""
+        """Return any pending TLS protocol messages, which must be sent before other data."""
         return self._outgoing.read() if self._outgoing.pending else b""
 
     def receive(self, data: bytes) -> bytes:
-        """Decrypt received bytes; no bytes mean the end of the stream.
+        """Decrypt received bytes. Empty `data` signals the end of the stream.
 
-        TLS may have messages to send afterwards. If this raises, they tell the other side why.
+        Call `take_outgoing` afterwards, even if this raises: the alert tells the other side why.
 
         Returns:
             The decrypted data.
 
         Raises:
-            TlsFailed: TLS with the other side is impossible.
+            TlsFailed: the handshake failed, or the data is invalid.
         """
         if data:
             self._incoming.write(data)
@@ -80,25 +80,25 @@ class TlsSession:
             return b""
         pieces = []
         try:
-            while self._incoming.pending or not data:  # without data: until TLS reports the end
+            while self._incoming.pending or not data:  # at EOF, read until TLS reports the end
                 piece = self._tls.read(_READ_BYTES)
                 if not piece:
                     self.has_ended = True
                     break
                 pieces.append(piece)
         except ssl.SSLWantReadError:
-            pass  # the rest of a record has yet to come
+            pass  # the rest of the record has not arrived yet
         except (ssl.SSLZeroReturnError, ssl.SSLEOFError):
-            self.has_ended = True  # the protocol inside TLS detects whether data is missing
+            self.has_ended = True  # the application protocol detects truncation
         except ssl.SSLError as error:
             raise TlsFailed(why_not(error)) from None
         return pieces[0] if len(pieces) == 1 else b"".join(pieces)
 
     def seal(self, data: bytes | bytearray | memoryview) -> bytes:
-        """Encrypt data; returns it together with all pending messages of TLS, ready to send.
+        """Encrypt data, and return it after any pending TLS protocol messages, ready to send.
 
         Raises:
-            TlsFailed: nothing may be sent any more.
+            TlsFailed: the session can no longer send.
         """
         try:
             if data:
@@ -108,13 +108,13 @@ class TlsSession:
         return self._outgoing.read()
 
     def end(self) -> bytes:
-        """End the sending side of TLS; returns the bytes to send for that."""
-        with contextlib.suppress(ssl.SSLError):  # the other side has not ended its part yet
+        """Shut down the sending side, and return the `close_notify` alert to send."""
+        with contextlib.suppress(ssl.SSLError):  # the other side has not shut down yet
             self._tls.unwrap()
         return self._outgoing.read()
 
     def _continue_handshake(self) -> bool:
-        """Take the handshake as far as the received bytes allow; returns whether it is complete."""
+        """Advance the handshake with the bytes received so far. Return whether it is complete."""
         try:
             self._tls.do_handshake()
         except ssl.SSLWantReadError:
@@ -126,7 +126,7 @@ class TlsSession:
 
 
 def names_in(certificate: Mapping[str, Any]) -> tuple[str, ...]:
-    """The names that a certificate, as described by `ssl`, is for; the common name comes last."""
+    """Return the names in a `getpeercert` certificate: alternative names, then the common name."""
     names = [name for _, name in certificate.get("subjectAltName", ())]
     for part in certificate.get("subject", ()):
         names += [value for key, value in part if key == "commonName"]

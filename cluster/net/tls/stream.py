@@ -1,7 +1,7 @@
-"""TLS over a `TcpStream`, with the same methods, and as rarely through the scheduler.
+"""TLS over a `TcpStream`, with the same methods and equally few trips through the scheduler.
 
-`trio.SSLStream` takes two locks and several turns of the event loop for each call. Here TLS is a
-calculation between the caller and the TCP stream: it adds no waiting of its own.
+`trio.SSLStream` takes two locks and several event loop iterations per call. Here TLS is a pure
+transformation between the caller and the TCP stream, and adds no waiting of its own.
 """
 
 import contextlib
@@ -15,21 +15,21 @@ from cluster.net.tcp.stream import RECEIVE_BYTES_DEFAULT, TcpStream
 from cluster.net.tls.session import TlsFailed, TlsSession, names_in
 
 RECORD_BYTES: Final = 17 * 1024
-"""Size of a whole TLS record with its overhead; reading less is not worth a call."""
+"""The size of a full TLS record including overhead. A smaller read is not worth a system call."""
 
 
 class TlsStream:
-    """One TLS connection; see the module. Made by `encrypted`."""
+    """One TLS connection. Create it with `encrypted`."""
 
     def __init__(self, tcp: TcpStream, session: TlsSession, plain: bytes) -> None:
         self._tcp: Final = tcp
         self._session: Final = session
         self._plain = plain
-        """Decrypted data that was not received yet."""
+        """Decrypted data that the caller has not read yet."""
         self.remote: Final = tcp.remote
-        """The other end as `host:port`; `unknown:0` if it had closed already."""
+        """The other end as `host:port`, or `unknown:0` if it had already closed."""
         self.certificate_names: Final = names_in(session.certificate)
-        """Names in the certificate that the other side has shown; empty if it has shown none."""
+        """The names in the other side's verified certificate, or () if it presented none."""
         self._trouble = ""
 
     @property
@@ -43,20 +43,20 @@ class TlsStream:
         return self._tcp.has_unsent
 
     def send_now(self, data: bytes | bytearray | memoryview) -> bool:
-        """Accepts all data unless earlier data is behind; see `TcpStream.send_now`."""
+        """Accept all of `data` unless earlier data is still unsent; see `TcpStream.send_now`."""
         if not self._tcp.is_free:
             return False
         self._tcp.take(self._encrypt(data))
         return True
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
-        """Sends everything; see `TcpStream.send_all`."""
+        """Send everything; see `TcpStream.send_all`."""
         if self._tcp.is_sending:
             raise trio.BusyResourceError("another task is sending")
         await self._tcp.send_all(self._encrypt(data))
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
-        """Reads the available data; see `TcpStream.receive_some`."""
+        """Read the available data; see `TcpStream.receive_some`."""
         limit = max_bytes or RECEIVE_BYTES_DEFAULT
         while not (self._plain or self._session.has_ended):
             self._decrypt(await self._tcp.receive_some(max(limit, RECORD_BYTES)))
@@ -65,7 +65,7 @@ class TlsStream:
         return self._take(limit)
 
     def receive_now(self, max_bytes: int) -> bytes | None:
-        """Reads as `receive_some` does, but returns None instead of waiting."""
+        """Read like `receive_some`, but return None instead of blocking."""
         if not (self._plain or self._session.has_ended):
             sealed = self._tcp.receive_now(max(max_bytes, RECORD_BYTES))
             if sealed is not None:
@@ -74,35 +74,35 @@ class TlsStream:
 
     @property
     def has_buffered(self) -> bool:
-        """Whether there is something to receive that the socket does not report."""
+        """Whether buffered data or an EOF is available that polling the socket would not report."""
         return bool(self._plain) or self._session.has_ended or self._tcp.has_buffered
 
     def fileno(self) -> int:
-        """The descriptor of the socket; see `TcpStream.fileno`."""
+        """Return the socket's descriptor; see `TcpStream.fileno`."""
         return self._tcp.fileno()
 
     def wake_receiver(self) -> None:
-        """Interrupt the task that receives; see `TcpStream.wake_receiver`."""
+        """Interrupt the receiving task; see `TcpStream.wake_receiver`."""
         self._tcp.wake_receiver()
 
     async def linger(self) -> None:
-        """Closes the sending side, and discards all further data of the other side."""
+        """Close the sending side, and discard all further data from the other side."""
         await self._tcp.send_all(self._session.end())
         await self._tcp.linger()
 
     def put_back(self, data: bytes) -> None:
-        """Returns data to the stream, to be received before everything else."""
+        """Push data back onto the stream, so that the next read returns it first."""
         self._plain = data + self._plain
 
     def close(self) -> None:
-        """Closes at once; ends TLS first if that can be sent without waiting."""
+        """Close immediately, first sending `close_notify` if that would not block."""
         if self._tcp.is_free:
             with contextlib.suppress(trio.BrokenResourceError):  # the other side has closed already
                 self._tcp.take(self._session.end())
         self._tcp.close()
 
     async def aclose(self) -> None:
-        """Closes at once; a checkpoint."""
+        """Close immediately, then execute a checkpoint."""
         self.close()
         await trio.lowlevel.checkpoint()
 
@@ -126,7 +126,7 @@ class TlsStream:
             raise trio.BrokenResourceError(str(error)) from None
 
     def _send_tls_messages(self) -> None:
-        """Send the messages of TLS itself now if possible, or else with the next data."""
+        """Send pending TLS protocol messages now if possible, or else with the next data."""
         if self._tcp.is_free and (outgoing := self._session.take_outgoing()):
             self._tcp.take(outgoing)
 
@@ -136,15 +136,15 @@ ByteStream: TypeAlias = TcpStream | TlsStream
 
 
 async def encrypted(tcp: TcpStream, context: ssl.SSLContext, host: str | None = None) -> TlsStream:
-    """Agrees on TLS with the other side.
+    """Perform the TLS handshake and return the encrypted stream.
 
     Args:
-        tcp: the connection, on which nothing was sent yet.
-        context: own certificate, and trusted authorities.
-        host: the dialled host; None on the side that accepts.
+        tcp: the connection, on which nothing has been sent yet.
+        context: holds this side's certificate and trusted CAs.
+        host: the dialled host, or None on the accepting side.
 
     Raises:
-        TlsFailed: there is no agreement; the other side has been told.
+        TlsFailed: the handshake failed. The other side has been sent an alert.
         trio.BrokenResourceError: the other side has closed.
     """
     session = TlsSession(context, host)
@@ -159,5 +159,5 @@ async def encrypted(tcp: TcpStream, context: ssl.SSLContext, host: str | None = 
         except TlsFailed:
             with trio.move_on_after(CLOSE_TIMEOUT_S), contextlib.suppress(trio.BrokenResourceError):
                 await tcp.send_all(session.take_outgoing())
-                await tcp.linger()  # closed with unread data, it would be lost
+                await tcp.linger()  # closing with unread data could lose the alert
             raise

@@ -1,4 +1,4 @@
-"""Chooses the TLS context of dialled connections: trusted authorities and own certificate."""
+"""Chooses the TLS context, with its trusted CAs and client certificate, for dialled connections."""
 
 import contextlib
 import os
@@ -14,17 +14,17 @@ class Trust(Protocol):
     """Provides the TLS context for each connection."""
 
     def context_for(self, address: str) -> ssl.SSLContext:
-        """The context to use now for a connection to `host:port`."""
+        """Return the current context for a connection to `host:port`."""
 
 
 class ClientTrust:
-    """The `Trust` of a client, made from the `tls` argument of `connect`.
+    """A client's `Trust`, created from the `tls` argument of `connect`.
 
-    The file is read again when it has changed, so that a program that runs for years uses the
-    current authorities. While the new content cannot be used, the old one stays valid.
+    The CA file is reloaded when it changes, so that a long-running program trusts the current CAs.
+    If the new content is unusable, the old context stays in use.
 
     Args:
-        given: the path of a file of authorities, or a context.
+        given: the path of a CA file, or an SSL context.
 
     Raises:
         ConfigError: `given` cannot be used.
@@ -51,11 +51,11 @@ class ClientTrust:
             )
 
     def context_for(self, address: str) -> ssl.SSLContext:
-        """The context to use now; see `Trust`."""
+        """Return the current context for this address; see `Trust`."""
         del address
         if self._path and (seen := _state_of(self._path)) != self._seen:
             self._seen = seen
-            with contextlib.suppress(Exception):  # the file is half written: it will change again
+            with contextlib.suppress(Exception):  # a partly written file will change again
                 self._context = self._read()
         return self._context
 

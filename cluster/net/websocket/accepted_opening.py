@@ -1,7 +1,7 @@
-"""Reads the opening request at the websocket port, and refuses everything else.
+"""Reads the upgrade request at the websocket port, and refuses everything else.
 
-Browsers, health checks and scanners connect to any port. A client that speaks HTTP gets an answer
-that names the right port, so that it need not wait for its own timeout.
+Browsers, health checks and scanners connect to any port. An HTTP client gets a response that points
+to the right port, so that it does not have to wait for its own timeout.
 """
 
 import re
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from cluster.net.tls.stream import ByteStream
 
 HEAD_BYTES_MAX: Final = 16 * 1024
-"""Longest request that is read; clients of this project send 200 bytes."""
+"""The maximum request size. HyperCache's own clients send about 200 bytes."""
 
 _END: Final = re.compile(rb"\n\r?\n")
 _HTTP: Final = re.compile(rb"[A-Z]{1,20}( |\Z)")
@@ -41,11 +41,11 @@ class Refusal:
     """Why a connection is refused.
 
     Attributes:
-        reason: for the log.
-        status: HTTP status of the answer; empty if the other side would not understand HTTP.
-        text: message for the other side.
-        headers: further headers of the answer.
-        has_body: whether the text itself is sent, or only its length.
+        reason: the log message.
+        status: the HTTP response status, or "" if the other side would not understand HTTP.
+        text: the response body.
+        headers: additional response headers.
+        has_body: whether to send the body, or only its length.
     """
 
     reason: str
@@ -56,7 +56,7 @@ class Refusal:
 
     @property
     def answer(self) -> bytes:
-        """The bytes to send to the other side; empty if it gets no answer."""
+        """The response to send, or empty bytes if the other side gets none."""
         if not self.status:
             return b""
         body = self.text.encode() + b"\n"
@@ -97,13 +97,13 @@ _HALF_REQUEST: Final = Refusal(
 )
 WITH_TLS: Final = Refusal(
     "it uses TLS, but this port does not: connect without TLS, or give this node --tls-cert",
-    "400 Bad Request",  # a TLS client recognises that this is no TLS
+    "400 Bad Request",  # a TLS client detects that the response is not TLS
     "This port does not use TLS.",
 )
 WITHOUT_TLS: Final = Refusal(
     "it does not use TLS, but this port requires it: clients need tls (--tls-ca), other nodes "
     "--tls-cert",
-    "503 Service Unavailable",  # clients of every release show the text of this status
+    "503 Service Unavailable",  # all client releases display the body of a 503
     "This port speaks TLS: connect by https, with `tls` in a Python client, with --tls-ca in a "
     "command, or with --tls-cert from a node.",
 )
@@ -111,13 +111,13 @@ _NOISE: Final = Refusal("it sent something other than a websocket request")
 
 
 def full(text: str) -> Refusal:
-    """The refusal of a connection for which there is no room."""
+    """Return the refusal for a connection that exceeds a connection limit."""
     headers = "Connection: close\r\nRetry-After: 1\r\n"
     return Refusal(text, "503 Service Unavailable", text, headers)
 
 
 def objection(head: bytes) -> Refusal | None:
-    """Why the first bytes of a connection are refused; None if they are valid so far."""
+    """Return the refusal for a connection's first bytes, or None if they are valid so far."""
     if head.startswith(TLS_BEGINS):
         return WITH_TLS
     if not _HTTP.match(head) and not TLS_BEGINS.startswith(head):
@@ -136,10 +136,10 @@ def objection(head: bytes) -> Refusal | None:
 
 
 async def read_request(stream: "ByteStream") -> bytes | Refusal:
-    """Wait for a request for a websocket. Bytes after the request stay in the stream.
+    """Read a websocket upgrade request. Bytes after the request stay in the stream.
 
     Returns:
-        The key of the request, or the reason to refuse it.
+        The request's `Sec-WebSocket-Key`, or the reason to refuse it.
 
     Raises:
         trio.BrokenResourceError: the other side has closed.
@@ -161,7 +161,7 @@ async def read_request(stream: "ByteStream") -> bytes | Refusal:
 
 
 def accepting(key: bytes) -> bytes:
-    """The answer that accepts a request for a websocket."""
+    """Return the response that accepts a websocket upgrade request."""
     return (
         b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
         b"Sec-WebSocket-Accept: %b\r\n\r\n" % accept_of(key)

@@ -1,11 +1,11 @@
-"""A websocket connection that is read by the task that waits for its next frame.
+"""A websocket connection whose socket is read directly by the task that calls `receive`.
 
 There is no reader task, queue or lock: `receive` reads from the kernel, decodes frames, and returns
-the first one in the same step of the event loop. `take_arrived` returns further frames of the same
-read at once; `receive` returns each of them after a checkpoint that lets other tasks run.
+the first one in the same event loop step. `take_arrived` returns further frames from the same read
+immediately, while `receive` returns each after a checkpoint that lets other tasks run.
 
-Two limits protect a node: the other end may send `CONTROL_FRAMES_PER_S` pings and pongs a second in
-the long run, and has `REST_WITHIN_S` for the next bytes of a message that it has begun.
+Two limits protect a node. The other end may send `CONTROL_FRAMES_PER_S` pings and pongs per second
+on average, and may not pause for more than `REST_WITHIN_S` in the middle of a message.
 """
 
 import contextlib
@@ -27,18 +27,19 @@ if TYPE_CHECKING:
 
 CONTROL_FRAMES_MAX: Final = 1000
 CONTROL_FRAMES_PER_S: Final = 100.0
-"""Most pings and pongs that a connection may receive at once, and per second in the long run."""
+"""The burst size and sustained rate allowed for incoming pings and pongs."""
 
 REST_WITHIN_S: Final = 30.0
-"""A connection ends if it has begun a message and sends nothing more for this long."""
+"""A connection is closed if the other end pauses for this long in the middle of a message."""
 
 KEPT_BYTES_MIN: Final = 16 * 1024
-"""Parts of smaller messages are not limited; see `AcceptedConnection.keep`."""
+"""Smaller messages are exempt from the shared memory limit; see `AcceptedConnection.keep`."""
 
 READ_BYTES: Final = 64 * 1024
 LARGE_READ_BYTES: Final = 256 * 1024
-"""Size of the first read, and of a read after a full one. Buffers above 128 KiB cost a system call
-each, and small ones make large frames three times as slow."""
+"""The normal read size, and the size used after a read fills its buffer. Allocating more than 128
+KiB costs a system call, but small reads make large frames three times as slow.
+"""
 
 _DROPPED: Final = "dropped by the other side or the network"
 STREAM_ERRORS: Final = (
@@ -49,11 +50,11 @@ STREAM_ERRORS: Final = (
 
 
 class WebSocketConnection:
-    """A `Connection`; see the module.
+    """A `Connection` over a websocket; see the module docstring.
 
     Args:
-        stream: carries the bytes.
-        websocket: encodes and decodes them; its opening may still be incomplete.
+        stream: the underlying byte stream.
+        websocket: the protocol state. Its opening handshake may still be incomplete.
         remote: the other end, as `host:port`.
         frame_bytes_max: largest frame that may be sent.
     """
@@ -67,29 +68,28 @@ class WebSocketConnection:
         self.remote: Final = remote
         """The other end, as `host:port`."""
         self.certificate_names: Final = stream.certificate_names
-        """Names in the certificate that the other side has proven to own; empty without one."""
+        """The names in the other side's verified certificate, or () if it presented none."""
         self.keep: Keep | None = None
-        """Limits the unfinished messages of many connections together; None does not."""
+        """The shared memory limit for partly received messages, if any."""
         self._frames: Final = deque[bytes]()
-        """Frames from the same read as one that was already returned."""
+        """Frames that have been decoded but not yet returned."""
         self._read_bytes = READ_BYTES
         self._counted_at = trio.current_time()
-        """When the allowance for pings and pongs was last raised."""
+        """When the allowance for pings and pongs was last refilled."""
         self._ended = ""
-        """Why nothing can be sent or received any more; empty while it can."""
+        """Why the connection has ended, or "" while it is usable."""
         self._is_closed = False
         self._is_reset = False
-        """Whether the other end takes nothing more. What it has sent can still be received."""
+        """Whether the other end has stopped accepting data. What it sent can still be received."""
         self._sending: Final = trio.Lock()
         self._receiving = False
         self._received: trio.Event | None = None
-        """Set when the receiving task has stopped, for another task that wants to close; None
-        without one."""
+        """Created by `aclose` if another task is receiving, and set when that task has stopped."""
         self._on_sign: OnSign = ignore_sign
         self._receipt_at: float | None = None
-        """When the message that is arriving is due for a receipt; None before it makes progress."""
+        """When the next receipt for the incoming message is due, or None before any progress."""
         self._signs: Final = set[Sign]()
-        """Those of the current read."""
+        """The signs of life found in the current read."""
         websocket.on_sign = self._signs.add
         notify_after_fork(self)
 
@@ -118,11 +118,11 @@ class WebSocketConnection:
     # ------------------------------------------------------------------ receiving
 
     def limit_frames(self, bytes_max: int | None) -> None:
-        """Accepts no larger frames from now on; see `AcceptedConnection.limit_frames`."""
+        """Set the maximum size of received frames; see `AcceptedConnection.limit_frames`."""
         self._websocket.frame_bytes_max = bytes_max or self._frame_bytes_max
 
     async def receive(self) -> bytes:
-        """Waits for the next frame; see `Connection.receive`."""
+        """Wait for the next frame; see `Connection.receive`."""
         if self._frames or self._websocket.has_more:
             await trio.lowlevel.checkpoint()
             if self._frames:  # another task may have closed it meanwhile
@@ -142,7 +142,7 @@ class WebSocketConnection:
                     self._frames.extend(frames)
                     return self._frames.popleft()
         except STREAM_ERRORS:
-            if not self._ended:  # else another task closes the connection
+            if not self._ended:  # otherwise another task is closing the connection
                 self.abort(stream.trouble or _DROPPED)
         finally:
             self._receiving = False
@@ -151,14 +151,14 @@ class WebSocketConnection:
         raise self._lost()
 
     def take_arrived(self) -> bytes | None:
-        """Returns the next frame if it has been read already; see `Connection.take_arrived`."""
+        """Return the next frame if it has been read already; see `Connection.take_arrived`."""
         frames = self._frames
         if not frames and self._websocket.has_more and not self._ended:
             frames.extend(self._frames_in(b""))
         return frames.popleft() if frames else None
 
     def read_ahead(self) -> bool:
-        """Reads once without waiting; see `AcceptedConnection.read_ahead`."""
+        """Read once without waiting; see `AcceptedConnection.read_ahead`."""
         websocket = self._websocket
         if self._ended or websocket.ended or websocket.unfinished_bytes > LARGE_READ_BYTES:
             return False
@@ -167,14 +167,14 @@ class WebSocketConnection:
         except STREAM_ERRORS:
             self.abort(self._stream.trouble or _DROPPED)
             return False
-        if data:  # at the end of the stream, `receive` reads no bytes either, and reports it
+        if data:  # leave EOF to `receive`, which sees it again and reports it
             self._frames.extend(self._frames_in(data))
         return bool(data)
 
     def _frames_in(self, data: bytes) -> list[bytes]:
         """Decode received bytes into frames, and answer pings.
 
-        Without bytes, decode the frames that still wait; if none do, the stream has ended.
+        If `data` is empty, decode buffered frames. If there are none, the stream has ended.
         """
         websocket = self._websocket
         if data:
@@ -194,11 +194,11 @@ class WebSocketConnection:
         return [] if self._ended else frames
 
     def watch(self, on_sign: OnSign) -> None:
-        """Reports signs of life other than frames; see `Connection.watch`."""
+        """Report signs of life other than frames; see `Connection.watch`."""
         self._on_sign = on_sign
 
     def _pass_on(self, sign: Sign) -> None:
-        """Report a sign. The accepting end reports progress at intervals, and sends a receipt."""
+        """Report a sign of life. The accepting end throttles progress, and sends receipts."""
         if sign is Sign.PROGRESS and isinstance(self._websocket, ServerWebSocket):
             now = trio.current_time()
             if self._receipt_at is None:
@@ -210,11 +210,11 @@ class WebSocketConnection:
         self._on_sign(sign)
 
     async def _receive_large(self) -> list[bytes]:
-        """Let other tasks run. If a large message has begun, wait for room and receive its rest.
+        """Let other tasks run. If a large message has begun, reserve memory and receive the rest.
 
-        Returns the frames that are complete then.
+        Return the frames that were completed.
         """
-        await trio.lowlevel.checkpoint()  # parts and pings must not block other tasks
+        await trio.lowlevel.checkpoint()  # a stream of fragments or pings must not starve others
         websocket, frames = self._websocket, list[bytes]()
         if self.keep is None or websocket.unfinished_bytes < KEPT_BYTES_MIN:
             return frames
@@ -227,7 +227,7 @@ class WebSocketConnection:
         return frames
 
     async def _receive_rest(self) -> bytes:
-        """Receive more of a message that has begun; empty if nothing comes in time."""
+        """Receive more of a partly received message. Return empty bytes on timeout."""
         with trio.move_on_after(REST_WITHIN_S):
             return await self._stream.receive_some(self._read_bytes)
         self._ended = f"the rest of a message did not come within {REST_WITHIN_S:g} s"
@@ -244,13 +244,13 @@ class WebSocketConnection:
     # ------------------------------------------------------------------ sending
 
     async def send(self, frame: bytes) -> None:
-        """Sends a whole frame; see `Connection.send`."""
+        """Send a whole frame; see `Connection.send`."""
         if len(frame) > self._frame_bytes_max:
             raise ValueError(f"a frame of {len(frame)} bytes, at most {self._frame_bytes_max}")
         await self._send_all(self._websocket.framed(frame))
 
     def send_now(self, frame: bytes) -> bool:
-        """Sends a whole frame if that is possible without waiting; see `Connection.send_now`."""
+        """Send a whole frame if that is possible without waiting; see `Connection.send_now`."""
         websocket = self._websocket
         if self._ended or websocket.ended or websocket.outgoing:
             return False
@@ -262,30 +262,30 @@ class WebSocketConnection:
             return False
 
     def ping(self) -> bool:
-        """Asks the other end for a pong; see `Connection.ping`."""
+        """Ask the other end for a pong; see `Connection.ping`."""
         return self._send_control_now(self._websocket.ping_frame())
 
     def send_receipt(self) -> None:
-        """Reports progress to the other end; see `Connection.send_receipt`."""
+        """Report progress to the other end; see `Connection.send_receipt`."""
         self._send_control_now(self._websocket.receipt_frame())
 
     def _send_control_now(self, frame: bytes) -> bool:
         try:
             return not (self._ended or self._websocket.ended) and self._stream.send_now(frame)
-        except STREAM_ERRORS:  # the reader reports the end
+        except STREAM_ERRORS:  # the reader reports the failure
             return False
 
     @property
     def has_unsent(self) -> bool:
-        """Whether accepted bytes are still unsent."""
+        """Whether any bytes accepted by `send_now` are still unsent."""
         return self._stream.has_unsent and not self._ended
 
     async def flush(self) -> None:
-        """Waits until all accepted bytes are sent; see `Connection.flush`."""
+        """Wait until all accepted bytes are sent; see `Connection.flush`."""
         await self._send_all(b"")
 
     async def _send_all(self, data: bytes) -> None:
-        """Send data after all that waits. A failure or cancellation ends the connection."""
+        """Send data after any pending bytes. A failure or cancellation ends the connection."""
         try:
             async with self._sending:
                 if not (self._ended or self._websocket.ended or self._is_reset):
@@ -308,7 +308,7 @@ class WebSocketConnection:
             await stream.send_all(data)
 
     def _write_outgoing_now(self) -> None:
-        """Send pongs and the like if that needs no waiting, or else with the next frame."""
+        """Send pending control frames now if that would not block, or else with the next frame."""
         websocket = self._websocket
         with contextlib.suppress(*STREAM_ERRORS):
             if self._stream.send_now(websocket.outgoing):
@@ -317,7 +317,7 @@ class WebSocketConnection:
     # ------------------------------------------------------------------ the end
 
     async def aclose(self, reason: str = "", code: int = CLOSE_NORMAL) -> None:
-        """Ends the connection; see `Connection.aclose`."""
+        """Close the connection; see `Connection.aclose`."""
         if self._is_closed:
             return
         self._is_closed = True
@@ -339,7 +339,7 @@ class WebSocketConnection:
         self._websocket.forget()
 
     async def _receive_close(self) -> None:
-        """Receive until the other end has closed, too, so that it can read the reason."""
+        """Keep reading until the other end also closes, so that it can read the close reason."""
         websocket, stream = self._websocket, self._stream
         if websocket.is_broken:
             await stream.linger()
@@ -351,13 +351,13 @@ class WebSocketConnection:
             await trio.lowlevel.checkpoint()
 
     def forked(self, in_trio: bool) -> None:  # noqa: ARG002 - see `Inherited`
-        """Ends in a forked process, where its stream has closed the socket; see `forking`."""
+        """Mark the connection closed after a fork. Its stream closes the socket; see `forking`."""
         self._ended = self._ended or FORKED
         self._is_closed = True
-        self._frames.clear()  # the parent has them, too
+        self._frames.clear()  # the parent will process them
 
     def abort(self, reason: str) -> None:
-        """End the connection without telling the other end."""
+        """Close the connection without sending a close frame."""
         self._ended = self._ended or reason
         self._is_closed = True
         self._frames.clear()

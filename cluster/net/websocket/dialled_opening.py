@@ -1,6 +1,7 @@
-"""The dialling end of a websocket without I/O: the opening request, then messages.
+"""The dialling end of a websocket, without I/O: the upgrade request, and then messages.
 
-It is for drivers that own their sockets. `protocol` handles what follows the opening.
+It is used by drivers that manage their own sockets. `protocol` handles everything after the
+upgrade.
 """
 
 import base64
@@ -12,9 +13,9 @@ from cluster.net.websocket.frames import dialled_frame, frame_of
 from cluster.net.websocket.protocol import WebSocketProtocol, accept_of
 
 HEAD_BYTES_MAX: Final = 16 * 1024
-"""Longest head of the answer to the opening request."""
+"""The maximum size of the upgrade response's headers."""
 SAID_BYTES_MAX: Final = 200
-"""Longest text that is shown from a node's refusal."""
+"""The maximum number of bytes shown from a node's refusal message."""
 
 _DIGITS_MAX: Final = 9
 _HTTP: Final = b"HTTP/1."
@@ -22,11 +23,11 @@ _HEAD_END: Final = b"\r\n\r\n"
 
 
 class ClientWebSocket(WebSocketProtocol):
-    """One connection, from its opening request to its end.
+    """The client's protocol state for one connection, starting with the upgrade request.
 
     Args:
-        address: of the node, `host:port`.
-        rng: makes masks. They need not be secret; they keep proxies from taking messages for HTTP.
+        address: the node's `host:port`.
+        rng: generates masks. They only stop proxies from seeing HTTP, so they need not be secret.
         frame_bytes_max: largest message accepted.
     """
 
@@ -43,16 +44,16 @@ class ClientWebSocket(WebSocketProtocol):
         self._rng = rng
 
     def framed(self, message: bytes) -> bytes:
-        """A message as it crosses the wire."""
+        """Encode a message as a client frame."""
         return dialled_frame(message, self._rng)
 
     # ---------------------------------------------------------------- inside
 
     def _open(self, data: bytes) -> int:
-        """Read the answer to the opening request; returns where its head ends.
+        """Parse the upgrade response, and return the offset at which its headers end.
 
-        Returns 0 if it is incomplete or no HTTP. Status 101 opens the connection; with 503 a node
-        refuses it, and the body says why.
+        Return 0 if it is incomplete or not HTTP. Status 101 opens the connection. A node refuses it
+        with status 503, and gives the reason in the body.
         """
         if not _HTTP.startswith(data[: len(_HTTP)]):
             self.ended = "no websocket there: the response is not HTTP"
@@ -86,7 +87,7 @@ class ClientWebSocket(WebSocketProtocol):
 
 
 def _size_said(headers: Mapping[bytes, bytes]) -> int:
-    """How many bytes of the body of an answer to wait for."""
+    """Return how many bytes of the response body to wait for."""
     length = headers.get(b"content-length", b"")
     return min(int(length[:_DIGITS_MAX]), SAID_BYTES_MAX) if length.isdigit() else 0
 

@@ -1,9 +1,10 @@
 """Encodes and masks websocket frames (RFC 6455, section 5).
 
-A frame takes a few microseconds here; a general library takes 10 to 150, most of them for masking.
-Masks prevent an attacker from making a client send bytes that a proxy takes for HTTP. So only
-messages that look like HTTP get a random mask. All others get the mask 0, which changes nothing,
-and which neither side has to apply.
+Encoding a frame takes a few microseconds. General libraries take 10 to 150, mostly for masking.
+
+Masks prevent an attacker from making a client send bytes that a proxy mistakes for HTTP, so only
+messages that look like HTTP get a random mask. All others get the mask 0, which changes nothing and
+which neither side has to apply.
 """
 
 import random
@@ -12,24 +13,24 @@ from functools import cache
 from typing import Final
 
 CONTINUED, TEXT, BINARY, CLOSE, PING, PONG = 0x0, 0x1, 0x2, 0x8, 0x9, 0xA
-"""Opcodes; those from `CLOSE` on are control frames."""
+"""The opcodes. `CLOSE` and higher are control frames."""
 FIN: Final = 0x80
 MASKED: Final = 0x80
 KEY_BYTES: Final = 4
 TWO_BYTES: Final = 126
-"""Instead of a length: the length follows in two bytes."""
+"""A length field with this value means that the real length follows in two bytes."""
 EIGHT_BYTES: Final = 127
 CONTROL_BYTES_MAX: Final = 125
 
 
 RECEIPT_PAYLOAD: Final = b"more"
 RECEIPT: Final = bytes((FIN | PONG, len(RECEIPT_PAYLOAD))) + RECEIPT_PAYLOAD
-"""An unsolicited pong (RFC 6455, section 5.5.3): the accepting end is receiving a large message."""
+"""An unsolicited pong (RFC 6455, section 5.5.3) that reports progress on a large message."""
 
 _LARGE_BYTES: Final = 4096
 _NO_MASK: Final = bytes(KEY_BYTES)
 _LIKE_HTTP: Final = b" HTTP/1."
-"""Follows the path in every request that a proxy may be waiting for."""
+"""Every HTTP/1 request line that a proxy could recognise has these bytes after the path."""
 _SHORT_HEADS: Final = [bytes((FIN | BINARY, MASKED | size)) + _NO_MASK for size in range(TWO_BYTES)]
 _long_head: Final = struct.Struct(">BBH4x").pack
 _unmasked_short_head: Final = struct.Struct(">BB").pack
@@ -37,7 +38,7 @@ _unmasked_long_head: Final = struct.Struct(">BBH").pack
 
 
 def accepted_frame(message: bytes) -> bytes:
-    """Encode a message of the end that has accepted; it has no mask."""
+    """Encode a message from the accepting end, which does not mask its frames."""
     size = len(message)
     if size < TWO_BYTES:
         return _unmasked_short_head(FIN | BINARY, size) + message
@@ -47,7 +48,7 @@ def accepted_frame(message: bytes) -> bytes:
 
 
 def dialled_frame(message: bytes, rng: random.Random) -> bytes:
-    """Encode a message of the end that has dialled. Its mask is 0 unless it looks like HTTP."""
+    """Encode a message from the dialling end. The mask is 0 unless the message looks like HTTP."""
     size = len(message)
     if _LIKE_HTTP in message:
         return frame_of(BINARY, message, rng.getrandbits(KEY_BYTES * 8))
@@ -59,7 +60,7 @@ def dialled_frame(message: bytes, rng: random.Random) -> bytes:
 
 
 def frame_of(opcode: int, payload: bytes | bytearray, mask: int | None) -> bytes:
-    """Encode one whole frame. A mask of None leaves it out, as accepting nodes do."""
+    """Encode one whole frame. The accepting end passes None to omit the mask."""
     size = len(payload)
     bit = 0 if mask is None else MASKED
     if size < TWO_BYTES:
@@ -77,11 +78,11 @@ def frame_of(opcode: int, payload: bytes | bytearray, mask: int | None) -> bytes
 
 
 def masked(payload: bytes | bytearray, key: bytes) -> bytes | bytearray:
-    """XOR each byte with the next byte of the key, in turn. Doing it twice restores the payload."""
+    """XOR the payload with the repeating key. Applying this twice restores the payload."""
     if key == _NO_MASK:
         return payload
     size = len(payload)
-    if size > _LARGE_BYTES:  # a table for each byte of the key costs less than large integers
+    if size > _LARGE_BYTES:  # translation tables are faster than large integers here
         result = bytearray(payload)
         for turn, byte in enumerate(key):
             result[turn::KEY_BYTES] = result[turn::KEY_BYTES].translate(_table(byte))
@@ -93,5 +94,5 @@ def masked(payload: bytes | bytearray, key: bytes) -> bytes | bytearray:
 
 @cache
 def _table(byte: int) -> bytes:
-    """A translation table: every byte XOR the given one."""
+    """Return a translation table that XORs every byte with `byte`."""
     return bytes(each ^ byte for each in range(256))

@@ -1,8 +1,8 @@
-"""The dialling end of a link between nodes: a connection of trio-websocket.
+"""The dialling end of a link between nodes, built on trio-websocket.
 
-The library opens the connection, sends, receives, answers pings and closes. It has no call that
-sends without a turn of the event loop, so `send_now` writes its frame to the stream, between whole
-writes of the library. No extension is negotiated, so frames share no state. Unlike in the library:
+The library opens the connection, sends, receives, answers pings and closes. It cannot send without
+yielding to the event loop, so `send_now` writes its frame directly to the stream, between the
+library's writes. No extension is negotiated, so frames share no state. Unlike in the library:
 
 * a reader task that fails ends its connection, but not the task that uses the connection;
 * a send that was cancelled or failed drops the connection, as half a frame may be on the wire.
@@ -36,8 +36,7 @@ if TYPE_CHECKING:
     from cluster.net.tls.stream import ByteStream
 
 MESSAGE_QUEUE_FRAMES: Final = 16
-"""Frames that may wait between trio-websocket's reader and `receive`. Beyond it, TCP slows the
-sender."""
+"""The number of frames queued for `receive` before TCP applies backpressure."""
 
 RECEIVE_BUFFER_BYTES: Final = 64 * 1024
 
@@ -52,23 +51,23 @@ _MASKS: Final = random.Random()  # noqa: S311 - no secret, but what proxies must
 class _Authority(str):
     """The value of the `Host` header.
 
-    wsproto takes the port for a part of the host name, which may then be too long for its encoding.
+    wsproto treats the port as part of the host name, which can make it too long for IDNA encoding.
     """
 
     __slots__ = ()
 
     def encode(self, encoding: str = "ascii", errors: str = "strict") -> bytes:
-        """The address, unchanged."""
+        """Encode the address as ASCII, whichever encoding is requested."""
         del encoding
         return super().encode("ascii", errors)
 
 
 class _Reader:
-    """trio-websocket's reader task, run so that its failure is recorded instead of raised.
+    """Runs trio-websocket's reader task, recording its failure instead of raising it.
 
     The task is shielded from cancellation, because a connection cannot be closed cleanly without
-    it. The owner of the connection ends it by `stop`. `opening` is cancelled when the task
-    ends, since trio-websocket would wait for the answer to its request for ever.
+    it. The connection's owner ends it with `stop`. `opening` is cancelled when the task ends, since
+    trio-websocket would otherwise wait forever for the upgrade response.
     """
 
     def __init__(self, nursery: trio.Nursery) -> None:
@@ -78,18 +77,18 @@ class _Reader:
         self.failure: Exception | None = None
 
     def as_nursery(self) -> trio.Nursery:
-        """This object as the nursery that trio-websocket expects; it only uses `start_soon`."""
+        """Return this object as a nursery for trio-websocket, which only uses `start_soon`."""
         return cast("trio.Nursery", self)
 
     def start_soon(self, read: Callable[[], Awaitable[Any]]) -> None:
-        """Starts the reader task."""
+        """Start the reader task."""
         self._nursery.start_soon(self._run, read)
 
     def stop(self) -> None:
-        """Ends the task, whatever it is doing."""
+        """Cancel the task."""
         self._scope.cancel()
 
-    @trio.lowlevel.enable_ki_protection  # Ctrl-C is for the program, which has no part in this
+    @trio.lowlevel.enable_ki_protection  # deliver Ctrl-C to the main task, not this one
     async def _run(self, read: Callable[[], Awaitable[Any]]) -> None:
         try:
             with self._scope:
@@ -101,19 +100,19 @@ class _Reader:
 
 
 class _SharedStream(trio.abc.Stream):
-    """The stream for trio-websocket. Its writes follow the bytes that `send_now` has left."""
+    """The stream given to trio-websocket. It writes after any bytes that `send_now` left unsent."""
 
     def __init__(self, stream: "ByteStream") -> None:
         self._stream: Final = stream
         self._sending: Final = trio.Lock()
         self.on_sign: OnSign = ignore_sign
         self.failure = ""
-        """Why a write has failed, which trio-websocket does not pass on; empty if none has."""
+        """The reason for the first failed write, if any. trio-websocket does not report it."""
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
-        """Sends all data, after a frame that is being sent."""
+        """Send all data, after any frame that is currently being sent."""
         try:
-            self._sending.acquire_nowait()  # the library's own lock has been a checkpoint
+            self._sending.acquire_nowait()  # the library's lock was already a checkpoint
         except trio.WouldBlock:
             await self._sending.acquire()
         try:
@@ -125,25 +124,25 @@ class _SharedStream(trio.abc.Stream):
             self._sending.release()
 
     async def wait_send_all_might_not_block(self) -> None:
-        """Returns at once; trio-websocket never asks."""
+        """Only yield to other tasks. trio-websocket never calls this."""
         await trio.lowlevel.checkpoint()
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
-        """Wait for some bytes and return them; empty at the end of the stream."""
+        """Wait for some bytes and return them. Return empty bytes at the end of the stream."""
         data = await self._stream.receive_some(max_bytes)
         if data:  # The library hides pongs, but a link receives nothing else after its handshake.
             self.on_sign(Sign.PROGRESS if RECEIPT in data else Sign.PONG)
         return data
 
     async def aclose(self) -> None:
-        """Closes it."""
+        """Close the underlying stream."""
         await self._stream.aclose()
 
 
 async def open_link(
     nursery: trio.Nursery, stream: "ByteStream", address: str, frame_bytes_max: int
 ) -> "LinkConnection":
-    """Asks the node at the other end of a stream for a websocket.
+    """Upgrade a stream to a websocket connection with the node at its other end.
 
     Raises:
         ConnectionLost: the node refuses, or the connection failed; the message says why.
@@ -168,7 +167,7 @@ async def open_link(
 
 
 class LinkConnection:
-    """A `Connection` over trio-websocket; see the module. Made by `open_link`."""
+    """A `Connection` over trio-websocket. Create it with `open_link`."""
 
     def __init__(
         self,
@@ -182,26 +181,26 @@ class LinkConnection:
         self._stream: Final = stream
         self._shared: Final = shared
         self._is_sending = False
-        """Whether a frame is in the library, where `send_now` would overtake it."""
+        """Whether the library is sending a frame, which `send_now` must not overtake."""
         self._websocket: Final = websocket
         self._reader: Final = reader
         self.remote: Final = remote
         """The other end, as `host:port`."""
         self.certificate_names: Final = stream.certificate_names
-        """Names in the certificate that the other side has proven to own; empty without one."""
+        """The names in the other side's verified certificate, or () if it presented none."""
         self._frame_bytes_max: Final = frame_bytes_max
         self._ended = ""
-        """Why the connection has ended on this side; empty if it has not."""
+        """Why the connection has ended on this side, or "" if it has not."""
         notify_after_fork(self)
 
     async def send(self, frame: bytes) -> None:
-        """Sends a whole frame by trio-websocket; see `Connection.send`."""
+        """Send a whole frame through trio-websocket; see `Connection.send`."""
         if len(frame) > self._frame_bytes_max:
             raise ValueError(f"a frame of {len(frame)} bytes, at most {self._frame_bytes_max}")
         await self._send_by(self._websocket.send_message, frame)
 
     def send_now(self, frame: bytes) -> bool:
-        """Sends a whole frame if that is possible without waiting; see `Connection.send_now`."""
+        """Send a whole frame if that is possible without waiting; see `Connection.send_now`."""
         is_ended = self._ended or self._websocket.closed
         if is_ended or self._is_sending or len(frame) > self._frame_bytes_max:
             return False
@@ -211,30 +210,30 @@ class LinkConnection:
             return False
 
     def watch(self, on_sign: OnSign) -> None:
-        """Reports signs of life other than frames; see `Connection.watch`."""
+        """Report signs of life other than frames; see `Connection.watch`."""
         self._shared.on_sign = on_sign
 
     def ping(self) -> bool:
-        """Asks the other end for a pong; see `Connection.ping`."""
+        """Ask the other end for a pong; see `Connection.ping`."""
         return self._send_control_now(PING, b"")
 
     def send_receipt(self) -> None:
-        """Reports progress to the other end; see `Connection.send_receipt`."""
+        """Report progress to the other end; see `Connection.send_receipt`."""
         self._send_control_now(PONG, RECEIPT_PAYLOAD)
 
     def _send_control_now(self, opcode: int, payload: bytes) -> bool:
         try:
             return not self._ended and self._stream.send_now(frame_of(opcode, payload, mask=0))
-        except STREAM_ERRORS:  # the reader reports the end
+        except STREAM_ERRORS:  # the reader reports the failure
             return False
 
     @property
     def has_unsent(self) -> bool:
-        """Whether accepted bytes are still unsent."""
+        """Whether any bytes accepted by `send_now` are still unsent."""
         return not self._ended and self._stream.has_unsent
 
     async def flush(self) -> None:
-        """Waits until all accepted bytes are sent; see `Connection.flush`."""
+        """Wait until all accepted bytes are sent; see `Connection.flush`."""
         await self._send_by(self._shared.send_all, b"")
 
     async def _send_by(self, send: Callable[[bytes], Awaitable[None]], data: bytes) -> None:
@@ -254,7 +253,7 @@ class LinkConnection:
             self._is_sending = False
 
     async def receive(self) -> bytes:
-        """Waits for the next frame; see `Connection.receive`."""
+        """Wait for the next frame; see `Connection.receive`."""
         if self._ended:
             raise self._lost()
         try:
@@ -267,11 +266,11 @@ class LinkConnection:
         return frame
 
     def take_arrived(self) -> bytes | None:
-        """Returns None, as the library has no such call. A link receives only its handshake."""
+        """Return None: the library cannot poll, and a link receives only handshake frames."""
         return None
 
     async def aclose(self, reason: str = "", code: int = CLOSE_NORMAL) -> None:
-        """Ends the connection; see `Connection.aclose`."""
+        """Close the connection; see `Connection.aclose`."""
         if self._ended:
             return
         closed = self._websocket.closed
@@ -279,7 +278,7 @@ class LinkConnection:
         with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
             if closed is not None and closed.code == CLOSE_TOO_BIG:
                 with contextlib.suppress(*STREAM_ERRORS):
-                    await self._stream.linger()  # it may be sending still, and has to read why
+                    await self._stream.linger()  # let the peer finish sending and read the reason
             else:
                 text = reason.encode()[:REASON_BYTES_MAX].decode(errors="ignore")
                 await self._websocket.aclose(code, text)
@@ -287,13 +286,13 @@ class LinkConnection:
         self._reader.stop()
 
     def forked(self, in_trio: bool) -> None:
-        """Ends in a forked process, where its stream has closed the socket; see `forking`."""
+        """Mark the connection closed after a fork. Its stream closes the socket; see `forking`."""
         self._ended = self._ended or FORKED
         if in_trio:
             self._reader.stop()
 
     def abort(self, reason: str) -> None:
-        """Ends the connection at once; see `Connection.abort`."""
+        """Close the connection immediately; see `Connection.abort`."""
         if not self._ended:
             self._ended = reason
             self._stream.close()
@@ -316,7 +315,7 @@ class LinkConnection:
 
 
 def _why_not_open(failure: Exception | None) -> str:
-    """Why the websocket handshake failed."""
+    """Describe why the websocket handshake failed."""
     if isinstance(failure, trio_websocket.ConnectionRejected):
         reason = (failure.body or b"")[:REASON_SHOWN_BYTES].decode(errors="replace").strip()
         if failure.status_code == _NO_ROOM and reason:

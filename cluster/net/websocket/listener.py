@@ -1,9 +1,9 @@
 """The accepting side of the websocket transport; see `transport`.
 
-* A refused client is told why, in HTTP (`accepted_opening`).
+* A refused client gets the reason in an HTTP response (`accepted_opening`).
 * No connection blocks the others (`connection`).
-* A node with certificates accepts no connection without TLS (`tls_accepting`), unless the cluster
-  is changing to TLS.
+* A node with certificates requires TLS (`tls_accepting`), unless the cluster is migrating to
+  TLS.
 """
 
 import contextlib
@@ -39,9 +39,10 @@ if TYPE_CHECKING:
 
 LISTEN_BACKLOG: Final = 256
 LEAVING_MAX: Final = 32
-"""Most connections beyond the limit that are being closed or told that there is no room; at most a
-quarter of the limit. Each takes a descriptor for up to a second, but no place of new connections.
-Further ones are closed at once."""
+"""The maximum number of connections above the limit that are being closed or refused, capped at a
+quarter of the limit. Each holds a descriptor for up to a second, but not a connection slot. Further
+connections are closed immediately.
+"""
 
 
 class WebSocketListener:
@@ -76,7 +77,7 @@ class WebSocketListener:
         *,
         task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Accepts connections until cancelled; see `Transport.serve`."""
+        """Accept connections until cancelled; see `Transport.serve`."""
         accept = partial(self._accept, handler)
         plugged, bound = self._plugged, address
         loops: list[Callable[..., Awaitable[None]]] = []
@@ -87,7 +88,7 @@ class WebSocketListener:
                     on_failure.enter_context(each.socket)
                     loops.append(partial(self._acceptor.run, each))
             if plugged is not None:
-                # With the same address as TCP, the members that clients learn of suit both.
+                # Use the same address as TCP, so that member addresses work for both transports.
                 listener, bound = await plugged.listen(bound)
                 loops.append(partial(plugged.accept_all, listener, self.turned_away["accept"]))
             on_failure.pop_all()
@@ -97,8 +98,8 @@ class WebSocketListener:
             task_status.started(bound)
 
     async def _accept(self, handler: Handler, stream: TcpStream) -> None:
-        """Serves one TCP connection from its first byte to its last. Raises no `Exception`."""
-        # Connections that are still opening count as open, but may have to give up their places.
+        """Serve one TCP connection until it closes. Never raises an `Exception`."""
+        # Connections that are still opening count as open, but can be evicted from their slots.
         places = self._limits.connections_max - self._open + len(self._pending_handshakes)
         opening = self._pending_handshakes.enter(stream.remote, 0 if self._is_crowded else places)
         if opening.scope.cancel_called:
@@ -112,10 +113,10 @@ class WebSocketListener:
 
     @contextlib.contextmanager
     def _holding_place(self, stream: TcpStream) -> Iterator[Callable[[], None]]:
-        """Count an open connection until the block ends.
+        """Hold a connection slot until the block ends, and then close the stream.
 
-        The block calls the given function once the connection only has to be closed. From then on,
-        other connections can have its place.
+        The block calls the yielded function when only closing remains, which frees the slot early
+        for other connections.
         """
         leaving = False
 
@@ -136,11 +137,11 @@ class WebSocketListener:
 
     @property
     def _is_crowded(self) -> bool:
-        """Whether connections that are being closed take all descriptors that are left."""
+        """Whether connections that are being closed occupy all the spare descriptors."""
         return self._open + self._leaving >= self._limits.connections_max + self._leaving_max
 
     async def _refuse(self, stream: TcpStream) -> None:
-        """Refuse a connection beyond the limit; send the reason unless many others get theirs."""
+        """Refuse a connection above the limit, sending the reason unless descriptors are short."""
         self.turned_away["full"].value += 1
         opening = len(self._pending_handshakes)
         text = f"{self._open} connections are open here, {opening} of them opening: no room"
@@ -162,8 +163,8 @@ class WebSocketListener:
     async def _open_server(
         self, tcp: TcpStream, opening: PendingHandshake
     ) -> WebSocketConnection | None:
-        """Accept a websocket; returns None if that failed, which has been counted."""
-        stream: ByteStream = tcp  # until more is known
+        """Accept a websocket. On failure, count it in `turned_away` and return None."""
+        stream: ByteStream = tcp  # replaced below if TLS is used
         connection = refusal = None
         try:
             with opening.scope:
@@ -188,7 +189,7 @@ class WebSocketListener:
         return connection
 
     async def _secured(self, tcp: TcpStream) -> "ByteStream":
-        """Add TLS if this node has it. Raises `ProtocolError` and `trio.BrokenResourceError`."""
+        """Negotiate TLS if configured. Raises `ProtocolError` or `trio.BrokenResourceError`."""
         own = self._certificates
         if own is None:
             return tcp
@@ -207,7 +208,7 @@ class WebSocketListener:
 
 
 async def _turn_away(stream: "ByteStream", refusal: Refusal) -> None:
-    """Send the refusal and read what still comes: closing with unread data would lose it."""
+    """Send the refusal, then drain the input, since closing with unread data could lose it."""
     with (
         trio.move_on_after(CLOSE_TIMEOUT_S),
         contextlib.suppress(trio.BrokenResourceError, trio.ClosedResourceError),
@@ -218,7 +219,7 @@ async def _turn_away(stream: "ByteStream", refusal: Refusal) -> None:
 
 
 async def _listen(address: str) -> tuple[list[trio.SocketListener], str]:
-    """Bind `address`; returns the listeners and the address with the port that was bound."""
+    """Bind `address`, and return the listeners and the address with the actual port."""
     try:
         sockets = await open_listeners(address, LISTEN_BACKLOG)
     except OSError as error:

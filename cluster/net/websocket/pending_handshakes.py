@@ -1,7 +1,7 @@
-"""The accepted connections that are still opening: addresses share the places for them.
+"""Shares the slots for pending handshakes fairly between client addresses.
 
-Otherwise, clients that connect and never finish a request could occupy all places until they time
-out, and all other clients would be kept out. See `core.scheduling.shared_capacity`.
+Otherwise, clients that connect and never finish a request could occupy every slot until they time
+out, and lock out all other clients. See `core.scheduling.shared_capacity`.
 """
 
 import math
@@ -14,32 +14,32 @@ from cluster.core.identity.attempts import place_of
 from cluster.core.scheduling.shared_capacity import SharedCapacity
 
 SLOW_S: Final = 0.5
-"""A connection that has been opening for this long is closed if any other one needs its place."""
+"""A connection that has been opening for this long is closed if another one needs its slot."""
 
 
 @attrs.frozen(eq=False)
 class PendingHandshake:
-    """One opening connection.
+    """A connection that is still opening.
 
     Attributes:
-        scope: surrounds everything that is done for it; cancelled when its place is needed.
-        due: the time from which it makes room for any newcomer; see `SharedCapacity`.
+        scope: the cancel scope around its handshake, cancelled on timeout or eviction.
+        due: the time after which any new connection may evict it; see `SharedCapacity`.
     """
 
     scope: trio.CancelScope
     due: float
 
     def end(self) -> None:
-        """Close the connection."""
+        """Cancel the handshake, which closes the connection."""
         self.scope.cancel("other clients needed its place")
 
 
 class PendingHandshakes:
-    """The opening connections of one port.
+    """The connections that are still opening on one port.
 
     Args:
-        places: most connections that may open at a time.
-        timeout_s: longest time that opening may take.
+        places: the maximum number of concurrent handshakes.
+        timeout_s: the handshake timeout.
     """
 
     def __init__(self, places: int, timeout_s: float = math.inf) -> None:
@@ -53,11 +53,11 @@ class PendingHandshakes:
         return len(self._capacity)
 
     def enter(self, remote: str, places: float = math.inf) -> PendingHandshake:
-        """Begin to open a connection. If there is no room for it, its scope is cancelled.
+        """Register a new connection. If there is no slot for it, its scope is cancelled.
 
         Args:
             remote: its address.
-            places: how many there are now, if that is fewer than usual.
+            places: a further limit on the number of slots, which applies if it is lower.
         """
         now = trio.current_time()
         handshake = PendingHandshake(trio.CancelScope(deadline=now + self._timeout_s), now + SLOW_S)
@@ -67,5 +67,5 @@ class PendingHandshakes:
         return handshake
 
     def leave(self, handshake: PendingHandshake) -> None:
-        """Free the place of a connection that is open, or has ended."""
+        """Free the slot of a connection that has finished opening or has closed."""
         self._capacity.leave(handshake)

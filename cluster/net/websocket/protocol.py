@@ -1,11 +1,11 @@
-"""One end of a websocket without I/O: decodes received bytes and encodes messages (RFC 6455).
+"""One end of a websocket, without I/O: decodes received bytes and encodes messages (RFC 6455).
 
-Both ends of client connections use it, and the accepting end of the links between nodes. It
-supports only what they need: binary messages, pings and closing, but no text and no extensions. A
-message takes a few microseconds; a general library takes 30 to 150.
+It is used at both ends of client connections, and at the accepting end of links between nodes. It
+supports only binary messages, pings and closing, not text or extensions. Processing a message takes
+a few microseconds, compared with 30 to 150 in a general library.
 
-`dialled_opening` adds the request that opens a connection. The accepting end starts after that
-request was answered (`accepted_opening`).
+`dialled_opening` adds the upgrade request. The accepting end starts once `accepted_opening` has
+answered that request.
 """
 
 import base64
@@ -43,15 +43,13 @@ from cluster.net.websocket.frames import (
 )
 
 REASON_BYTES_MAX: Final = 120
-"""A close frame carries at most 123 bytes of reason; longer ones are cut."""
+"""A close frame has room for 123 bytes of reason, so longer reasons are truncated."""
 
 FRAMES_AT_ONCE: Final = 100
-"""Most frames that an accepting end decodes in one call: a read of 256 KiB can hold
-40,000 of them."""
+"""The accepting end decodes at most this many frames per call. A 256 KiB read can hold 40,000."""
 
 PIECES_MAX: Final = 256
-"""Most parts of an incomplete frame that are kept separately: each takes 30 bytes besides its
-content."""
+"""Above this count, an incomplete frame's pieces are joined: each has 30 bytes of overhead."""
 
 _ACCEPTED_BY: Final = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 _CODE_BYTES: Final = 2
@@ -59,32 +57,32 @@ _HEAD_BYTES_MIN: Final = 2
 _WHOLE: Final = FIN | BINARY
 """The first byte of a frame that is a whole message."""
 _SHORT_BYTES: Final = 8
-"""Longest head of a frame with up to 64 KiB."""
+"""The maximum header size of a frame of up to 64 KiB."""
 _NO_MASK: Final = bytes(KEY_BYTES)
 
 
 def accept_of(key: bytes) -> bytes:
-    """The value that accepts a request for a websocket with this key."""
+    """Return the `Sec-WebSocket-Accept` value for a request's key."""
     return base64.b64encode(hashlib.sha1(key + _ACCEPTED_BY).digest())  # noqa: S324 - RFC
 
 
 class WebSocketProtocol:
-    """One end of a connection; see the module.
+    """The protocol state of one end of a connection; see the module docstring.
 
-    Bytes to send are in `outgoing`; the code that sends them empties it.
+    The caller must send the bytes in `outgoing` and then clear it.
 
     Args:
         frame_bytes_max: largest message accepted.
 
     Attributes:
-        outgoing: bytes to send now.
-        is_open: whether messages can go both ways.
-        ended: why no more messages come; empty while they may.
-        is_broken: whether it has ended because the other end broke the protocol, and was told so.
-        is_in_message: whether a message is incomplete.
-        has_more: whole frames may wait here; call `receive` without new bytes to get them.
+        outgoing: the bytes waiting to be sent.
+        is_open: whether the opening handshake has completed.
+        ended: why no more messages will arrive, or "" if they still can.
+        is_broken: whether it ended because the other end violated the protocol.
+        is_in_message: whether a message has been partly received.
+        has_more: whether whole frames may still be buffered. Call `receive(b"")` to get them.
         on_sign: called for each pong, and when a large message has made progress at either end.
-        control_frames_left: pings and pongs that the other end may still send.
+        control_frames_left: how many more pings and pongs the other end may send.
         frame_bytes_max: largest message accepted.
     """
 
@@ -114,32 +112,32 @@ class WebSocketProtocol:
         self._needed = 1
         """Bytes needed before decoding can continue."""
         self._message: bytearray | None = None
-        """The received part of a message in several frames; None if none has begun."""
+        """The fragments of a fragmented message received so far, or None if there is none."""
         self._closing = False
 
     @property
     def unfinished_bytes(self) -> int:
-        """The size of an incomplete message; the largest possible one if that is not known yet."""
+        """The full size of a partly received message, or the maximum size if it is fragmented."""
         if not self.is_in_message:
             return 0
         return self._needed if self._message is None else self.frame_bytes_max
 
     def forget(self) -> None:
-        """Free the memory of an incomplete message; nothing is received afterwards."""
+        """Free the buffers of a partly received message. Do not call `receive` afterwards."""
         self._pieces = []
         self._held_bytes = 0
         self._message = None
 
     def framed(self, message: bytes) -> bytes:
-        """A message as it is sent."""
+        """Encode a message as a frame."""
         return accepted_frame(message)
 
     def ping_frame(self) -> bytes:
-        """A ping as it is sent."""
+        """Return an encoded ping."""
         return self._control_frame(PING, b"")
 
     def receipt_frame(self) -> bytes:
-        """A receipt as it is sent."""
+        """Return an encoded receipt, which is a pong that reports progress."""
         return self._control_frame(PONG, RECEIPT_PAYLOAD)
 
     def close(self, code: int = CLOSE_NORMAL, reason: str = "") -> None:
@@ -150,7 +148,7 @@ class WebSocketProtocol:
         self._closing = True
 
     def receive(self, data: bytes) -> list[bytes]:
-        """Decode received bytes; returns the messages that are complete now."""
+        """Decode received bytes, and return the messages that they complete."""
         if self.ended:
             return []
         if self.is_open and not self.is_in_message and (message := self.only_message(data)):
@@ -161,7 +159,7 @@ class WebSocketProtocol:
             if self._held_bytes < self._needed:
                 if len(self._pieces) > PIECES_MAX:
                     self._pieces = [b"".join(self._pieces)]
-                if self._held_bytes % PROGRESS_BYTES < len(data):  # it has passed another multiple
+                if self._held_bytes % PROGRESS_BYTES < len(data):  # crossed a multiple
                     self.on_sign(Sign.PROGRESS)
                 return []
             data = b"".join(self._pieces)
@@ -176,10 +174,10 @@ class WebSocketProtocol:
         return messages
 
     def only_message(self, data: bytes) -> bytes | None:
-        """Return the message if the data is one whole frame of up to 64 KiB; else None.
+        """Return the message if `data` is exactly one frame of up to 64 KiB, otherwise None.
 
-        Nearly always it is. Only for an open connection between two messages; it changes nothing
-        here. `receive` handles everything else, and every frame with a fault.
+        This is the fast path for the common case, and changes no state. Call it only on an open
+        connection, between messages. `receive` handles everything else, including invalid frames.
         """
         size = len(data)
         if size <= _SHORT_BYTES or data[0] != _WHOLE:
@@ -200,11 +198,11 @@ class WebSocketProtocol:
     # ---------------------------------------------------------------- inside
 
     def _open(self, data: bytes) -> int:
-        """Read the opening of the connection; returns where it ends."""
+        """Parse the opening handshake, and return the offset at which it ends."""
         raise NotImplementedError
 
     def _read(self, data: bytes, start: int, messages: list[bytes]) -> int:
-        """Add the messages in whole frames to `messages`; returns where the unread rest begins."""
+        """Append the complete messages to `messages`, and return the offset of the unread rest."""
         size = len(data)
         mask_bit = self._mask_bit
         self.has_more = False
@@ -216,7 +214,7 @@ class WebSocketProtocol:
             at = start + 2
             if not 0 <= length < TWO_BYTES:
                 at, length = self._long_head(data, start, length)
-                if not at:  # the head is incomplete or invalid
+                if not at:  # the header is incomplete or invalid
                     break
             if mask_bit:
                 at += KEY_BYTES
@@ -242,8 +240,8 @@ class WebSocketProtocol:
         """Decode the length of a frame of 126 bytes or more.
 
         Returns:
-            Where its head ends, not counting a mask, and its length; two zeros if the head is
-            incomplete or invalid.
+            The offset at which the header ends, excluding any mask, and the payload length. Both
+            are 0 if the header is incomplete or invalid.
         """
         if not 0 <= length <= EIGHT_BYTES:
             self._fail(
@@ -263,7 +261,7 @@ class WebSocketProtocol:
     def _take_other_frame(
         self, first: int, payload: bytes | bytearray, messages: list[bytes]
     ) -> None:
-        """Handle a frame that is not a whole message."""
+        """Handle a control frame, a text frame or a message fragment."""
         opcode = first & ~FIN
         if opcode >= CLOSE:
             self._take_control(first, payload)
@@ -320,7 +318,7 @@ class WebSocketProtocol:
 
 
 class ServerWebSocket(WebSocketProtocol):
-    """The accepting end, after the request for a websocket was answered."""
+    """The accepting end, which starts after the upgrade request has been answered."""
 
     __slots__ = ()
 
@@ -345,7 +343,7 @@ def _is_close_code(code: int) -> bool:
 
 
 def _reason_of(payload: bytes | bytearray) -> str:
-    """Why the other end has closed."""
+    """Describe the close code and reason in the other end's close frame."""
     code = int.from_bytes(payload[:_CODE_BYTES], "big") if payload else CLOSE_NORMAL
     reason = payload[_CODE_BYTES:].decode(errors="replace")
     return f"closed by the other side ({code})" + (f": {reason}" if reason else "")

@@ -1,8 +1,7 @@
 """Accepts TLS at a listening port, and handles clients that connect without it.
 
-A client that speaks plain text gets a refusal in plain text, or is accepted while a cluster changes
-to TLS. A client that speaks TLS and is refused gets a TLS alert, which reveals no more than a
-standard code.
+A plaintext client gets a plaintext refusal, unless the cluster is migrating to TLS. A refused TLS
+client gets a TLS alert, which reveals only a standard code.
 """
 
 import contextlib
@@ -25,15 +24,15 @@ _HANDSHAKE: Final = b"\x16"
 async def accepted(
     tcp: TcpStream, context: ssl.SSLContext, plain: PlainConnections | None
 ) -> ByteStream:
-    """Agrees on TLS with a client or peer that has connected.
+    """Perform the TLS handshake with a client or peer that has connected.
 
     Args:
-        tcp: the connection, on which nothing was sent yet.
-        context: own certificate, and trusted authorities.
-        plain: registers connections without TLS, which are accepted; None refuses them.
+        tcp: the connection, on which nothing has been sent yet.
+        context: holds this node's certificate and trusted CAs.
+        plain: tracks accepted plaintext connections. If None, they are refused.
 
     Raises:
-        TlsFailed: there is no agreement; the other side has been told.
+        TlsFailed: the handshake failed. The other side has been notified.
         trio.BrokenResourceError: the other side has closed.
     """
     first = await tcp.receive_some(RECORD_BYTES)

@@ -1,12 +1,12 @@
-"""The real network: each frame is one binary websocket message.
+"""The real network transport, which sends each frame as one binary websocket message.
 
-Long-lived connections need more than that. On both sides, opening has a deadline, and opening
-connections count against a limit. A send that was cancelled or failed drops the connection, as half
-a frame may be on the wire. Compression is not negotiated. Pings do not show that a node works:
-probes are messages.
+On both sides, opening a connection has a timeout, and the accepting side limits concurrent
+handshakes. A cancelled or failed send drops the connection, as half a frame may be on the wire.
+Websocket compression is not negotiated. A pong does not prove that a node works, so failure
+detection uses protocol messages instead.
 
-This module is the dialling side. The accepting side, which clients never load, is
-`listener`. Nodes dial each other by `LinkTransport`, over trio-websocket.
+This module is the dialling side. The accepting side, which clients never load, is `listener`. Nodes
+dial each other with `LinkTransport`, which uses trio-websocket.
 """
 
 import random
@@ -59,14 +59,14 @@ class WebSocketTransport:
         certificates: "Certificates | None" = None,
         streams: "StreamTransport | PluggedStreams | None" = None,
     ) -> None:
-        """Prepares the transport; opens nothing yet.
+        """Configure the transport without opening anything.
 
         Args:
-            limits: of connections and frames.
-            on_error: called with the reason when an accepted connection has ended by an error.
-            trust: TLS for dialled connections; None dials without TLS.
-            certificates: TLS for accepted connections; None accepts them without TLS.
-            streams: carries the bytes; None: TCP does.
+            limits: the connection and frame limits.
+            on_error: called when an accepted connection ends with an error.
+            trust: the TLS configuration for dialled connections, or None for plaintext.
+            certificates: the TLS configuration for accepted connections, or None for plaintext.
+            streams: a plug-in that carries the bytes, or None for TCP.
         """
         self._limits = limits
         self._on_error = on_error
@@ -96,14 +96,14 @@ class WebSocketTransport:
         *,
         task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Accepts connections until cancelled; see `Transport.serve`."""
+        """Accept connections until cancelled; see `Transport.serve`."""
         await self._listener.serve(address, handler, task_status=task_status)
 
     # ----------------------------------------------------------------------- dialling
 
     @asynccontextmanager
     async def dial(self, address: str, *, timeout_s: float) -> AsyncIterator[Connection]:
-        """Opens a connection; see `Transport.dial`."""
+        """Open a connection; see `Transport.dial`."""
         async with plain_nursery() as nursery:
             connection = await self._connect(nursery, address, timeout_s)
             try:
@@ -145,22 +145,22 @@ class WebSocketTransport:
     async def _open_plainly(
         self, nursery: trio.Nursery, address: str, plain: "PlainConnections", why: str
     ) -> Connection:
-        """Connect without TLS while a cluster changes to it.
+        """Connect without TLS while a cluster is migrating to TLS.
 
-        An attacker on the network can force this, but can read such a cluster anyway. If one of the
-        two sides insists on TLS, nothing is sent without it.
+        A network attacker can force this downgrade, but could read such a cluster's traffic anyway.
+        If either side requires TLS, no frames are sent in plaintext.
 
         Args:
-            nursery: for tasks of the connection.
+            nursery: runs the connection's tasks.
             address: the node to dial.
             plain: registers the connection.
-            why: the error of the attempt with TLS.
+            why: the error message from the TLS attempt.
         """
         tcp = await self._open_stream(nursery, address)
         try:
             connection = await self._open(nursery, tcp, address, None)
         except ConnectionLost:
-            raise ConnectionLost(why) from None  # the other side insists on TLS, too
+            raise ConnectionLost(why) from None  # the other side may require TLS
         plain.add_dialled(tcp, address, why.removeprefix(f"cannot connect to {address}: "))
         return connection
 
@@ -170,7 +170,7 @@ class WebSocketTransport:
         stream: "ByteStream",
         address: str,
     ) -> Connection:
-        """Asks for a websocket. Raises `ConnectionLost` without the address."""
+        """Upgrade the stream to a websocket. The caller adds the address to any error."""
         size = self._limits.frame_bytes_max
         websocket = ClientWebSocket(address, _MASKS, size)
         connection = WebSocketConnection(stream, websocket, address, size)
@@ -222,7 +222,7 @@ async def _encrypted(tcp: TcpStream, trust: "Trust", address: str) -> "ByteStrea
 
 
 def _attempts(error: OSError) -> Sequence[BaseException]:
-    """The errors of a failed dial: one for each address that was tried."""
+    """Return the errors of a failed dial, one for each address that was tried."""
     cause = error.__cause__
     if isinstance(cause, BaseExceptionGroup):
         return cause.exceptions
