@@ -71,9 +71,9 @@ class CachedFunction(Protocol[P, R_co]):
     """A function whose results are cached."""
 
     key_of: Callable[..., Key]
-    """The key of a call, as in `cache.ttl(report.key_of(7))`. For a method, give `self` first."""
+    """Return a call's key, as in `cache.ttl(report.key_of(7))`. For methods, pass `self` first."""
     __wrapped__: Callable[..., Any]
-    """The function without the cache."""
+    """The undecorated function."""
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R_co:
         """Return the cached result of a call, or call the function."""
@@ -87,12 +87,12 @@ class CachedFunction(Protocol[P, R_co]):
     def invalidate(self, *args: P.args, **kwargs: P.kwargs) -> None: ...
 
     def invalidate(self, *args: Any, **kwargs: Any) -> Any:
-        """Delete the results of calls with equal arguments; await it if the function is async.
+        """Delete the results of calls with equal arguments. Await it if the function is async.
 
         Calls already in progress will not store their results.
 
         Raises:
-            ClusterError: the result may still be there, for instance after a `Timeout`.
+            ClusterError: the result may remain, for example after a `Timeout`.
             TypeError: the function does not take these arguments.
         """
 
@@ -105,13 +105,13 @@ class CachedFunction(Protocol[P, R_co]):
     def invalidate_all(self) -> None: ...
 
     def invalidate_all(self) -> Any:
-        """Delete all results of the function; await it if the function is async.
+        """Delete all of the function's results. Await it if the function is async.
 
         Calls already in progress will not store their results. For a method, this covers all
         instances. Like `clear`, it scans every key in the cluster.
 
         Raises:
-            ClusterError: some results may still be there.
+            ClusterError: some results may remain.
             InvalidValue: the function has a `key` but no `name`, so its keys cannot be found.
         """
 
@@ -132,7 +132,7 @@ class CachedFunction(Protocol[P, R_co]):
 
 
 class _AsyncMethod(CachedFunction[..., R_co], Protocol[R_co]):
-    """Type checkers cannot choose between the overloads once the parameters are `...`."""
+    """A bound async method. With `...` parameters, type checkers cannot select an overload."""
 
     async def invalidate(self, *args: Any, **kwargs: Any) -> None: ...  # type: ignore[override]
 
@@ -182,7 +182,7 @@ def cached(
     ttl_s, refresh_s = optional_seconds(ttl), seconds_of(refresh)
     if refresh_s and (ttl_s is None or not 0 <= refresh_s < ttl_s):
         raise InvalidValue(f"refresh must be less than the ttl, {ttl_s!r} s, not {refresh_s!r}")
-    Loading("-", _nothing, ttl, 0.0)  # raises InvalidValue if the ttl is not allowed
+    Loading("-", _nothing, ttl, 0.0)  # only to validate the ttl
     wait_s = None if timeout is None else check_timeout(timeout)
     ignored = (ignore,) if isinstance(ignore, str) else tuple(ignore)
     fresh_s = ttl_s if ttl_s is None else ttl_s - refresh_s
@@ -222,7 +222,7 @@ def cached(
 
 @attrs.frozen
 class _Options:
-    """The checked arguments of `cached`."""
+    """The validated arguments of `cached`."""
 
     fresh_s: float | None
     refresh_s: float
@@ -260,7 +260,7 @@ class _Results:
     def __init__(self, function: Callable[..., Any], cache: CacheSource, options: _Options) -> None:
         self.is_async = _is_async(function)
         self._wraps_async = not self.is_async and any(map(_is_async, functions_inside(function)))
-        """A plain wrapper may return the coroutine or run it. The kind of client tells which."""
+        """A sync wrapper may return the coroutine or run it. The client type decides which."""
         self._name = options.name or name_of(function)
         self._function = function
         self._cache = cache
@@ -295,7 +295,7 @@ class _Results:
         return run_with(client, functools.partial(self._get, args, kwargs, is_awaited(client)))
 
     def invalidate(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
-        """Delete the result of a call, or return an awaitable for that if the function is async."""
+        """Delete a call's result, or return an awaitable that does so if the function is async."""
         if lacks_receiver(self._function, args, kwargs, self._options.ignore):
             raise TypeError(
                 f"{self._name}.invalidate does not know its object or class, since another "
@@ -304,7 +304,7 @@ class _Results:
         return run_with(self._client(), functools.partial(self._delete, args, kwargs))
 
     def invalidate_all(self) -> Any:
-        """Delete all results, or return an awaitable for that if the function is async."""
+        """Delete all results, or return an awaitable that does so if the function is async."""
         if self._keys is None and self._options.name is None:
             raise InvalidValue(
                 f"{self._name}.invalidate_all cannot find the keys that `key` makes: add "
@@ -347,7 +347,7 @@ class _Results:
     async def _get(
         self, args: tuple[Any, ...], kwargs: dict[str, Any], is_async: bool, cache: _cache.Cache
     ) -> Any:
-        """Return the cached result of a call, or load it. Without a cluster, just make the call."""
+        """Return a call's cached result, or load it. If caching fails, just make the call."""
 
         async def call() -> Any:
             value = self._function(*args, **kwargs)
@@ -357,7 +357,7 @@ class _Results:
             try:
                 return await call()
             except ClusterError as error:
-                raise _OwnError(error) from error  # the function has failed, not its cache
+                raise _OwnError(error) from error  # raised by the function, not by its cache
 
         wanted = self._wanted(args, kwargs, load)
         if wanted is None:
@@ -376,7 +376,7 @@ class _Results:
         raise own.error.with_traceback(own.trace)
 
     def _warn_if_key_is_shared(self, cache: _cache.Cache, key: bytes) -> None:
-        """With cachetools, each function has its own cache, so its `key` need not name it."""
+        """Warn if two functions use one key, as can happen with a `key` written for cachetools."""
         users = _users_of(weakref.ref(cache), key)
         if self._name not in users:
             users.append(self._name)
@@ -389,7 +389,7 @@ class _Results:
     def _wanted(
         self, args: tuple[Any, ...], kwargs: dict[str, Any], load: Callable[[], Any]
     ) -> Loading | None:
-        """Return the cache request of a call; None if no key distinguishes it from others."""
+        """Return the load request for a call, or None if it has no valid, unambiguous key."""
         try:
             if self._keys is None:
                 key, group = self.key_of(*args, **kwargs), None
@@ -420,15 +420,15 @@ class _Results:
                 store_if=self._options.store_if,
                 group=group,
             )
-        except InvalidKey as error:  # its text names the key's length, which varies
+        except InvalidKey as error:  # the message has the key's length, so log only its class
             fix = "Return a short str, such as a digest, from `key`"
             warn(f"{self._name} is called without its cache: {kind_of(error)} {fix}")
             return None
 
     def _check_key(self, key: Key, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
-        """Refuse a refresh whose result would belong to another key."""
+        """Abort a refresh whose result would belong to a different key."""
         keys = self._keys
-        is_same = self.key_of(*args, **kwargs) == key  # though a `cached_property` may be filled
+        is_same = self.key_of(*args, **kwargs) == key  # filling a `cached_property` is tolerated
         if not is_same and (keys is None or keys.keys_to_load(*args, **kwargs)[0] != key):
             raise RuntimeError(
                 f"{self._name} has a different key in the background: its arguments were changed, "
@@ -438,12 +438,12 @@ class _Results:
 
 @functools.lru_cache(maxsize=1024)
 def _users_of(_client: object, _key: bytes) -> list[str]:
-    """Return the list of the functions that have recently used a key."""
+    """Return the mutable list of functions that have recently used a key."""
     return []
 
 
 class _OwnError(Exception):
-    """Wraps a `ClusterError` that the cached function itself has raised, and not its cache."""
+    """Wraps a `ClusterError` raised by the cached function itself rather than by its cache."""
 
     def __init__(self, error: ClusterError) -> None:
         super().__init__(str(error))

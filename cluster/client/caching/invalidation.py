@@ -15,7 +15,7 @@ from cluster.errors import BatchError, Forbidden, InvalidKey
 
 
 async def delete_results(cache: Cache, keys: Sequence[Key], name: str) -> None:
-    """Delete keys; the first is that of the call itself. Raises the errors of a single `delete`."""
+    """Delete keys, starting with the call's own. Errors are raised as by a single `delete`."""
     try:
         await _delete(cache, keys)
     except (Forbidden, InvalidKey):  # an alias may also make a key too long
@@ -45,7 +45,7 @@ async def _delete(cache: Cache, keys: Sequence[Key]) -> None:
 
 
 def _level_of(cache: Cache) -> Consistency | None:
-    """A delete at ONE may miss the owners that decide whether a running load is stored."""
+    """Raise ONE to QUORUM: it could miss the owners that decide if a running load is stored."""
     is_weak = cache._consistency is Consistency.ONE  # noqa: SLF001 - of this package
     return Consistency.QUORUM if is_weak else None
 

@@ -1,8 +1,9 @@
-"""Lets `shop.price.invalidate(item)` know its object, as `shop.price(item)` does.
+"""Passes the instance to `shop.price.invalidate(item)`, just as `shop.price(item)` does.
 
-A bound method of Python passes attributes on to its function, which does not learn the object. So
-the class gets a stand-in for the function. Frameworks inspect methods, and pydantic refuses other
-objects in a class. So both stand-ins pass on everything else, also `__class__` for `isinstance`.
+A bound method forwards attribute lookups to its function, which does not know the instance. The
+class therefore holds a proxy for the function, which returns a proxy for the bound method.
+Frameworks inspect methods, and pydantic rejects unknown objects in a class, so both proxies forward
+everything else, including `__class__` for `isinstance`.
 """
 
 import inspect
@@ -21,14 +22,14 @@ from cluster.client.caching.keys.wrappers import functions_inside
 def may_be_method(function: Callable[..., Any]) -> bool:
     """Whether a function was defined in a class body, or is being decorated in one."""
     frame = inspect.currentframe()
-    while frame is not None and frame.f_code.co_flags & inspect.CO_OPTIMIZED:  # a function's
+    while frame is not None and frame.f_code.co_flags & inspect.CO_OPTIMIZED:  # in a function
         frame = frame.f_back
     is_in_class_body = frame is not None and "__qualname__" in frame.f_locals
     return is_in_class_body or _method_inside(function) is not None
 
 
 def _method_inside(function: Any) -> Any:
-    """Return the function from a class body below any decorators; None if it is already bound."""
+    """Return the undecorated method inside a callable, or None if there is no unbound one."""
     layers = functions_inside(function)
     if parts_of(function)[1] or any(map(inspect.ismethod, layers)):
         return None
@@ -36,7 +37,7 @@ def _method_inside(function: Any) -> Any:
 
 
 def _receiver_of(method: Any) -> str:
-    """Return `self` or `cls` for a function that takes it first, else an empty text."""
+    """Return the name of the first parameter if it is `self` or `cls`, and "" otherwise."""
     code = method.__code__
     first = code.co_varnames[0] if code.co_argcount else ""
     return first if first in ("self", "cls") else ""
@@ -45,7 +46,7 @@ def _receiver_of(method: Any) -> str:
 def lacks_receiver(
     function: Any, args: tuple[Any, ...], kwargs: dict[str, Any], ignored: Collection[str]
 ) -> bool:
-    """Whether a function is a method, and these arguments do not begin with its object or class."""
+    """Return whether the function is a method and the arguments lack its instance or class."""
     method = _method_inside(function)
     receiver = method and _receiver_of(method)
     if not receiver or receiver in kwargs:
@@ -71,13 +72,13 @@ def is_of_subclass(receiver: Any, class_name: str) -> bool:
 
 
 def _owner_name(function: Any) -> str:
-    """Return the name of the class in which a function was defined; empty if there is none."""
+    """Return the name of the class in which a function was defined, or "" if there is none."""
     name: str = function.__qualname__.rpartition(".")[0]
     return "" if name.endswith("<locals>") else name
 
 
 class _StandIn:
-    """Behaves as its target does."""
+    """A transparent proxy for a callable."""
 
     __slots__ = ("__weakref__", "_target")
 
@@ -108,28 +109,28 @@ def _target_of(stand_in: _StandIn) -> Any:
 
 
 class CachedMethod(_StandIn):
-    """Stands for a cached function in its class."""
+    """The proxy that represents a cached function in its class."""
 
     __slots__ = ()
 
     def __getattribute__(self, name: str) -> Any:
         function = _target_of(self)
-        if name == "__reduce_ex__":  # `pickle` and `copy` know functions only by their real type
+        if name == "__reduce_ex__":  # `pickle` and `copy` detect functions by their real type
             return lambda _protocol: _reduced(self)
         return getattr(function, name)
 
     def __get__(self, instance: object, owner: type | None = None) -> Any:
-        """Return the function itself for the class, and a bound method for an object."""
+        """Return the function on class access, and a bound method on instance access."""
         function = _target_of(self)
         if instance is None:
             return function
-        if instance is owner:  # `classmethod` asks so, but only before Python 3.13
+        if instance is owner:  # how `classmethod` calls this before Python 3.13
             return MethodType(function, instance)
         return _BoundMethod(function, instance)
 
 
 def _reduced(method: CachedMethod) -> Any:
-    """Return what `pickle` stores. The name of a static method leads to the stand-in itself."""
+    """Return what `pickle` stores. A static method's name resolves to the proxy itself."""
     function = _target_of(method)
     with suppress(AttributeError, KeyError):
         if attrgetter(function.__qualname__)(sys.modules[function.__module__]) is method:
@@ -138,7 +139,7 @@ def _reduced(method: CachedMethod) -> Any:
 
 
 class _BoundMethod(_StandIn):
-    """Stands for a bound method. It has the same arguments, with which `weakref` makes it again."""
+    """A proxy for a bound method. It takes `MethodType`'s arguments, as `weakref` requires."""
 
     __slots__ = ()
 
@@ -156,7 +157,7 @@ class _BoundMethod(_StandIn):
 def _invalidate(method: Any, /, *args: Any, **kwargs: Any) -> Any:
     """Delete the result of a bound method.
 
-    Earlier releases did not pass the object to every method, so their programs may pass it, too.
+    Earlier releases did not bind the instance for every method, so old programs may also pass it.
     """
     instance = method.__self__
     if args and args[0] is instance and not _was_always_bound(method.__wrapped__):
@@ -171,5 +172,5 @@ def _was_always_bound(function: Any) -> bool:
 
 
 async def _invalidate_async(method: Any, /, *args: Any, **kwargs: Any) -> Any:
-    """Like `_invalidate`; frameworks see that it has to be awaited."""
+    """Like `_invalidate`, but a coroutine function, so that frameworks know to await it."""
     return await _invalidate(method, *args, **kwargs)

@@ -1,17 +1,18 @@
-"""Makes the keys of function calls: exact ones for reading, and coarse ones for invalidating.
+"""Builds keys for function calls: exact ones for reading, and coarse ones for invalidating.
 
 Two invariants hold:
 
 * Calls share a *result key* only if the function cannot tell them apart.
-* `keys_to_delete` has the result key or the *group key* of every call with equal arguments. A
+* `keys_to_delete` includes the result key or the *group key* of every call with equal arguments. A
   result in a group is used only while the group key exists (`methods.loading.groups`).
 
 `report(7)` and `report(user=7)` are stored under `shop.report(7)`. They need no group, since any
 equal call can compute that key. `report(7.0)` is stored under `shop.report(7.0)`, in the group of
-`shop.report(7)`. So are the calls of a closure or script with that name, under keys with a suffix.
+`shop.report(7)`. Calls to a closure or script function with that name join the same group, under
+keys with a suffix.
 
-A decorator may add, drop or change arguments. Unless it only passes them on (`wrappers`), each
-spelling of a call has its own result key, and the group depends on the values alone.
+A decorator may add, drop or change arguments. Unless it merely forwards them (`wrappers`), each
+spelling of a call has its own result key, and the group depends only on the values.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
@@ -36,10 +37,10 @@ from cluster.client.caching.keys.wrappers import functions_inside, hidden_functi
 from cluster.errors import InvalidKey
 
 TEXT_CHARS_MAX: Final = 200
-"""Longest text of the arguments in a key; a longer one is replaced by its digest."""
+"""The maximum length of the arguments in a key. Longer text is replaced by its digest."""
 FLAGS_MAX: Final = 3
-"""Arguments equal to 0 or 1 that may be booleans in a call without a group. Each doubles the keys
-that `invalidate` deletes.
+"""How many boolean arguments a call can have without needing a group. Since True equals 1 and False
+equals 0, each such argument doubles the number of keys that `invalidate` deletes.
 """
 
 _FLAGS: Final = {"0": ("0", "False"), "1": ("1", "True")}
@@ -47,11 +48,11 @@ _DEFAULTS_MAX_IN_0_6: Final = 8
 
 
 class UnknownDefault(InvalidKey):
-    """A default has no text. It may be a placeholder for the values that a framework passes."""
+    """A default value cannot be part of a key. It may be a framework's placeholder."""
 
 
 class CallKeys:
-    """Makes the keys of one function; `name` and `ignore` are those of `cached`.
+    """Builds the keys for one function. `name` and `ignore` are the arguments of `cached`.
 
     Methods raise `InvalidKey` if an argument cannot be part of a key, and `TypeError` if the
     function does not take the arguments.
@@ -65,7 +66,7 @@ class CallKeys:
         inner, self._first, self._options = parts_of(function)
         shown = signature_of(inner)
         self._wrapper = signature_of_wrapper(inner, shown)
-        if name:  # it also stands for the object of a bound method
+        if name:  # an explicit name also identifies a bound method's instance
             ignore = [*ignore, *positional_names(shown)[: len(self._first)]]
         self._ignored = IgnoredParameters(ignore, inner) if ignore else None
         self._tail = f"; without {', '.join(sorted(ignore))}" if ignore and not name else ""
@@ -74,12 +75,12 @@ class CallKeys:
         self._positional = positional_names(self._signature)
         is_opaque = self._wrapper is not None or hidden_functions_of(unwrap(inner))
         self._defaults = _texts_of_defaults(inner) if is_opaque else None
-        """Set if it is unknown which parameter gets which argument."""
+        """The defaults' canonical texts, or None if arguments can be mapped to parameters."""
         self._remaining_values: dict[int, tuple[Any, ...]] = {}
-        """The values of the remaining parameters, by the number of arguments given by position."""
+        """Defaults for the remaining parameters, by the number of positional arguments."""
 
     def key_of(self, /, *args: Any, **kwargs: Any) -> str:
-        """Return the result key of a call, as it is before any `cached_property` is filled."""
+        """Return a call's result key, ignoring any filled `cached_property` values."""
         key, _, _ = self._result_key(self._completed(self._first + args, kwargs))
         return key
 
@@ -104,7 +105,8 @@ class CallKeys:
     def keys_to_delete(self, /, *args: Any, **kwargs: Any) -> list[str]:
         """Return the keys that invalidate a call and all equal ones.
 
-        Ignored arguments may be left out. If it is unclear whether they are, both calls count.
+        Ignored arguments may be omitted. If it is unclear whether they were, both readings are
+        used.
         """
         args = self._first + args
         keys, errors = [], []
@@ -148,7 +150,7 @@ class CallKeys:
         return self._key(name, text) + suffix, values, details
 
     def _canonical_texts(self, call: Arguments, values: Iterable[Any]) -> list[str]:
-        """Return what all equal calls have in common."""
+        """Return the argument texts that are the same for all equal calls."""
         args, kwargs = call
         try:
             if self._defaults is None:
@@ -165,7 +167,7 @@ class CallKeys:
             yield from (self._key(name, ", ".join(each)) for each in product(*choices))
 
     def _keys_of_release_0_6(self, call: Arguments, values: Iterable[Any]) -> Iterator[str]:
-        """Yield the keys under which clients of 0.6.0 read a call. They know no groups."""
+        """Yield the keys that 0.6.0 clients, which do not support groups, read for a call."""
         if self._is_named or self._ignored:
             return
         name = self.identity.name + self.identity.code_suffix
@@ -181,7 +183,7 @@ class CallKeys:
                     yield self._key(name, text + _text_of_spelling(named, spelled_out))
 
     def _completed(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Arguments:
-        """Return the arguments that count; by position those that a wrapper takes either way."""
+        """Return the non-ignored arguments, made positional where the wrapper allows it."""
         kwargs = self._options | kwargs
         if self._wrapper is not None:
             bind = self._wrapper.bind_partial if self._ignored else self._wrapper.bind
@@ -190,7 +192,7 @@ class CallKeys:
         return self._ignored.remove(args, kwargs) if self._ignored else (args, kwargs)
 
     def _values_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, ...]:
-        """Return the value of each parameter. Binding is slow, so its outcome is remembered."""
+        """Return the value of each parameter. Binding is slow, so its result is cached."""
         if not kwargs and len(args) in self._remaining_values:
             return args + self._remaining_values[len(args)]
         call = self._signature.bind(*args, **kwargs)
@@ -204,11 +206,11 @@ class CallKeys:
     def _describe(
         self, args: tuple[Any, ...], kwargs: dict[str, Any]
     ) -> tuple[str, list[str], set[str]]:
-        """Describe a call of a wrapper.
+        """Describe a call to a wrapper.
 
         Returns:
-            The text of its arguments, the parameters that have their default value, and those that
-            it gives.
+            The text of the arguments, the parameters that have their default value, and the
+            parameters that were passed explicitly.
         """
         try:
             call = self._signature.bind(*args, **kwargs)
@@ -224,7 +226,7 @@ class CallKeys:
         return ", ".join(texts.values()), defaults, given
 
     def _count_positional(self, given: set[str]) -> int:
-        """Return how many of these parameters a call can give by position."""
+        """Return how many of these parameters could be passed positionally."""
         missing = (at for at, name in enumerate(self._positional) if name not in given)
         return next(missing, len(self._positional))
 
@@ -240,10 +242,10 @@ def _group_key(name: str, texts: list[str]) -> str:
 
 
 def _text_of_argument(parameter: Parameter | None, value: Any) -> str:
-    """Return the text of an argument, or raise `InvalidKey` with the fix."""
+    """Return an argument's key text, or raise `InvalidKey` with advice."""
     is_default = parameter is not None and value is parameter.default
     try:
-        if not is_default or type(value).__module__ != "fastapi.params":  # `Depends()` has a text
+        if not is_default or type(value).__module__ != "fastapi.params":  # such as `Depends()`
             return text_of(value)
         why = "is a placeholder of FastAPI"
     except InvalidKey as error:
@@ -264,7 +266,7 @@ def _text_of_argument(parameter: Parameter | None, value: Any) -> str:
 
 
 def _unquoted_text(value: Any) -> str:
-    """Return a canonical text in which "7" equals 7: a decorator may convert URL parameters."""
+    """Return a canonical text in which "7" equals 7, as decorators may convert URL parameters."""
     return canonical_text(value).strip("'")
 
 
@@ -273,29 +275,29 @@ def _texts_of_defaults(function: Any) -> set[str]:
     texts = set()
     for layer in functions_inside(function):
         for parameter in signature_of(layer, follow_wrapped=False).parameters.values():
-            with suppress(InvalidKey, RecursionError):  # no cached call spells out such a default
+            with suppress(InvalidKey, RecursionError):  # no cached call can pass such a default
                 text_of(parameter.default)
                 texts.add(_unquoted_text(parameter.default))
     return texts
 
 
 def _text_of_spelling(named: int, spelled_out: Sequence[str]) -> str:
-    """Return how a call differs from the usual spelling; empty if it does not.
+    """Return how a call differs from the usual spelling, or "" if it does not.
 
     Args:
-        named: how many arguments it gives by name although it could give them by position.
-        spelled_out: the parameters to which it gives their default value.
+        named: the number of keyword arguments that could have been positional.
+        spelled_out: the parameters that were explicitly passed their default value.
     """
     parts = [f"{named} by name", *spelled_out] if named else spelled_out
     return f"; {', '.join(parts)}" if parts else ""
 
 
 def _is_default(parameter: Parameter, text: str) -> bool:
-    """Whether the text of an argument is that of its default."""
+    """Return whether an argument's text equals that of the parameter's default."""
     if parameter.default is Parameter.empty:
         return False
     try:
         with Details():
             return text_of(parameter.default) == text
-    except InvalidKey:  # the argument has a text, so it is another value
+    except InvalidKey:  # the argument has a text, so it cannot be the default
         return False

@@ -1,8 +1,8 @@
-"""Fingerprints a wrapper or class that no name identifies, by its code and all that it holds.
+"""Fingerprints a wrapper or class by its code and state, when its name does not identify it.
 
-`retry(3)(fetch)` and `retry(5)(fetch)` have the same name, and so do the classes from one factory.
-A fingerprint may be too specific, for example if a decorator holds its start time. That costs a
-cache miss, but no missed invalidation (`call_keys`). An object with hidden state, such as a
+`retry(3)(fetch)` and `retry(5)(fetch)` have the same name, and so do classes from one factory. A
+fingerprint may be too specific, for example if a decorator holds its start time. That causes a
+cache miss, but never a missed invalidation (`call_keys`). An object with hidden state, such as a
 connection, has no fingerprint.
 """
 
@@ -60,8 +60,8 @@ _BOOKKEEPING: Final = {
     ),
     "tenacity": ("_local",),
 }  # fmt: skip
-"""Attributes that hold statistics or derive from other attributes, by the package that adds them.
-They differ between processes.
+"""Attributes to ignore, by the package that adds them. They hold statistics or derived data, and
+differ between processes.
 """
 
 
@@ -104,7 +104,7 @@ class _Walk:
 
 
 def _text_of_leaf(value: Any, path: list[int]) -> str:
-    """Return the text of a scalar, or of an object that its name identifies; else an empty one."""
+    """Return the text of a scalar or of an object identified by its name, and "" otherwise."""
     kind = type(value)
     if kind in _SCALARS or issubclass(kind, PurePath):
         return repr(value)
@@ -115,7 +115,7 @@ def _text_of_leaf(value: Any, path: list[int]) -> str:
     if issubclass(kind, ModuleType):
         return imported_name(value.__name__)
     if kind is FunctionType:
-        # The name of a method says nothing if its class needs a fingerprint.
+        # A method's name does not identify it if its class needs a fingerprint.
         owner = value.__globals__.get(value.__qualname__.rpartition(".")[0])
         is_plain = id(owner) not in path and layers_under_name(value) == [value]
         is_named = is_plain and is_identified_by_name(value) and first_holder(value) is value
@@ -146,8 +146,8 @@ def _parts_of(value: Any) -> Iterable[Any]:
 def _closure_of(function: FunctionType) -> Iterator[Any]:
     """Yield the values that a function uses from enclosing scopes.
 
-    Since Python 3.14, a function computes the annotations of a class. It holds the whole namespace
-    of that class, including the bookkeeping, but reads only the names in its code.
+    Since Python 3.14, class annotations are computed by a function. Its closure holds the whole
+    class namespace, including bookkeeping attributes, but it reads only the names in its code.
     """
     code = function.__code__
     for variable, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
@@ -158,7 +158,7 @@ def _closure_of(function: FunctionType) -> Iterator[Any]:
 
 
 def _parts_of_object(value: Any) -> list[Any]:
-    """Return what pickle would store, and all attributes: pickle hooks may leave some out."""
+    """Return what pickle would store, plus all attributes, since pickle hooks may omit some."""
     kind: Any = type(value)
     if kind is object:
         raise TypeError("sentinels differ only by identity")
@@ -189,7 +189,7 @@ def changes_no_result(kind: type) -> bool:
 
 
 def only_caches(wrapper: Any) -> bool:
-    """Whether a wrapper was made by `cached` or `functools.cache`, which change no call."""
+    """Return whether a wrapper comes from `cached` or `functools.cache`, which alter no calls."""
     kind = type(wrapper)
     if kind not in (FunctionType, CachedMethod):
         return hasattr(kind, "cache_info") and hasattr(wrapper, "__wrapped__")
@@ -214,5 +214,5 @@ def _text_of_constant(value: Any) -> str:
 
 
 def digest(text: str) -> str:
-    """Return a short text that stands for a long one."""
+    """Return a 128-bit hex digest of a string."""
     return hashlib.blake2b(text.encode(), digest_size=_DIGEST_BYTES).hexdigest()

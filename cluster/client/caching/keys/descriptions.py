@@ -1,12 +1,13 @@
-"""Describes values, classes and functions by texts that are the same in every process.
+"""Describes values, classes and functions with *texts*: strings that are the same in every process.
 
-Equal values have different texts if a function can tell them apart: by their class, their
-attributes, the order of a dict, or the zone of a time. Only identity and the order of a set are
-left out, since they differ from process to process, too.
+Equal values have different texts if a function can tell them apart by their class, their
+attributes, dict order or time zone. Only object identity and set order are ignored, since they
+differ between processes anyway.
 
-Programs of two releases share a cluster during a deploy. So the texts of plain values never change,
-and each program can invalidate the results of the other. Texts with braces, `class{parts}`, stand
-for values that release 0.3.0 took for one another. It wrote no braces, so they meet no old result.
+During a deployment, programs on two releases share a cluster. The texts of plain values therefore
+never change, so that each program can invalidate the other's results. Texts with braces,
+`class{parts}`, are used for values that release 0.3.0 could not distinguish. That release wrote no
+braces, so these texts never match its results.
 """
 
 import enum
@@ -51,32 +52,32 @@ NAMED_TYPES: Final = frozenset(
         "ipaddress.IPv4Interface", "ipaddress.IPv6Interface", "uuid.UUID",
     )
 )  # fmt: skip
-"""Types whose `str` describes a value completely, apart from the zone and fold of a time. They are
-given by name, as few programs import all of them.
+"""Types whose `str` describes a value completely, except for a time's zone and fold. They are
+listed by name to avoid importing them.
 """
 _STAND_INS: Final = frozenset(
     ("asyncpg.pgproto.pgproto.UUID", "freezegun.api.FakeDate", "freezegun.api.FakeDatetime")
 )
-"""Subclasses that libraries return in place of their base. They count as it, as in values."""
+"""Subclasses that libraries return in place of their base class, and that are treated as that
+class.
+"""
 _ZONE_NAMES: Final = {
     "zoneinfo.ZoneInfo": "key",
     "pytz.tzinfo.BaseTzInfo": "zone",
     "dateutil.tz.tz.tzfile": "_filename",
 }
-"""Classes of zones from the time zone database, and the attribute that names the zone."""
+"""Classes for zones from the time zone database, and the attribute with the zone's name."""
 _DECLARED: Final = ("__dataclass_fields__", "__attrs_attrs__", "__pydantic_fields_set__")
-"""Attributes that dataclasses, attrs and pydantic add to classes whose objects consist of their
-fields.
-"""
+"""Class attributes that identify dataclasses, attrs classes and pydantic models."""
 _details: Final = ContextVar["Details | None"]("details", default=None)
 
 
 class Details:
-    """Collects what the texts made in a `with` block leave out, though a result may depend on it.
+    """Collects details that may affect a result but are omitted from texts built in its block.
 
     Attributes:
-        memos: the filled `cached_property` values of each object, which may have been assigned,
-            and the attributes that a closure reads from a function or logger.
+        memos: each object's filled `cached_property` values, which may have been assigned, and the
+            attributes that a closure reads from a function or logger.
         scripts: the paths of the scripts that define the classes.
     """
 
@@ -92,7 +93,7 @@ class Details:
         _details.reset(self._token)
 
     def memo_suffix(self) -> str:
-        """Return a key suffix for the memos, if there are any; or raise `InvalidKey`."""
+        """Return a key suffix for the memos, if any. May raise `InvalidKey`."""
         return f"<{fingerprint_of_definition(self.memos)}>" if any(self.memos) else ""
 
     def script_suffix(self) -> str:
@@ -101,13 +102,13 @@ class Details:
 
 
 def text_of(value: Any) -> str:
-    """Return a text that describes a value completely, so that no other value has it.
+    """Return a text that describes a value completely, so that no other value has the same text.
 
-    Only the type is inspected, not the attributes: proxies such as `flask.current_app` pretend to
-    be another object, and may raise when their attributes are read.
+    Dispatch uses only the real type, because proxies such as `flask.current_app` pretend to be
+    another object and may raise when their attributes are read.
 
     Raises:
-        InvalidKey: the type is not known.
+        InvalidKey: the type is not supported.
     """
     kind = type(value)
     if kind in _EXACT:
@@ -126,10 +127,10 @@ def text_of(value: Any) -> str:
 
 
 def _text_by_base(value: Any, kind: type) -> str:
-    """Return the text of a value that has a known class among its base classes.
+    """Return the text of a value whose class derives from a supported one.
 
     Raises:
-        InvalidKey: none of them is known.
+        InvalidKey: no base class is supported.
     """
     bases = bases_of(kind)
     for name, base in bases.items():
@@ -151,7 +152,7 @@ def _text_by_base(value: Any, kind: type) -> str:
 
 
 def check_state_is_visible(kind: type) -> None:
-    """Raise `InvalidKey` if a base class such as `deque` has data that is in no attribute."""
+    """Raise `InvalidKey` if a base class such as `deque` holds data outside its attributes."""
     constructors = (vars(base).get("__new__") for base in kind.__mro__[:-1])
     if any(type(each) is BuiltinMethodType for each in constructors):
         raise _no_text(kind)
@@ -167,7 +168,7 @@ def bases_of(kind: type) -> dict[str, type]:
 
 
 def _text_of_plain(value: Any, base: Any) -> str:
-    """Return the text of a value as an object of this plain type."""
+    """Return a value's text, treating it as an instance of the plain type `base`."""
     if base is float and math.isnan(value) and math.copysign(1.0, value) < 0:
         return "float{-nan}"
     try:
@@ -177,9 +178,9 @@ def _text_of_plain(value: Any, base: Any) -> str:
 
 
 def _text_of_items(value: Any, base: Any) -> str:
-    """Return the text of a value as a container of this built-in type."""
+    """Return a value's text, treating it as the built-in container type `base`."""
     if base is dict:
-        # An `OrderedDict` keeps its order apart from the dict that it is derived from.
+        # An `OrderedDict` stores its order separately from the underlying dict.
         pairs = OrderedDict.items(value) if isinstance(value, OrderedDict) else dict.items(value)
         inner = ", ".join(f"{text_of(key)}: {text_of(held)}" for key, held in pairs)
         return f"dict{{{inner}}}" if len(pairs) > 1 else f"dict[{inner}]"
@@ -198,7 +199,7 @@ def _hidden_parts(container: Any) -> list[str]:
 
 
 def _text_of_member(member: enum.Enum) -> str:
-    """Return the text of a member of an enumeration; with its value, unless its name implies it."""
+    """Return an enum member's text, including its value unless the name implies it."""
     kind = type(member)
     is_declared = kind.__members__.get(member.name) is member
     inner = repr(member.name) if is_declared else text_of((member.name, member.value))
@@ -214,15 +215,15 @@ def _text_of_named(value: Any, base: Any) -> str:
         text = f"{base.__name__}{{{written}, {_text_of_zone(value.tzinfo)}, {value.fold}}}"
     else:
         text = f"{base.__name__}[{written}]"
-    # The text of a subclass may say more, such as the nanoseconds of a time of pandas.
+    # A subclass's `str` may have more detail, such as the nanoseconds of a pandas timestamp.
     return text if is_base else _text_of_object(value, text, repr(str(value)), base=base)
 
 
 def _text_of_zone(zone: Any) -> str:
-    """Return what distinguishes a time zone from others that have the same offset at the moment.
+    """Return a text that distinguishes a time zone from others with the same current offset.
 
     Raises:
-        InvalidKey: its rules are hidden, as in a `ZoneInfo` that was read from a nameless file.
+        InvalidKey: its rules are hidden, as in a `ZoneInfo` that was read from an unnamed file.
     """
     if zone is None:
         return "None"
@@ -240,12 +241,12 @@ def _text_of_zone(zone: Any) -> str:
 
 
 def _text_of_object(value: Any, *parts: str, base: type = object) -> str:
-    """Return a text of an object's class, some parts, and its attributes.
+    """Return a text made of an object's class, the given parts and its attributes.
 
     Args:
         value: the object.
-        parts: describe it as an object of a base class.
-        base: that class, if it has slots. They are left out, since some are filled on first use.
+        parts: texts that describe it as an instance of a base class.
+        base: that class, if it has slots. They are omitted, since some are filled lazily.
     """
     state: Any = object.__getstate__(value)
     in_dict, in_slots = state if type(state) is tuple else (state, {})
@@ -258,7 +259,7 @@ def _text_of_object(value: Any, *parts: str, base: type = object) -> str:
 
 
 def _without_memos(kind: type, attributes: dict[str, Any]) -> dict[str, Any]:
-    """Return the attributes of an object as they are before its first use."""
+    """Return an object's attributes without those that are computed lazily."""
     memos = {name: attributes[name] for name in sorted(attributes) if _is_memo(kind, name)}
     if details := _details.get():
         details.memos.append(memos)
@@ -269,7 +270,7 @@ def _without_memos(kind: type, attributes: dict[str, Any]) -> dict[str, Any]:
 
 
 def _is_memo(kind: type, name: str) -> bool:
-    """Whether an attribute is no field, and a descriptor like `cached_property` has its name."""
+    """Return whether an attribute belongs to a descriptor like `cached_property`, not a field."""
     for base in kind.__mro__:
         if name in vars(base):
             defined = type(vars(base)[name])
@@ -285,7 +286,7 @@ def _is_field(kind: type, name: str) -> bool:
 
 
 def text_of_state(state: Any) -> str:
-    """Return the text of attributes, as `object.__getstate__` gives them, sorted by name."""
+    """Return the text of an `object.__getstate__` result, with attributes sorted by name."""
     if state is None:
         return "None"
     if type(state) is tuple:
@@ -295,10 +296,10 @@ def text_of_state(state: Any) -> str:
 
 
 def text_of_class(kind: type) -> str:
-    """Return the full name of a class, and a fingerprint if other classes may have that name.
+    """Return a class's full name, plus a fingerprint if other classes may share that name.
 
     Raises:
-        InvalidKey: it needs a fingerprint, and has none.
+        InvalidKey: the class needs a fingerprint but cannot have one.
     """
     name = f"{imported_name(kind.__module__)}.{kind.__qualname__}"
     if (details := _details.get()) and (script := script_of(kind)):
@@ -307,7 +308,7 @@ def text_of_class(kind: type) -> str:
     named = generic.get("origin") or kind
     if not is_class_identified_by_name(named):
         name += _suffix_of_class(named)
-    # Pydantic makes `Page[User]` on first use, and its name does not say where `User` is from.
+    # Pydantic creates `Page[User]` on first use, and its name omits the module of `User`.
     arguments = generic.get("args", ())
     near = ("builtins", kind.__module__)
     texts = ", ".join(
@@ -329,11 +330,11 @@ def _suffix_of_class(kind: type) -> str:
 
 
 def text_of_used(value: Any, above: list[Any]) -> str:
-    """Return a text for a value that a function uses, which may be another function.
+    """Return the text of a value that a function uses, which may be another function.
 
     Args:
         value: the value that is used.
-        above: the functions that use the value, outermost first; the value may use them as well.
+        above: the functions that lead to the value, outermost first, for detecting cycles.
     """
     for depth, each in enumerate(above):
         if value is each:
@@ -359,10 +360,10 @@ def _text_of_function(function: FunctionType, above: list[Any]) -> str:
 
 
 def mark_of_redefinition(function: Any) -> str:
-    """Return what distinguishes a function from an earlier one of its global name.
+    """Return a suffix that distinguishes a function from an earlier one with its global name.
 
     Raises:
-        InvalidKey: there is such a one, and no text describes this one completely.
+        InvalidKey: the name was redefined, and this definition cannot be described completely.
     """
     if not inspect.isfunction(inspect.unwrap(function)):
         return ""
@@ -393,7 +394,7 @@ def _text_of_definition(function: Any) -> str:
 def _texts_of_body(function: FunctionType, above: list[Any]) -> list[str]:
     """Return texts for the code of a function, and for the values that it uses."""
     texts = [text_of_code(function.__code__)]
-    # The defaults of the cached function itself are among its arguments, unlike a wrapper's.
+    # The cached function's own defaults are covered by its arguments, but a wrapper's are not.
     if above or hasattr(function, "__wrapped__"):
         defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
         texts += [f"default{{{text_of_used(each, [*above, function])}}}" for each in defaults]
@@ -414,7 +415,7 @@ def _texts_of_body(function: FunctionType, above: list[Any]) -> list[str]:
 
 
 def _note_attributes(held: Any, names: tuple[str, ...]) -> None:
-    """Note the data that a closure reads from an object whose text has no attributes."""
+    """Record the attributes that a closure reads from an object whose text omits attributes."""
     details = _details.get()
     if details and (type(held) is FunctionType or changes_no_result(type(held))):
         attributes = instance_dict(held).items()

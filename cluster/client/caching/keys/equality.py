@@ -1,8 +1,8 @@
-"""Gives equal values the same text, so that `invalidate` finds the results of all of them.
+"""Gives equal values the same text, so that `invalidate` finds the results for all of them.
 
-`7`, `7.0` and `Decimal("7.00")` all become `7`, and dicts are sorted. Unequal values may share a
-text, too, which only invalidates more. Most plain values get the text that `descriptions` gives
-them, so their calls need no invalidation group (`call_keys`).
+`7`, `7.0` and `Decimal("7.00")` all become `7`, and dicts are sorted. Unequal values may also share
+a text, which merely invalidates more. Most plain values get the same text as in `descriptions`, so
+their calls need no invalidation group (`call_keys`).
 """
 
 import dataclasses
@@ -22,7 +22,7 @@ from cluster.client.caching.keys.descriptions import NAMED_TYPES, bases_of, text
 from cluster.client.caching.keys.hashes import attributes_of
 
 _ANY: Final = "?"
-"""The text of all values whose equality is not known."""
+"""The text for all values with unknown equality semantics."""
 _KNOWN_PACKAGES: Final = sys.stdlib_module_names | {"pydantic"}
 
 
@@ -45,7 +45,7 @@ def canonical_text(value: Any) -> str:
 
 
 def _has_custom_equality(kind: type) -> bool:
-    """Whether `__eq__` is hand-written. Those that dataclasses and attrs generate have no file."""
+    """Return whether `__eq__` is hand-written. Generated methods have no source file."""
     equals = kind.__eq__
     if not isinstance(equals, FunctionType):
         return False
@@ -79,7 +79,7 @@ def _text_of_object(value: Any, kind: Any) -> str:
 
 
 def _compared_fields(kind: Any) -> list[str]:
-    """Return the fields that `__eq__` compares as they are. A base class may have defined it."""
+    """Return the fields that `__eq__`, which may be inherited, compares unmodified."""
     owner = next(base for base in kind.__mro__ if "__eq__" in vars(base))
     kind = owner if _is_declared(owner) else kind
     if attrs.has(kind):

@@ -1,7 +1,7 @@
-"""Finds the models that remember their hash, which differs from process to process.
+"""Detects models that cache their hash, which differs between processes.
 
-Such a model is not stored as a result: a hit would be equal to the models of its process, but not
-be found among them in a set.
+Such a model is not stored as a result. A copy read in another process would equal the local models,
+but would not be found in a set of them.
 """
 
 import dataclasses
@@ -13,7 +13,7 @@ import attrs
 from cluster.client._interruption import is_of_signal_handler
 
 ATTRS_HASH: Final = "_attrs_cached_hash"
-"""The attribute in which attrs remembers a hash. Keys and stored results leave its value out."""
+"""The attribute in which attrs caches a hash. Keys and stored results omit its value."""
 REMEMBERS_HASH: Final = (
     "caches its hash or a number used to compute it, which may differ from process to process: "
     "let `__hash__` compute it each time from the fields"
@@ -23,9 +23,10 @@ _PRIVATE: Final = "__pydantic_private__"
 
 
 def remembers_hash(model: Any) -> bool:
-    """Whether the hash of a model takes a number that the model has stored in place of a field.
+    """Return whether a model's hash uses a stored number instead of one of its fields.
 
-    A copy shows which attributes the hash takes: it changes or fails if they are replaced.
+    The attributes that the hash uses are found by replacing them in a copy, which changes its hash
+    or makes hashing fail.
     """
     kind: Any = type(model)
     if kind.__hash__ in (None, object.__hash__):
@@ -44,7 +45,7 @@ def remembers_hash(model: Any) -> bool:
 
 
 def _given_fields_of(kind: Any) -> set[str]:
-    """Return the names of the fields that the maker of a model gives to it."""
+    """Return the names of the fields that a model's constructor accepts."""
     if attrs.has(kind):
         return {field.name for field in attrs.fields(kind) if field.init}
     if dataclasses.is_dataclass(kind):
@@ -67,7 +68,7 @@ def attributes_of(model: Any) -> dict[str, Any]:
 
 
 def _hash_without(model: Any, names: Collection[str]) -> int | None:
-    """Return the hash of a copy that has other values in some attributes; None if it has none."""
+    """Return the hash of a copy with the named attributes replaced, or None if hashing fails."""
 
     def replaced(attributes: dict[str, Any]) -> dict[str, Any]:
         return {name: object() if name in names else held for name, held in attributes.items()}

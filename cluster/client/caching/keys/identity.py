@@ -1,8 +1,9 @@
 """Determines how a cached function is named in its keys.
 
-An explicit name is used as it is. Otherwise the name is `module.function`, plus a suffix if other
-functions may have that name: closures, wrappers, callable objects and the functions of scripts.
-Only reads use the suffix. Invalidation goes by name, so a suffix may differ between processes.
+An explicit name is used unchanged. Otherwise the name is `module.function`, plus a suffix if other
+functions may share that name, as with closures, wrappers, callable objects and functions in
+scripts. Only reads use the suffix. Invalidation works by name, so a suffix may differ between
+processes.
 """
 
 import inspect
@@ -39,12 +40,12 @@ class FunctionIdentity:
     """The names of one cached function.
 
     Attributes:
-        name: the start of its result keys.
-        group_name: the start of its group keys.
-        aliases: the names under which it is invalidated, one for each way to start or import it.
+        name: the prefix of its result keys.
+        group_name: the prefix of its group keys.
+        aliases: the names under which it is invalidated, one for each way to run or import it.
         code_suffix: the part of the suffix that describes its code and variables.
-        flaw: why no suffix can tell it from others of its name; empty if one can. This may be
-            known only once `suffix` has been called.
+        flaw: why no suffix can identify the function, or empty if one can. This may be known only
+            after `suffix` has been called.
     """
 
     def __init__(self, function: Callable[..., Any], name: str | None) -> None:
@@ -64,19 +65,19 @@ class FunctionIdentity:
         self.group_name = names[0] if script_of(named) else name_of(named)
         self.aliases = sorted({name_of(named), *names})
         if _has_global_name(self._function):
-            # Definitions have the same order in all workers, unlike first calls. The suffix has
-            # to wait, since the global name is bound only after decoration.
+            # Register the name now: all workers define functions in the same order, but may call
+            # them in any order. The suffix must wait until decoration has bound the global name.
             for layer in layers_of(self._function):
                 if hasattr(layer, "__qualname__"):
                     first_holder(layer)
 
     def freeze(self) -> None:
-        """Read the function's variables for the last time; they may change until its first call."""
+        """Fix the suffix. Until the first call, the function's variables may still change."""
         self.suffix()
         self._is_final = True
 
     def suffix(self) -> str:
-        """Return what distinguishes the function from others of its name."""
+        """Return the suffix that distinguishes the function from others with its name."""
         if not self._is_final:
             self._find_suffix()
         return self._suffix
@@ -100,25 +101,25 @@ class FunctionIdentity:
 
 
 def _has_global_name(function: Any) -> bool:
-    """Whether a function is named like one at the top level of a module or class."""
+    """Return whether a function's name implies a module-level or class-level definition."""
     if isinstance(function, BuiltinMethodType) or not hasattr(function, "__qualname__"):
         return False
     return not is_local_name(function.__qualname__)
 
 
 def _suffix_of(function: Any) -> str:
-    """Return what follows a function's name in keys, to tell it from others of that name.
+    """Return the key suffix that distinguishes a function from others with its name.
 
-    It is empty if the name suffices.
+    It is empty if the name is sufficient.
 
     Raises:
-        InvalidKey: the function uses a value that no text describes completely.
+        InvalidKey: the function uses a value that cannot be described completely.
     """
     if not hasattr(function, "__qualname__"):  # a callable object
         check_state_is_visible(type(function))
         state = object.__getstate__(function)
         return _suffix_of(type(function)) + (_digest_suffix(text_of_state(state)) if state else "")
-    if inspect.ismethod(function):  # below a cache, so its object is none of the arguments
+    if inspect.ismethod(function):  # wrapped while bound, so `self` is not an argument
         return _digest_suffix(text_of(function.__self__)) + _suffix_of(function.__func__)
     if isinstance(function, BuiltinMethodType) and _is_of_object(function):
         return _digest_suffix(text_of(function.__self__))
@@ -130,7 +131,7 @@ def _suffix_of(function: Any) -> str:
 
 
 def _suffix_of_wrapper(wrapper: Any) -> str:
-    """Unlike the function inside, its decorators may hold objects that are not plain data."""
+    """Return a wrapper's suffix. Unlike the inner function, decorators may hold non-plain data."""
     try:
         return _suffix_of_code(wrapper)
     except InvalidKey:
@@ -146,7 +147,7 @@ def _suffix_of_wrapper(wrapper: Any) -> str:
 def _suffix_of_code(function: Any) -> str:
     if is_identified_by_name(function):
         return _suffix_of_layer(function) + mark_of_redefinition(function)
-    # A lambda, nested function or wrapper is known by its code and the variables that it uses.
+    # A lambda, nested function or wrapper is identified by its code and the variables it uses.
     return _digest_suffix(text_of_used(function, []))
 
 

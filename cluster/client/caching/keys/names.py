@@ -1,7 +1,7 @@
-"""Names functions and classes alike in every process, and says whether a name identifies them.
+"""Names functions and classes consistently across processes, and checks that names are unique.
 
-A module that runs as the program calls itself `__main__`, and `__mp_main__` in spawned workers.
-Here it has the name by which others import it.
+A module that runs as the main program is called `__main__`, or `__mp_main__` in spawned workers.
+Here it gets the name under which other modules would import it.
 """
 
 import functools
@@ -13,19 +13,19 @@ from types import FunctionType
 from typing import Any, Final
 
 NAMELESS: Final = "__main__"
-"""Stands for the module of what is defined at a prompt, and of the classes of a notebook."""
+"""The module name for definitions at an interactive prompt, and for classes in a notebook."""
 
 PROGRAMS: Final = ("__main__", "__mp_main__")
 FILES_REMEMBERED: Final = 256
 _IMMUTABLE_TYPE: Final = 1 << 8
-"""The type flag of built-in classes. Their modules do not export all of them."""
+"""The type flag of built-in classes, not all of which are exported by their modules."""
 _MISSING: Final = object()
 _first_holders: Final = dict[tuple[str, str, int], tuple[object, Any]]()
-"""By module, name and depth: the run of the module, and what the name first stood for in it."""
+"""Maps module, name and wrapper depth to the module's run and the first object with that name."""
 
 
 def name_of(function: Callable[..., Any]) -> str:
-    """Return module and name of a function or class. A callable object has those of its class."""
+    """Return the full name of a function or class. A callable object uses its class's name."""
     named = named_part_of(function)
     return f"{_module_of(named)}.{named.__qualname__}"
 
@@ -39,13 +39,13 @@ def named_part_of(function: Callable[..., Any]) -> Any:
 def _module_of(named: Any) -> str:
     inner = named if isinstance(named, type) else inspect.unwrap(named)
     if named.__module__ in PROGRAMS and inspect.isfunction(inner):
-        # A profiler runs the program with variables of its own, and a notebook has a file per cell.
+        # A profiler runs the program with its own globals, and a notebook has one file per cell.
         return _name_of_program(inner.__globals__, inner.__code__.co_filename)
     return imported_name(named.__module__)
 
 
 def imported_name(module: str) -> str:
-    """Return the name by which others import a module, also if it runs as the program."""
+    """Return a module's import name, even if it is running as the main program."""
     if module not in PROGRAMS:
         return module
     variables = variables_of(module)
@@ -54,7 +54,7 @@ def imported_name(module: str) -> str:
 
 def file_of(variables: Mapping[str, Any]) -> str | None:
     """Return the file of the module with these global variables."""
-    # Python removes `__file__` at the last line of a script, while threads may still run.
+    # Python removes `__file__` when a script ends, although threads may still be running.
     file = variables.get("__file__") or getattr(variables.get("__loader__"), "path", None)
     return None if file is None or str(file).startswith("<") else str(file)
 
@@ -66,7 +66,7 @@ def globals_of(named: Any) -> Mapping[str, Any]:
 
 
 def _name_of_program(variables: Mapping[str, Any], file: str | None) -> str:
-    if file is None or file.startswith("<"):  # Python's way to write that there is no file
+    if file is None or file.startswith("<"):  # a placeholder such as `<stdin>`
         return NAMELESS
     spec = variables.get("__spec__")
     if spec is not None and spec.name not in PROGRAMS:
@@ -76,7 +76,7 @@ def _name_of_program(variables: Mapping[str, Any], file: str | None) -> str:
 
 @functools.lru_cache(FILES_REMEMBERED)
 def name_of_file(file: str) -> str:
-    """Return the name of a script, after those of the packages in which it lies."""
+    """Return a script's module name, including the packages that contain it."""
     path = Path(file).resolve()
     names = [path.stem]
     for folder in path.parents:
@@ -109,7 +109,7 @@ def layers_of(function: Any) -> list[Any]:
 
 
 def is_importable(kind: type) -> bool:
-    """Whether the full name of a class leads to it."""
+    """Return whether a class can be found under its full name."""
     return holder_of_class_name(kind) is kind
 
 
@@ -122,15 +122,16 @@ def is_class_identified_by_name(kind: type) -> bool:
 
 
 def holder_of_class_name(kind: type) -> object:
-    """Return what the full name of a class leads to at present."""
+    """Return the object that a class's full name is currently bound to."""
     return _look_up(variables_of(kind.__module__), kind.__qualname__)
 
 
 def first_holder(named: Any) -> Any:
-    """Return the class or function that was first seen with the name of this one.
+    """Return the first class or function that was seen with the same name as this one.
 
-    A program may bind a global name again, as in a loop. A module that is loaded again counts as
-    a new start of the program. A function is compared only with those that have as many wrappers.
+    A program may rebind a global name, for example in a loop. Reloading a module counts as
+    restarting the program. A function is compared only with those that have the same number of
+    wrappers.
     """
     variables = globals_of(named)
     run = variables.get("__spec__") or variables
@@ -144,15 +145,15 @@ def first_holder(named: Any) -> Any:
 
 
 def is_local_name(qualified_name: str) -> bool:
-    """Whether Python has named a definition `<lambda>`, or among the `<locals>` of a function."""
+    """Return whether a qualified name contains `<lambda>` or `<locals>`."""
     return "<" in qualified_name
 
 
 def is_identified_by_name(function: Any) -> bool:
-    """Whether no other function has the name of this one, provided that its definition has ended.
+    """Return whether a function's name identifies it. Its definition must be complete.
 
-    `functools.wraps` gives one name to all wrappers of a function. It belongs to those that the
-    module has under that name.
+    `functools.wraps` gives all wrappers of a function the same name. The name identifies only the
+    layers of the object that the module binds to it.
     """
     if is_local_name(function.__qualname__) or _module_of(function) == NAMELESS:
         return False
@@ -170,14 +171,14 @@ def is_identified_by_name(function: Any) -> bool:
 
 
 def layers_under_name(function: Any) -> list[Any]:
-    """Return the layers of what a function's module has under its name; none if that has none."""
+    """Return the layers of the object bound to a function's name, or [] if it has none."""
     found = _holder_of_name(function)
     has_layers = inspect.isfunction(found) or "__wrapped__" in instance_dict(found)
     return layers_of(found) if has_layers else []
 
 
 def _holder_of_name(function: Any) -> Any:
-    """Return what the module of a function has under its name, or `_MISSING`."""
+    """Return the object that a function's module binds to its name, or `_MISSING`."""
     unbound, _, _ = parts_of(inspect.unwrap(function))
     innermost = inspect.unwrap(unbound)
     if type(innermost) is FunctionType and innermost.__module__ == function.__module__:
@@ -191,7 +192,7 @@ def variables_of(module: str) -> Mapping[str, Any]:
 
 
 def instance_dict(value: Any) -> Mapping[str, Any]:
-    """Return the attributes of an object without asking it: a proxy may raise."""
+    """Return an object's `__dict__`, bypassing attribute hooks, since a proxy may raise."""
     try:
         return dict(object.__getattribute__(value, "__dict__"))
     except AttributeError:
@@ -199,7 +200,7 @@ def instance_dict(value: Any) -> Mapping[str, Any]:
 
 
 def _look_up(variables: Mapping[str, Any], qualified_name: str) -> Any:
-    """Return what a module has under a name, or `_MISSING`; for a method, its function."""
+    """Resolve a qualified name in a module, unwrapping methods, or return `_MISSING`."""
     first, *others = qualified_name.split(".")
     found = variables.get(first, _MISSING)
     for name in others:

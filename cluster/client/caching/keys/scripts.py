@@ -1,8 +1,8 @@
-"""Relates the file of a function to the module names that other processes may use for it.
+"""Maps a function's file to the module names that other processes may use for it.
 
-`python sales/jobs.py` does not say whether others import that file as `jobs` or `sales.jobs`, and
-`costs/jobs.py` may be `jobs`, too. So a script reads results only under its path, and invalidates
-them under every name that it may have.
+With `python sales/jobs.py`, it is unknown whether other processes import that file as `jobs` or
+`sales.jobs`, and `costs/jobs.py` may be `jobs` too. A script therefore reads results only under its
+path, but invalidates them under every name that it may have.
 """
 
 import functools
@@ -23,7 +23,7 @@ from cluster.client.caching.keys.names import (
 
 
 def script_of(named: Any) -> str:
-    """Return the path of a function's or class's file; empty if its module name identifies it."""
+    """Return the path of a function's or class's file, or "" if its module name identifies it."""
     variables = globals_of(named)
     file, module = file_of(variables), variables.get("__name__", "")
     if file is None:

@@ -23,11 +23,11 @@ _ANY: Final = Signature(
 
 
 class IgnoredParameters:
-    """The parameters that are left out of a function's keys.
+    """The parameters that are omitted from a function's keys.
 
     Args:
-        names: of these parameters.
-        function: has these parameters.
+        names: the parameter names.
+        function: the function that has these parameters.
 
     Raises:
         InvalidValue: the function has no such parameter.
@@ -51,7 +51,7 @@ class IgnoredParameters:
         self._more_kwargs = by_kind.get(Parameter.VAR_KEYWORD, "")
 
     def remove(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Arguments:
-        """Return the arguments that count; raises `InvalidKey` if that is not clear."""
+        """Return the arguments without the ignored ones, or raise `InvalidKey` if ambiguous."""
         kept = []
         for at, value in enumerate(args):
             name = self._positions.get(at, self._more_args)
@@ -69,7 +69,7 @@ class IgnoredParameters:
         }
 
     def readings_of(self, args: tuple[Any, ...]) -> Iterator[tuple[Any, ...]]:
-        """Yield what positional arguments may mean if the last ignored ones were left out."""
+        """Yield the possible readings of `args` if trailing ignored arguments were omitted."""
         ignored = [at for at, name in self._positions.items() if name in self._names]
         for given in range(len(ignored)):
             reading = list(args)
@@ -99,7 +99,7 @@ def positional_names(signature: Signature) -> list[str]:
 
 
 def signature_of_wrapper(function: Any, shown: Signature) -> Signature | None:
-    """Return what the first wrapper takes that uses the arguments, unless it shows just that."""
+    """Return the signature of the first wrapper that uses its arguments, unless it is `shown`."""
     for wrapper in layers_of(function)[:-1]:
         if not only_caches(wrapper) and not only_passes_on(wrapper):
             own = signature_of(wrapper, follow_wrapped=False)
@@ -125,5 +125,5 @@ def signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -
         options["annotation_format"] = annotationlib.Format.STRING
     try:
         return inspect.signature(function, **options)
-    except ValueError:  # it is not written in Python
+    except ValueError:  # not implemented in Python
         return _ANY

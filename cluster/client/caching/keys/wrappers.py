@@ -1,8 +1,8 @@
-"""Finds out what a decorator wraps, and whether it can tell how a call was written.
+"""Determines what a decorator wraps, and whether it can observe how a call was spelled.
 
-Decorators for retries, timing or transactions usually use their arguments in one way only:
-`function(*args, **kwargs)`. The instructions of such a wrapper prove that. They are compared with
-those of a model, since they differ between the releases of Python.
+Decorators for retries, timing or transactions usually use their arguments only as `function(*args,
+**kwargs)`, which their bytecode proves. Since bytecode differs between Python releases, it is
+compared with that of a reference wrapper.
 """
 
 import dis
@@ -34,7 +34,7 @@ def functions_inside(function: Any) -> list[Any]:
 
 
 def hidden_function_of(function: Any) -> Any:
-    """Return the one function below decorators that lack `wraps`; else the callable itself."""
+    """Return the single function inside decorators that lack `wraps`, or else the callable."""
     layers = functions_inside(function)
     counts = {len(hidden_functions_of(each)) for each in layers if not layers_of(each)[1:]}
     return layers[-1] if counts == {0, 1} else function
@@ -48,19 +48,19 @@ def hidden_functions_of(wrapper: Any) -> list[Any]:
     held = [] if call is wrapper else list(instance_dict(wrapper).values())
     if is_local_name(call.__code__.co_qualname):
         for cell in call.__closure__ or ():
-            with suppress(ValueError):  # it has no value yet
+            with suppress(ValueError):  # the cell is empty
                 held.append(cell.cell_contents)
     return list(filter(_is_function_or_holds_one, held))
 
 
 def _is_function_or_holds_one(value: Any) -> bool:
-    """Look only at types, since a proxy may raise when its attributes are read."""
+    """Check types only, since a proxy may raise when its attributes are read."""
     kinds = {type(value), *map(type, instance_dict(value).values())}
     return callable(value) and not kinds.isdisjoint((FunctionType, MethodType))
 
 
 def only_passes_on(wrapper: Any) -> bool:
-    """Whether a wrapper does nothing with its arguments but pass them to the wrapped function."""
+    """Return whether a wrapper only forwards its arguments to the wrapped function."""
     if type(wrapper) is not FunctionType:
         return False
     code = wrapper.__code__
@@ -81,7 +81,7 @@ def _steps_of(wrapper: Any) -> Iterator[_Step]:
     code: CodeType = wrapper.__code__
     roles = dict(zip(code.co_varnames, ("*", "**"), strict=False))
     for name, cell in zip(code.co_freevars, wrapper.__closure__ or (), strict=True):
-        with suppress(ValueError):  # it has no value yet
+        with suppress(ValueError):  # the cell is empty
             if cell.cell_contents is wrapper.__wrapped__:
                 roles[name] = "wrapped"
     for each in dis.get_instructions(code):

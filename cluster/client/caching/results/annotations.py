@@ -1,7 +1,7 @@
-"""Reads the return annotation of a function: which classes it names, and which values fit it.
+"""Reads a function's return annotation: which classes it names, and which values match it.
 
-Annotations may be texts, and may have names that only a type checker knows. A part that cannot be
-resolved stands for any value.
+Annotations may be strings, and may use names that only a type checker knows. A part that cannot be
+resolved matches any value.
 """
 
 import builtins
@@ -29,7 +29,7 @@ from cluster.client.caching.results.shapes import (
 )
 
 _COLLECTION_MODULES: Final = ("builtins", "collections", "collections.abc")
-"""The arguments of the generic classes in these modules describe their items."""
+"""The type arguments of generic classes in these modules describe their items."""
 _COLLECTIONS: Final = (dict, list, set, frozenset)
 _WRAPPERS: Final = (Annotated, typing.Final, typing.Required, typing.NotRequired)
 """Annotations whose first argument is the type."""
@@ -40,8 +40,8 @@ class Expected:
     """A resolved annotation.
 
     Attributes:
-        kind: the class of the value; `UnionType` if the arguments are alternatives.
-        arguments: the types in its brackets.
+        kind: the value's class, or `UnionType` if the arguments are alternatives.
+        arguments: its type arguments.
     """
 
     kind: type
@@ -65,7 +65,7 @@ class Expected:
         return all(expected.fits(parts) for expected, parts in self._parts_of(values))
 
     def _fit_alternatives(self, values: list[Any]) -> bool:
-        """Whether each value fits a member of this union; those of one type are tried together."""
+        """Return whether each value matches a member of this union, testing them by type."""
         for sample in _one_of_each_type(values):
             alike = [value for value in values if type(value) is type(sample)]
             if any(each.fits(alike) for each in self.arguments):
@@ -75,7 +75,7 @@ class Expected:
         return True
 
     def _parts_of(self, values: list[Any]) -> Iterator[tuple["Expected", list[Any]]]:
-        """Pair each type inside this one with the parts of collections that should have it."""
+        """Pair each type inside this one with the collection items that must match it."""
         if is_typed_dict(self.kind):
             for name, expected in self._fields.items():
                 yield expected, [row[name] for row in values if name in row]
@@ -88,7 +88,7 @@ class Expected:
 
     @cached_property
     def _required(self) -> set[str]:
-        """The keys that a `TypedDict` has to have."""
+        """The required keys of a `TypedDict`."""
         return {field.name for field in fields_of(self.kind) if _is_required(self.kind, field)}
 
     @cached_property
@@ -96,7 +96,7 @@ class Expected:
         return _expected_fields(self.kind)
 
     def fingerprint(self) -> str:
-        """Return a digest of the annotation, and of the fields of the classes that it leads to."""
+        """Return a digest of the annotation and of the fields of all reachable classes."""
         fields = [
             f"{kind.__name__}.{name}: {expected}"
             for kind in self.reachable_classes()
@@ -105,14 +105,14 @@ class Expected:
         return digest(str([str(self), *sorted(fields)]))
 
     def __str__(self) -> str:
-        """Return a text that is the same in every process, however a union is written."""
+        """Return a string that is the same in every process, regardless of union order."""
         texts = [str(argument) for argument in self.arguments]
         if self.kind is UnionType:
             return " | ".join(sorted(texts))
         return f"{self.kind.__name__}[{', '.join(texts)}]"
 
     def named_classes(self) -> Iterator[type]:
-        """Yield the classes that stand in the annotation."""
+        """Yield the classes that appear in the annotation."""
         yield self.kind
         for argument in self.arguments:
             yield from argument.named_classes()
@@ -150,7 +150,7 @@ def expected_of(function: Callable[..., Any]) -> Expected:
 def _outer_variables(function: Any) -> dict[str, Any]:
     variables = {}
     for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
-        with suppress(ValueError):  # it has no value yet
+        with suppress(ValueError):  # the cell is empty
             variables[name] = cell.cell_contents
     return variables
 
@@ -170,7 +170,7 @@ def _names_around(kind: type, field: DeclaredField) -> ChainMap[str, Any]:
 
 
 def _is_required(kind: Any, field: DeclaredField) -> bool:
-    """Whether a `TypedDict` needs a key. Python overlooks `NotRequired` in a text."""
+    """Return whether a `TypedDict` requires a key. Python misses `NotRequired` in strings."""
     annotation = field.annotation
     if isinstance(annotation, ForwardRef):
         annotation = _meaning_of(annotation.__forward_arg__, _names_around(kind, field))
@@ -195,9 +195,9 @@ def _resolve(annotation: Any, names: ChainMap[str, Any], above: tuple[Any, ...] 
     """Resolve an annotation.
 
     Args:
-        annotation: as it is written.
-        names: the variables that a text may use.
-        above: the texts and aliases that lead to it. An alias may contain itself.
+        annotation: the annotation as written.
+        names: the variables that a string annotation may use.
+        above: the strings and aliases that led to it, for detecting recursive aliases.
     """
     if isinstance(annotation, ForwardRef):
         annotation = annotation.__forward_arg__
@@ -215,14 +215,14 @@ def _resolve(annotation: Any, names: ChainMap[str, Any], above: tuple[Any, ...] 
     arguments = tuple(_resolve(each, names, above) for each in typing.get_args(annotation))
     if origin in (Union, UnionType):
         return Expected(UnionType, arguments)
-    if _is_alias(origin):  # a generic one, with its arguments
+    if _is_alias(origin):  # a generic alias with arguments
         return Expected(object, (_resolve(origin, names, above), *arguments))
     is_class = isinstance(origin, type) and origin is not Any
     return Expected(origin if is_class else object, arguments)
 
 
 def _meaning_of(annotation: Any, names: ChainMap[str, Any]) -> Any:
-    """Return what a text, an alias or a `NewType` stands for; other annotations as they are."""
+    """Resolve a string, alias or `NewType`. Return other annotations unchanged."""
     if annotation is None:
         return NoneType
     if isinstance(annotation, typing.NewType):
@@ -238,12 +238,12 @@ def _meaning_of(annotation: Any, names: ChainMap[str, Any]) -> Any:
 
 
 def _is_alias(annotation: Any) -> bool:
-    """Whether an annotation was made by the statement `type`, or by `typing_extensions`."""
+    """Return whether an annotation is an alias from a `type` statement or `typing_extensions`."""
     return type(annotation).__name__ == "TypeAliasType"
 
 
 def _with_fallbacks(names: ChainMap[str, Any]) -> ChainMap[str, Any]:
-    """Add the names of `typing`, which may be imported only for type checkers, and then `Any`."""
+    """Fall back to builtins, to `typing` (often imported only for type checkers), then `Any`."""
     return ChainMap(*names.maps, vars(builtins), vars(typing), defaultdict(lambda: Any))
 
 
@@ -258,5 +258,5 @@ def _is_instance(value: Any, kind: type) -> bool:
         return isinstance(value, int | float)
     try:
         return isinstance(value, kind)
-    except TypeError:  # a protocol, which only type checkers can judge
+    except TypeError:  # a protocol that cannot be checked at run time
         return True

@@ -1,18 +1,19 @@
-"""Decides how the results of one cached function are stored, and which stored ones it may use.
+"""Decides how a cached function's results are stored, and which stored results it may use.
 
-A plain result is stored as `set` would store it, so it does not say which release of the function
-has made it. It is used only if it fits the return annotation: an earlier release may have returned
-a dict in place of a model, or one that lacks a key. If the function returns a result that does not
-fit, it also stores a type note, which tells other processes that this annotation has produced it.
+A plain result is stored as `set` would store it, so it does not record which version of the
+function produced it. It is used only if it matches the return annotation, because an earlier
+version may have returned a dict instead of a model, or a dict that lacks a key. If the function
+returns a result that does not match, it also stores a type note, which tells other processes that a
+function with this annotation produced it.
 
-Any other result is stored as a tree, with the fingerprints of the annotation and of its classes. A
-process builds only objects of classes that it knows for this function: those that the annotation
-leads to, and those that the function has returned in this process. A result with any other class,
-with another shape of one, or with another annotation is computed again. A class that is made at run
-time is identified by the annotation, or else by the fingerprint of its definition. A class is no
-longer known once its name is bound to another one, as when the cell of a notebook runs again.
+Any other result is stored as a tree, with fingerprints of the annotation and of its classes. A
+process builds only instances of classes that it knows for this function: those reachable from the
+annotation, and those that the function has returned in this process. A result with an unknown
+class, a changed class or a different annotation is recomputed. A class created at run time is
+identified by the annotation, or else by the fingerprint of its definition. A class is forgotten
+once its name is rebound, as when a notebook cell runs again.
 
-Any thread may call this module. A race can only cost a further call of the function.
+Any thread may call this module. At worst, a race causes an extra call to the function.
 """
 
 from collections import Counter
@@ -43,9 +44,9 @@ from cluster.core.storage.record import body_of
 from cluster.errors import InvalidKey, InvalidValue
 
 RETURNED_CLASSES_MAX: Final = 1_000
-"""Classes of which a process remembers that one function has returned them."""
+"""The maximum number of returned classes that a process remembers per function."""
 CHECKED_RESULTS_MAX: Final = 4_096
-"""Plain results of one function whose type check a process remembers."""
+"""The maximum number of type check results that a process remembers per function."""
 
 
 class ResultCodec(LoadCodec):
@@ -58,9 +59,9 @@ class ResultCodec(LoadCodec):
         self._function: Final = function
         self._returned: Final = dict[str, Form]()
         self._holders: Final = dict[str, object]()
-        """For each known form, what the name of its class led to when it became known."""
+        """For each known form, the object that its class name was bound to when it was added."""
         self._undeclared: Final = set[type]()
-        """The types of the scalars that the function has returned against its annotation."""
+        """The scalar types that the function has returned in violation of its annotation."""
         self._fits: Final = dict[bytes, bool]()
         """Whether a usable plain result fits the annotation, by the digest of its body."""
 
@@ -70,7 +71,7 @@ class ResultCodec(LoadCodec):
 
     @cached_property
     def _declared(self) -> dict[str, Form]:
-        """The forms of the classes that the annotation leads to, by name."""
+        """The forms of the classes reachable from the annotation, by name."""
         forms = list(filter(None, map(form_of_class, self._expected.reachable_classes())))
         counts = Counter(form.name for form in forms)
         for form in forms:
@@ -82,11 +83,11 @@ class ResultCodec(LoadCodec):
         return self._expected.fingerprint()
 
     def encode(self, values: ValueCodec, value: Any, bytes_max: float, /) -> bytes:
-        """Encode a result as a plain value if that is faithful, and else as a tree."""
+        """Encode a result as a plain value if that is lossless, and otherwise as a tree."""
         try:
             body = super().encode(values, value, bytes_max)
         except (InvalidValue, CopyDiffers):
-            if values.has_serializer:  # it may encrypt, so no result goes around it
+            if values.has_serializer:  # it may encrypt, so it must never be bypassed
                 raise
         else:
             self._remember_check(xxh3_128_digest(body), fits=self._fits_annotation(value))
@@ -111,7 +112,7 @@ class ResultCodec(LoadCodec):
         return value
 
     def accepts(self, value: Any, /) -> bool:
-        """Whether a plain value fits the annotation, or the function is known to return such."""
+        """Return whether a plain value matches the annotation or a type returned before."""
         return type(value) in self._undeclared or self._fits_annotation(value)
 
     def type_note(self, body: bytes, /) -> bytes:
@@ -120,7 +121,7 @@ class ResultCodec(LoadCodec):
         return b"" if self._fits.get(digest, True) else self._annotation.encode() + digest
 
     def accepts_note(self, note: bytes, record: bytes, /) -> bool:
-        """Whether a note says that a function with this annotation has returned this result."""
+        """Return whether the note proves that this annotation's function returned the record."""
         digest = xxh3_128_digest(body_of(record))
         if note != self._annotation.encode() + digest:
             return False
@@ -147,7 +148,7 @@ class ResultCodec(LoadCodec):
             return encode_tree(tree, self._annotation)
 
     def _identified(self, form: Form) -> Form:
-        """Return a form under a name for which a hit cannot build a different class."""
+        """Return the form, renamed if necessary so that a hit cannot build a different class."""
         if form.kind is None or is_identified_by_fingerprint(form.kind):
             return form
         declared = self._declared.get(form.name)
@@ -181,13 +182,13 @@ class ResultCodec(LoadCodec):
 
 
 def _holder_of(form: Form) -> object:
-    """Return what the name of a form's class is bound to now; None if it names no class."""
+    """Return the object now bound to the name of a form's class, or None if it has no class."""
     return None if form.kind is None else holder_of_class_name(form.kind)
 
 
 @contextmanager
 def _as_invalid_value(what: str) -> Iterator[None]:
-    """Turn the errors of stored data and of the program's classes into `InvalidValue`."""
+    """Convert errors caused by stored data or the program's classes to `InvalidValue`."""
     try:
         yield
     except (InvalidValue, CopyDiffers):

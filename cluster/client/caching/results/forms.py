@@ -1,7 +1,7 @@
-"""Takes the objects of a class apart, and builds them again from their parts.
+"""Decomposes objects into parts, and rebuilds them.
 
-A model is stored as its attributes, and built without a call of `__init__`, converters or
-validators. These have run when the function made the object, and a second run could change it.
+A model is stored as its attributes, and rebuilt without calling `__init__`, converters or
+validators. They already ran when the function created the object, and a second run could change it.
 """
 
 import copy
@@ -36,10 +36,10 @@ _CLASSES_REMEMBERED: Final = 1024
 _QUERIES_REMEMBERED: Final = 256
 
 _GENERIC_ALIAS: Final = "__orig_class__"
-"""The attribute in which `typing` notes that an object was made by `Page[User](...)`."""
+"""The attribute in which `typing` records that an object was created by `Page[User](...)`."""
 
 _URL_CLASSES: Final = frozenset(("AnyUrl", "_BaseMultiHostUrl", "Url", "MultiHostUrl"))
-"""The base classes of the URLs of pydantic, in its several releases."""
+"""The base classes of pydantic's URL types in its various releases."""
 _COLUMN_NAMES_MODULE: Final = "sqlalchemy.sql.elements"
 _COLUMN_NAMES: Final = ("quoted_name", "_truncated_label", "_anonymous_label", "conv")
 _FACTORIES: Final = {kind.__name__: kind for kind in (list, set, dict, int, float, str)}
@@ -48,13 +48,13 @@ _FACTORIES: Final = {kind.__name__: kind for kind in (list, set, dict, int, floa
 
 @attrs.frozen
 class Form:
-    """How the objects of one class are stored.
+    """How instances of one class are stored.
 
     Attributes:
-        name: stands for the class in stored data.
-        parts_of: returns the values of which an object consists.
-        build: makes an object from these values.
-        kind: the class, if it is one of the program; None: every process knows it.
+        name: identifies the class in stored data.
+        parts_of: returns the values that make up an object.
+        build: creates an object from those values.
+        kind: the class if the program defines it, or None if every process knows it.
     """
 
     name: str
@@ -84,7 +84,7 @@ def _typed_value_form(name: str) -> Form:
         zone_name = zone_name_of(value)
         is_name_kept = zone_name == zone_name_of(build([text]))
         parts = [text] if is_name_kept else [text, zone_name]  # earlier releases ignore the name
-        # The check of the whole result passes over attributes that a model does not compare.
+        # The check of the whole result skips attributes that a model does not compare.
         check_copy(value, build(parts))
         return parts
 
@@ -96,7 +96,7 @@ def _typed_value_form(name: str) -> Form:
 
 
 def _column_name_form(name: str) -> Form:
-    """Return the form of a subclass of `str` in which SQLAlchemy gives the names of columns."""
+    """Return the form of a `str` subclass that SQLAlchemy uses for column names."""
     return Form(
         f"{_COLUMN_NAMES_MODULE}.{name}",
         lambda text: [str.__str__(text), text.quote],
@@ -140,11 +140,11 @@ STANDARD_FORMS: Final[Mapping[str, Form]] = {
         *map(_column_name_form, _COLUMN_NAMES),
     )
 }
-"""The forms of Python's own classes and of SQLAlchemy's texts, by name. All processes have them."""
+"""The forms that every process has, by name: standard classes and SQLAlchemy's column names."""
 
 
 def form_of_value(value: Any) -> Form | None:
-    """Return the form of an object; None if objects of its class cannot be stored."""
+    """Return an object's form, or None if its class cannot be stored."""
     kind: type = type(value)
     if kind in _STANDARD_BY_CLASS:
         return _STANDARD_BY_CLASS[kind]
@@ -156,7 +156,7 @@ def form_of_value(value: Any) -> Form | None:
 
 @lru_cache(_CLASSES_REMEMBERED)
 def form_of_class(kind: type) -> Form | None:
-    """Return the form of a class of the program or its libraries; None if it has none."""
+    """Return the form of an application or library class, or None if it cannot be stored."""
     if issubclass(kind, enum.Enum):
         return _member_form(kind)
     if _is_url(kind):
@@ -176,7 +176,7 @@ def form_of_class(kind: type) -> Form | None:
 
 
 def _parts_unless_special(form: Form, value: Any) -> list[Any]:
-    """Return the parts of an object whose `__reduce__` makes ordinary copies, and no singleton."""
+    """Return an object's parts, provided that its `__reduce__` makes ordinary, distinct copies."""
     parts, one, other = list(form.parts_of(value)), copy.copy(value), copy.copy(value)
     if one is other or type(one) is not type(value) or difference(parts, list(form.parts_of(one))):
         raise InvalidValue(
@@ -187,7 +187,7 @@ def _parts_unless_special(form: Form, value: Any) -> list[Any]:
 
 
 def _has_own_way_to_copy(kind: type) -> bool:
-    """Whether a class says by `__reduce__` that a copy takes more than the attributes."""
+    """Return whether a class defines `__reduce__`, so that its attributes may not suffice."""
     bases = (base for base in kind.__mro__ if base.__module__ != "builtins")
     return any("__reduce__" in vars(base) or "__reduce_ex__" in vars(base) for base in bases)
 
@@ -209,7 +209,7 @@ def _model_form(kind: type) -> Form:
 
 
 def _complete(kind: Any) -> None:
-    """Let pydantic complete a class. It would do so at the first validation, which a hit lacks."""
+    """Make pydantic finish building a class. It normally does so on validation, which hits skip."""
     if getattr(kind, "__pydantic_complete__", True):
         return
     if hasattr(kind, "model_rebuild"):
@@ -235,12 +235,12 @@ def _is_sqlite_row(kind: type) -> bool:
 
 
 def _consists_of_attributes(kind: type) -> bool:
-    """Whether an empty object of a class becomes a harmless copy when it gets the attributes."""
+    """Return whether an instance can be copied safely by setting attributes on an empty one."""
     if hasattr(kind, "__del__"):  # a copy would release what the original still uses
         return False
     try:
         object.__new__(kind)
-    except TypeError:  # it is abstract, or a base class such as `list` has further data
+    except TypeError:  # abstract, or a base class such as `list` holds other data
         return False
     return True
 
@@ -286,7 +286,7 @@ def _build_sqlite_row(parts: list[Any]) -> Any:
 
 @lru_cache(_QUERIES_REMEMBERED)
 def _cursor_with(columns: tuple[str, ...]) -> Any:
-    """Return a cursor of an empty database with these columns: a row takes its names from one."""
+    """Return an in-memory cursor with these columns, from which a `Row` takes its names."""
     escaped = [name.replace('"', '""') for name in columns]
     selected = ", ".join(f'NULL AS "{name}"' for name in escaped)
     with closing(sys.modules["sqlite3"].connect(":memory:")) as database:

@@ -1,7 +1,7 @@
-"""The shape of a class: what has to stay the same for its stored objects to be used.
+"""The shape of a class: what must stay the same for its stored instances to be usable.
 
-A shape is made from the class as it is written, so it is the same in every process. Defaults and
-the code of methods are no part of it: a default may differ from process to process.
+A shape is derived from the class definition, so it is the same in every process. It excludes method
+code and defaults, since a default may differ between processes.
 """
 
 import dataclasses
@@ -28,12 +28,12 @@ from cluster.client.caching.keys.names import (
 from cluster.errors import InvalidKey
 
 _INITIALISERS: Final = ("__init__", "__post_init__", "__attrs_post_init__", "model_post_init")
-"""Methods that may give an object attributes that are no fields."""
+"""Methods that may set attributes other than the fields."""
 
 
 @attrs.frozen
 class DeclaredField:
-    """A field with its annotation as it is written, and the class in which that stands."""
+    """A field, with its annotation as written and the class that declares it."""
 
     name: str
     annotation: Any
@@ -53,10 +53,10 @@ def fingerprint_of(kind: type) -> str:
 
 
 def is_identified_by_fingerprint(kind: type) -> bool:
-    """Whether all classes with the fingerprint of this one behave alike.
+    """Return whether all classes with this class's fingerprint behave alike.
 
-    Classes that are made at run time, or take over the name of another, may differ in their methods
-    and settings. Those of `namedtuple` have none of their own, and pydantic's `Page[User]` has
+    Classes that are created at run time, or that reuse another's name, may differ in their methods
+    and settings. Plain `namedtuple` classes have none of their own, and pydantic's `Page[User]` has
     those of `Page`.
     """
     if is_named_tuple(kind) and kind.__bases__ == (tuple,) and not is_local_name(kind.__qualname__):
@@ -66,7 +66,7 @@ def is_identified_by_fingerprint(kind: type) -> bool:
 
 
 def is_named_tuple(kind: type) -> bool:
-    """Whether a class was made by `namedtuple` or `NamedTuple`, or is derived from such a class."""
+    """Return whether a class is, or derives from, a `namedtuple` or `NamedTuple`."""
     return issubclass(kind, tuple) and hasattr(kind, "_fields")
 
 
@@ -96,7 +96,7 @@ def slots_of(kind: type) -> list[MemberDescriptorType]:
 
 
 def annotations_of(owner: Any) -> Mapping[str, Any]:
-    """Return the annotations of a class or function; as texts if Python cannot evaluate them."""
+    """Return a class's or function's annotations, as strings if they cannot be evaluated."""
     if sys.version_info >= (3, 14):
         import annotationlib  # noqa: PLC0415 - earlier releases of Python lack it
 
@@ -118,7 +118,7 @@ def _is_of_pydantic_1(kind: type) -> bool:
 
 
 def _field_names(kind: Any) -> list[str]:
-    """Return the fields that a class declares, by whichever library has made it."""
+    """Return the names of a class's fields, whichever library defines them."""
     if is_named_tuple(kind):
         return list(kind._fields)
     if _is_of_pydantic(kind):
@@ -132,7 +132,7 @@ def _field_names(kind: Any) -> list[str]:
 
 
 def is_typed_dict(kind: type) -> bool:
-    """Whether a class is a `TypedDict`, of `typing` or of `typing_extensions`."""
+    """Return whether a class is a `TypedDict` from `typing` or `typing_extensions`."""
     return issubclass(kind, dict) and hasattr(kind, "__total__")
 
 
@@ -145,7 +145,7 @@ def _names_in_initialisers(kind: type) -> Iterator[str]:
 
 
 def _text_of_annotation(annotation: Any) -> str:
-    """Return a text without addresses in memory, which `repr` shows for validators."""
+    """Describe an annotation without the memory addresses that `repr` shows for validators."""
     if isinstance(annotation, ForwardRef):
         return annotation.__forward_arg__
     origin = typing.get_origin(annotation)
@@ -158,7 +158,7 @@ def _text_of_annotation(annotation: Any) -> str:
         return str(sorted(map(_text_of_constant, arguments)))
     texts = [_text_of_annotation(argument) for argument in arguments]
     if origin in (Union, UnionType):
-        return " | ".join(sorted(texts))  # `typing` may reuse an equal union of another order
+        return " | ".join(sorted(texts))  # `typing` may reuse an equal union in another order
     return f"{_name_in_annotation(origin)}{texts}"
 
 
@@ -169,6 +169,6 @@ def _name_in_annotation(named: Any) -> str:
 
 
 def _text_of_constant(value: Any) -> str:
-    with suppress(InvalidKey):  # no text of it is the same in every process
+    with suppress(InvalidKey):  # the value has no process-independent text
         return text_of(value)
     return type(value).__name__

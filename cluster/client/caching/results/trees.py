@@ -1,18 +1,17 @@
-"""The stored format of a result that is more than a plain value.
+"""The stored format for results that are not plain values.
 
     {["cached result"]: [annotation, names, tree]}
 
-As in `typed_values`, the key of this map is a list. So earlier releases, and all methods but a
-cached function, refuse the value and cannot take it for another one.
+As in `typed_values`, the key of this map is a list. Earlier releases, and every reader other than a
+cached function, therefore reject the value instead of misreading it.
 
-`annotation` is the fingerprint of the function's return annotation, `names` has the name of each
-`Form` in the result, and `tree` is the result in msgpack, as bytes.
+`annotation` is the fingerprint of the function's return annotation, `names` lists each `Form` in
+the result, and `tree` is the result as msgpack bytes. In the tree, None, numbers, strings, bytes
+and dicts represent themselves. Every other object is a list: the index of its form in `names`,
+followed by its parts. A name only selects a form that the reader already has. Nothing is imported
+or looked up in a module.
 
-None, numbers, texts, bytes and dicts stand for themselves in it. Every other object is a list: the
-position of its form in `names`, and then its parts. A name only selects one of the forms that the
-reader already has. Nothing is imported or looked up in a module.
-
-This is stored data. A later release with other forms has to give them other names.
+Because this format is stored, a later release that changes a form must give it a new name.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
@@ -41,10 +40,10 @@ def is_tree(record: bytes) -> bool:
 
 @attrs.frozen
 class Tree:
-    """A result that has been taken apart.
+    """A decomposed result.
 
     Attributes:
-        forms: those of its objects.
+        forms: the forms of its objects.
         packed: the result in msgpack.
     """
 
@@ -52,7 +51,7 @@ class Tree:
     packed: bytes
 
     def build(self) -> Any:
-        """Return a new copy of the result. Data that is malformed may raise any exception."""
+        """Return a new copy of the result. Malformed data may raise any exception."""
         builders = [form.build for form in self.forms]
 
         def build_object(items: list[Any]) -> Any:
@@ -66,9 +65,9 @@ def take_apart(result: Any, bytes_max: float) -> Tree:
     """Return the tree of a result.
 
     Raises:
-        InvalidValue: a part of the result has no form or contains itself, or the tree would have
-            more than `bytes_max`.
-        CopyDiffers: a time in it would come back changed.
+        InvalidValue: part of the result has no form or contains itself, or the tree would exceed
+            `bytes_max`.
+        CopyDiffers: a time value in it would be read back differently.
     """
     writer = _TreeWriter(bytes_max)
     try:
@@ -84,7 +83,7 @@ def encode_tree(tree: Tree, annotation: str) -> bytes:
 
 
 def decode_tree(record: bytes, annotation: str, form_named: Callable[[str], Form]) -> Tree:
-    """Return the tree in a record. Data that is malformed may raise any exception.
+    """Return the tree in a record. Malformed data may raise any exception.
 
     Raises:
         InvalidValue: it was stored under another annotation, or `form_named` lacks a form.
@@ -99,29 +98,29 @@ def decode_tree(record: bytes, annotation: str, form_named: Callable[[str], Form
 
 
 class _ObjectKey(tuple[Any, ...]):
-    """The tree of an object that is the key of a dict. It can be hashed even if it holds a dict."""
+    """The tree of an object used as a dict key. It is hashable even if it contains a dict."""
 
     __slots__ = ()
     __hash__ = object.__hash__
 
 
 class _TreeWriter:
-    """Takes one result apart, and gives up as soon as it is too large.
+    """Decomposes one result, and stops as soon as it is too large.
 
-    An object is taken apart each time that it occurs, so a small result may have a huge tree.
+    An object is decomposed each time it occurs, so a small result may have a huge tree.
 
     Attributes:
-        forms: those of the objects so far, in the order of their positions.
+        forms: the forms used so far, in index order.
     """
 
     def __init__(self, bytes_max: float) -> None:
         self.forms: Final = list[Form]()
         self._bytes_max: Final = bytes_max
         self._bytes = 0
-        """The least size that the values so far have in msgpack."""
+        """A lower bound for the msgpack size of the values so far."""
         self._positions: Final = dict[type, int]()
         self._above: Final = dict[int, Any]()
-        """The objects that are being taken apart, by id, the outermost first."""
+        """The objects currently being decomposed, by id, outermost first."""
 
     def tree_of(self, value: Any) -> Any:
         """Return what msgpack stores for a value."""
@@ -176,7 +175,7 @@ def _remedy(kind: type) -> str:
         return "every client could read the secret. Leave it out of the result"
     if issubclass(kind, Awaitable):
         return "the function is async, so connect with the client of its event loop"
-    if hasattr(kind, "_asdict"):  # a row of SQLAlchemy, which also knows the columns of its query
+    if hasattr(kind, "_asdict"):  # a SQLAlchemy row, which also references its query's columns
         return "return tuple(row), row._asdict(), or a named tuple of your own"
     if kind.__module__.startswith("sqlalchemy.orm"):  # the state of a mapped dataclass or model
         return "copy its columns into a dataclass or model that is not mapped to a table"
