@@ -38,7 +38,7 @@ _HOMES: Final = {
 
 
 def __getattr__(name: str) -> Any:
-    """Import a part of the client when it is first used: most programs do not need trio."""
+    """Import parts of the client lazily, since most programs do not need trio."""
     if name not in _HOMES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     home = import_module(f"{__name__}.{_HOMES[name]}")

@@ -1,8 +1,8 @@
-"""Distinguishes exceptions of signal handlers from those of the functions that they interrupt.
+"""Distinguishes exceptions raised by signal handlers from those of the interrupted code.
 
-Python runs a signal handler in the middle of any function of the main thread, and the handler may
-raise anything, such as Celery's `SoftTimeLimitExceeded`. Code that handles every exception of a
-call as a failure of that call checks here first.
+Python can run a signal handler in the middle of any function on the main thread, and the handler
+may raise anything, such as Celery's `SoftTimeLimitExceeded`. Code that treats every exception as a
+failure of the call that it made must check here first.
 """
 
 import signal
@@ -23,7 +23,7 @@ def is_of_signal_handler(error: BaseException) -> bool:
 
 
 def _handlers() -> set[CodeType]:
-    """Return the code of all Python functions that handle signals."""
+    """Return the code objects of all installed Python signal handlers."""
     return {code for each in signal.valid_signals() if (code := _code_of(signal.getsignal(each)))}
 
 

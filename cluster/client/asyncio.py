@@ -1,4 +1,4 @@
-"""The client for programs on asyncio and uvloop, such as FastAPI, Starlette and aiohttp.
+"""The client for asyncio and uvloop, as used by FastAPI, Starlette and aiohttp.
 
     from cluster.client.asyncio import connect
 
@@ -6,8 +6,8 @@
         await cache.set("user:1", {"name": "Ada"}, ttl=60)
         user = await cache.get("user:1")
 
-A program that cannot run inside such a block calls `cache = await connect(...)` at its start, and
-`await cache.close()` at its end.
+A program that cannot run inside such a block calls `cache = await connect(...)` at startup, and
+`await cache.close()` at shutdown.
 """
 
 from collections.abc import Callable, Generator
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 __all__ = ["Cache", "Consistency", "Entry", "Lock", "Near", "Stamp", "connect"]
 
 HITS_IN_A_ROW: Final = 64
-"""Reads that the near cache serves in a row before other tasks may run."""
+"""The number of consecutive near cache hits after which a task yields to the event loop."""
 
 
 class Cache(_cache.Cache):

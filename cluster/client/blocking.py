@@ -85,7 +85,7 @@ class _Block(AbstractContextManager[Lock]):
     """The `with` block of a lock, made from an `async with` block that never suspends."""
 
     def __init__(self, cache: "Cache", block: LockBlock) -> None:
-        self._cache = cache  # keeps it alive: it ends when it is garbage
+        self._cache = cache  # keeps the client alive, as it closes when collected
         self._block = block
 
     def __enter__(self) -> Lock:
@@ -100,7 +100,7 @@ class _Block(AbstractContextManager[Lock]):
         return self._do(_exit(self._block, kind, error, trace))
 
     def _do(self, step: Coroutine[Any, Any, T]) -> T:
-        """Enter or exit the block; close it if a signal handler raises meanwhile."""
+        """Enter or exit the block, and close it if a signal handler raises meanwhile."""
         try:
             return result_of(step)
         except BaseException:
@@ -109,10 +109,10 @@ class _Block(AbstractContextManager[Lock]):
 
 
 class _Items(Iterator[T]):
-    """An iterator that is made from an async one that never suspends."""
+    """A blocking iterator over an async one that never suspends."""
 
     def __init__(self, cache: "Cache", items: AsyncIterator[T]) -> None:
-        self._cache = cache  # keeps it alive: it ends when it is garbage
+        self._cache = cache  # keeps the client alive, as it closes when collected
         self._items: Any = items
 
     def __next__(self) -> T:
@@ -172,7 +172,7 @@ class Cache:
 
     __reduce__ = _cache.Cache.__reduce__
     _process = os.getpid()
-    """Id of the process that the sessions of all caches belong to."""
+    """The id of the process that owns the sessions of all caches."""
 
     def __init__(
         self,
@@ -183,18 +183,18 @@ class Cache:
     ) -> None:
         self._arguments: Final = seeds, codec, settings, access
         self._members: Mapping[str, tuple[str, ...]] = {}
-        """Addresses of the nodes by id, as the parent process knew them."""
+        """Node addresses by node id, inherited from the parent process."""
         self._home: Home | None = None
-        """The cluster of the parent process."""
+        """The cluster that the parent process was connected to."""
         self._begin()
         _caches.add(self)
 
     @property
     def _session(self) -> _cache.Cache:
-        """The session of this process. Programs such as uWSGI fork without telling Python.
+        """This process's session. The pid check detects forks that bypass Python, as in uWSGI.
 
-        After a fork it begins with the first call, because its lock and files must suit the program
-        that calls: a worker may be patched for gevent, and a daemon closes all open files.
+        After a fork, the session is created by the first call, because its lock and files must suit
+        the final process: a worker may be patched for gevent, and a daemon closes all open files.
         """
         if process_id() != self._process:
             with _parting:
@@ -241,7 +241,7 @@ class Cache:
 
         See `cluster.client.Cache.lock`. A thread cannot be interrupted: if the lock is lost, the
         block continues, and `LockLost` is raised at its end. A long block should check
-        `Lock.is_held` now and then.
+        `Lock.is_held` periodically.
         """
         return _Block(self, self._session.lock(name, ttl, timeout=timeout))
 
@@ -255,10 +255,10 @@ class Cache:
         timeout: Duration = WAIT_S,
         strict: bool = False,
     ) -> T:
-        """Return the value of a key; if it has none, call `loader` and store what it returns.
+        """Return a key's value, or call `loader` and store its result if the key is missing.
 
         See `cluster.client.Cache.get_or_load`. While the old value is served, the loader runs in a
-        thread of the client, with the caller's context variables but not its `threading.local`s.
+        background thread, with the caller's context variables but not its `threading.local`s.
         """
         given: Any = loader
 
@@ -270,7 +270,7 @@ class Cache:
             return value
 
         vars(load)["__wrapped__"] = given  # names the loader in the log
-        asked = load if callable(given) else given  # if it cannot be called, the session refuses it
+        asked = load if callable(given) else given  # let the session reject a non-callable
         return result_of(
             self._session.get_or_load(key, asked, ttl, stale, timeout=timeout, strict=strict)
         )
@@ -306,7 +306,7 @@ class Cache:
         """Return the client's counters and the state of every connection."""
         return self._session.statistics()
 
-    # ---------------------------------------------------------------- its life
+    # ---------------------------------------------------------------- lifecycle
 
     def close(self) -> None:
         """Close all connections, failing any pending calls."""
@@ -325,10 +325,10 @@ class Cache:
         raise elsewhere("`async with` for the blocking client")
 
     async def __aexit__(self, *_: object) -> None:
-        """Never called. Python requires it before it calls `__aenter__`, which raises the error."""
+        """Never called. It exists so that `async with` reaches the error in `__aenter__`."""
 
     def _forked(self) -> None:
-        """Leave the session to the parent process after a fork; the next call begins a new one."""
+        """Leave the session to the parent after a fork. The next call begins a new one."""
         left = self.__dict__.get("_session")
         if left is None:  # there was no call since the last fork
             return
@@ -341,7 +341,7 @@ class Cache:
         driver.forked()
 
     def _watches(self) -> IdleWatch | None:
-        """Return the watch over idle connections; None if there is no session."""
+        """Return the session's `IdleWatch`, or None if there is no session."""
         session = self.__dict__.get("_session")
         return None if session is None else session._driver.watch  # noqa: SLF001 - as above
 
@@ -380,8 +380,8 @@ def connect(
         token: the access token (docs/security.md), or a function called for each connection to
             allow rotation. It crosses the network only over TLS; otherwise the client proves that
             it knows it.
-        near: caches values in this process's memory, and serves reads from there. A number is for
-            how many seconds; `Near(...)` has more options. None: every read asks the nodes.
+        near: serves reads from a cache in this process's memory. Pass a lifetime in seconds, or
+            `Near(...)` for more options.
         tls: enables TLS. Pass the path of a PEM CA file, or an `ssl.SSLContext`, which can include
             a client certificate.
         direct: True contacts replicas directly, and False uses a coordinator. None uses a
@@ -421,7 +421,7 @@ async def _enter(block: AbstractAsyncContextManager[Lock]) -> Lock:
 
 
 async def _close(block: Any) -> None:
-    """Close the generator of a block that will not be exited; it may have ended already."""
+    """Close the generator of a block that will not be exited. It may have ended already."""
     await block.gen.aclose()
 
 
@@ -435,7 +435,7 @@ async def _exit(
 
 
 def _end(driver: ThreadsDriver, process: int) -> None:
-    """End the session of a cache that is garbage, but not in a forked process that never called."""
+    """Close a garbage-collected cache's session, unless it belongs to the parent process."""
     if os.getpid() == process:
         driver.abandon()
 
@@ -451,12 +451,12 @@ def _part_from_parent() -> None:
 
 
 def _watches() -> list[IdleWatch]:
-    """Return the watches over idle connections of all caches of this process."""
+    """Return the `IdleWatch` of every cache in this process."""
     return [watch for cache in list(_caches) if (watch := cache._watches()) is not None]  # noqa: SLF001
 
 
 def _pause_watches() -> None:
-    """Stop the threads of the watches, since Python warns of a fork while other threads run."""
+    """Stop the watch threads, since Python warns about forking while other threads run."""
     for watch in _watches():
         watch.pause()
 

@@ -1,8 +1,8 @@
 """Decodes any msgpack value for display, including the results of cached functions.
 
 An object becomes `{"module.Class": fields}`. Its class is neither imported nor called, so fields
-that are stored by position (slots, named tuples) have no names. `caching.results.trees` has the
-format.
+that are stored by position (slots, named tuples) have no names. The format is described in
+`caching.results.trees`.
 """
 
 from collections.abc import Iterable
@@ -56,5 +56,5 @@ def _object(form: str, parts: list[Any]) -> Any:
 
 
 def _mapping(pairs: Iterable[tuple[Any, Any]]) -> dict[Any, Any]:
-    """Return a dict; keys that were objects become text."""
+    """Build a dict, converting keys that were objects to strings."""
     return {str(key) if isinstance(key, list | dict) else key: value for key, value in pairs}

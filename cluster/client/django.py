@@ -1,4 +1,4 @@
-"""The cache backend for Django, built on the client for threads.
+"""The cache backend for Django, built on the blocking client.
 
     CACHES = {
         "default": {
@@ -7,11 +7,11 @@
         }
     }
 
-All threads of a process share one client, which connects when it is first needed. Integers and
-texts are stored as by other clients. Everything else is pickled, as Django does with every cache.
-`MAX_ENTRIES` has no effect: the nodes evict keys by themselves.
+All threads in a process share one client, which connects on first use. Integers and strings are
+stored as other clients store them. Everything else is pickled, as in Django's own backends.
+`MAX_ENTRIES` has no effect, because the nodes handle eviction.
 
-Every key begins with `KEY_PREFIX` and a colon; `clear` deletes the keys that do.
+Every key begins with `KEY_PREFIX` and a colon, and `clear` deletes all keys with that prefix.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -63,7 +63,7 @@ _RENDERED_PREFIXES: Final = ("views.decorators.cache.", "template.cache.")
 
 
 def _in_thread(name: str) -> Callable[..., Any]:
-    """Make an async method that calls another method in Django's thread for blocking code."""
+    """Return an async method that runs the named method through `sync_to_async`."""
 
     async def method(cache: "Cache", *args: Any, **kwargs: Any) -> Any:
         return await sync_to_async(getattr(cache, name))(*args, **kwargs)
@@ -77,11 +77,11 @@ class Cache(BaseCache):
     Args:
         location: a list or comma-separated string of addresses, a cluster URL, or
             `cluster.local.shared(directory)`. Defaults to `HYPERCACHE_URL`.
-        params: Django's settings of this cache. Its `OPTIONS` are the arguments of
+        params: this cache's Django settings. Its `OPTIONS` are the arguments of
             `cluster.client.blocking.connect`, a `serializer` (class or dotted path), and
-            `ignore_errors`. With the latter, reads find nothing and writes are dropped while the
-            cluster is unavailable, with a warning in the log. `add`, `incr` and `decr` then return
-            None. `clear` and the creation of a session still raise their errors.
+            `ignore_errors`. With the latter, reads miss and writes are dropped while the cluster is
+            unavailable, and a warning is logged. `add`, `incr` and `decr` then return None. `clear`
+            and session creation still raise errors.
     """
 
     def __init__(self, location: str | Startable | Iterable[str], params: dict[str, Any]) -> None:
@@ -102,7 +102,7 @@ class Cache(BaseCache):
     def _store(self) -> FrameworkStore:
         try:
             return _location_of(self._nodes, self._options).begin_call()
-        except ConfigError as error:  # of a shared node; it names the directory
+        except ConfigError as error:  # from a shared node, and names its directory
             raise ImproperlyConfigured(f"CACHES, LOCATION: {error}") from None
 
     @property
@@ -118,7 +118,7 @@ class Cache(BaseCache):
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         """Return the value of a key, or the default."""
         made = self._made_key(key, version)
-        if str(key).startswith(SESSION_PREFIX):  # of both engines, which write sessions back
+        if str(key).startswith(SESSION_PREFIX):  # both session engines write back what they read
             with FreshReads():
                 return self._get(made, default, is_deciding=False)
         value = self._get(made, default, is_deciding=False)
@@ -152,7 +152,7 @@ class Cache(BaseCache):
     ) -> bool | None:
         """Store a value and return True, as in django-redis. With `nx`, this is `add`.
 
-        A timeout of 0 makes it a `delete`.
+        A timeout of 0 deletes the key instead.
         """
         if nx:
             return self.add(key, value, timeout, version)
@@ -191,7 +191,7 @@ class Cache(BaseCache):
         return self._call_tolerantly(add, None, _OUTAGE)
 
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
-        """Give a key a new expiry; returns whether the key exists."""
+        """Set a key's expiry, and return whether the key exists."""
         made, ttl = self._made_key(key, version), self._ttl(timeout)
         if ttl == 0:
             return self.delete(key, version)
@@ -201,7 +201,7 @@ class Cache(BaseCache):
         )
 
     def delete(self, key: Any, version: int | None = None) -> bool:
-        """Delete a key; returns whether it existed. Concurrent callers may get the same answer."""
+        """Delete a key, and return whether it existed. Concurrent callers may all get True."""
         made = self._made_key(key, version)
         return self._call_tolerantly(lambda: self._store.delete(made), instead=False)
 
@@ -225,7 +225,7 @@ class Cache(BaseCache):
         return self._call_tolerantly(incr, None, _OUTAGE)
 
     def incr_version(self, key: Any, delta: int = 1, version: int | None = None) -> int:
-        """Move a value to another version of its key; returns that version.
+        """Move a value to another version of its key, and return that version.
 
         Raises:
             ValueError: the key is absent.
@@ -241,7 +241,7 @@ class Cache(BaseCache):
     def get_or_set(
         self, key: Any, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> Any:
-        """Return the value of a key; if it has none, store and return the default.
+        """Return a key's value, or store and return the default if it is missing.
 
         If the default is callable, its result is used. It is stored only if the key was not written
         or deleted meanwhile.
@@ -275,10 +275,10 @@ class Cache(BaseCache):
                 return value
             return self._get(made_key, value, is_deciding=True)  # another caller was faster
 
-    # ---------------------------------------------------------------- several
+    # ---------------------------------------------------------------- batches
 
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
-        """Return the values of those keys that have one, read in one batch."""
+        """Return the values of the existing keys, read in one batch."""
         asked = {self._made_key(key, version): key for key in keys}
         nothing: dict[str, Any] = {}
         found = self._call_tolerantly(lambda: self._store.get_many(asked), nothing)
@@ -291,7 +291,7 @@ class Cache(BaseCache):
         timeout: Any = DEFAULT_TIMEOUT,
         version: int | None = None,
     ) -> list[Any]:
-        """Store several values in one batch; returns the keys whose values were not stored."""
+        """Store several values in one batch, and return the keys that failed."""
         asked = {self._made_key(key, version): key for key in data}
         items = {made: self._objects.stored(data[key]) for made, key in asked.items()}
         ttl = self._ttl(timeout)
@@ -303,7 +303,7 @@ class Cache(BaseCache):
         except BatchError as error:
             warn("values were not stored", next(iter(error.errors.values())))
             return [asked[made] for made in error.errors]
-        except (NodeFailed, Timeout) as error:  # of a shared node
+        except (NodeFailed, Timeout) as error:  # from a shared node
             warn("values were not stored", error)
             return [*data]
         return []
@@ -314,7 +314,7 @@ class Cache(BaseCache):
         self._call_tolerantly(lambda: self._store.delete_many(made), None)
 
     def clear(self) -> None:
-        """Delete all keys with this `KEY_PREFIX`, of every version."""
+        """Delete all versions of all keys with this `KEY_PREFIX`."""
         self._client.clear(self._front.encode())
 
     # ---------------------------------------------------------------- django-redis extensions
@@ -362,11 +362,11 @@ class Cache(BaseCache):
         Args:
             key: the cache key that holds the lock.
             version: the key's version.
-            timeout: seconds until the lock expires, even if its holder still runs; None: never.
+            timeout: seconds until the lock expires, even while in use. None means never.
             sleep: seconds between attempts to acquire it.
             blocking: whether to wait if the lock is held.
-            blocking_timeout: maximum seconds to wait; None: no limit.
-            client: must be None. It keeps the positions of django-redis' arguments.
+            blocking_timeout: maximum seconds to wait. None means no limit.
+            client: must be None. It exists to match the django-redis signature.
             thread_local: whether only the thread that acquired the lock can release it.
         """
         from cluster.client.adapters.django_lock import DjangoLock  # noqa: PLC0415 - imports redis-py
@@ -397,7 +397,7 @@ class Cache(BaseCache):
 
     # ---------------------------------------------------------------- async
 
-    # Django's own versions read and write in two steps, or take one key after the other.
+    # Django's default implementations are not atomic, or handle one key at a time.
     ahas_key = _in_thread("has_key")
     aincr = _in_thread("incr")
     aincr_version = _in_thread("incr_version")
@@ -406,14 +406,14 @@ class Cache(BaseCache):
     aset_many = _in_thread("set_many")
     adelete_many = _in_thread("delete_many")
 
-    # ---------------------------------------------------------------- to and from the store
+    # ---------------------------------------------------------------- helpers
 
     def _made_key(self, key: Any, version: int | None) -> str:
         made: str = self.make_and_validate_key(key, version)
         return made if self.key_func is default_key_func else self._front + made
 
     def _ttl(self, timeout: Any) -> float | None:
-        """Return the seconds until a value expires; None: never; 0: at once."""
+        """Convert a Django timeout to seconds. None means never, and 0 means immediately."""
         seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
         return None if seconds is None else max(0, seconds_of(seconds))
 
@@ -434,7 +434,7 @@ class Cache(BaseCache):
 
 
 def _make_serializer(serializer: Any) -> Serializer | None:
-    """Return the serializer for an option that is an object, a class or the path of one."""
+    """Return the serializer for an option that is an instance, a class or a dotted path."""
     if isinstance(serializer, str):
         try:
             serializer = import_string(serializer.replace(":", "."))
@@ -450,7 +450,7 @@ _locations: Final[dict[object, Location]] = {}
 def _location_of(
     nodes: tuple[str | Startable, ...], options: tuple[tuple[str, Any], ...]
 ) -> Location:
-    """Return the one that this process shares; Django makes a backend per thread and request."""
+    """Return the process-wide `Location`, since Django creates backends per thread or request."""
     key = nodes, options
     try:  # unlike `functools.cache`, this gives concurrent first calls the same client
         return _locations.get(key) or _locations.setdefault(key, Location(nodes, dict(options)))

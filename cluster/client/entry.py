@@ -1,8 +1,7 @@
 """Stamps and entries, which the client returns to its callers.
 
-A `Stamp` is the 16 bytes that order the writes of a record. Its text form can be printed, compared,
-stored and read back. An `Entry` is the answer to one read: the value, and everything that the
-cluster returned with it.
+A `Stamp` is the 16-byte version that orders a record's writes. Its string form can be printed,
+compared, stored and parsed. An `Entry` is the result of one read: the value and its metadata.
 
 Values are encoded and decoded in `values`.
 """
@@ -50,7 +49,7 @@ class Stamp(bytes):
             stamp = cls(bytes.fromhex(clock) + bytes.fromhex(boot))
         except ValueError:
             raise InvalidValue(f"a stamp must be hexadecimal, not {text!r}") from None
-        if len(stamp) != STAMP_BYTES:  # fromhex skips blanks
+        if len(stamp) != STAMP_BYTES:  # fromhex skips whitespace
             raise InvalidValue(f"a stamp must be hexadecimal, not {text!r}")
         return stamp
 
@@ -95,11 +94,11 @@ class Entry:
     Attributes:
         value: the decoded value.
         stamp: the record's version.
-        expires_at: when the value expires, in seconds since the epoch; None: never.
+        expires_at: the expiry in seconds since the epoch, or None.
         level: the consistency level of the read.
         asked: how many replicas were asked, by a coordinator or by this client.
         answered: how many of them had answered when the outcome was known.
-        epoch: the epoch of the ring by which the replicas were chosen.
+        epoch: the ring epoch used to choose the replicas.
     """
 
     value: Any

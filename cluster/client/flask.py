@@ -1,10 +1,11 @@
-"""The cache for Flask-Caching and Flask-Session, built on the client for threads.
+"""The cache for Flask-Caching and Flask-Session, built on the blocking client.
 
     app.config["CACHE_TYPE"] = "cluster.client.flask.caching"
     app.config["CACHE_ARGS"] = ["10.0.0.1:7946", "10.0.0.2:7946", "10.0.0.3:7946"]
 
-Both accept a cache of cachelib, as does everything else that is built on cachelib. One cache is
-enough for a process. Integers and texts are stored as by other clients, everything else is pickled.
+It is a cachelib backend, so it also works with other libraries that use cachelib. One cache per
+process is enough. Integers and strings are stored as other clients store them, and everything else
+is pickled.
 """
 
 import datetime as dt
@@ -29,25 +30,25 @@ _ABSENT: Final = object()
 _FRAGMENT_PREFIX: Final = "_template_fragment_cache_"
 """Keys of `{% cache %}` blocks. After a miss, Flask-Caching renders the block and calls `set`."""
 _VERSION_SUFFIX: Final = "_memver"
-"""Keys of the versions of memoized functions, which `delete_memoized` replaces."""
+"""The suffix of a memoized function's version key, whose value `delete_memoized` replaces."""
 
 _versions_read: Final = ContextVar[dict[str, Any]]("versions_read")
 """The versions that the last `get_many` returned. Flask-Caching writes them back to extend their
 TTL, which must not undo a `delete_memoized` in between."""
 
 Timeout = int | dt.timedelta | None
-"""Seconds until a value expires; None: the default of the cache; 0: never."""
+"""Seconds until a value expires. None means the cache's default, and 0 means never."""
 
 
 class Cache(BaseCache):
     """A cachelib backend that raises cluster errors.
 
     Args:
-        nodes: addresses of nodes, the URL of a cluster, or `cluster.local.shared(directory)`.
-        default_timeout: the default TTL in seconds; 0: no expiry.
-        key_prefix: prepended to every key; `clear` deletes only these keys.
+        nodes: node addresses, a cluster URL, or `cluster.local.shared(directory)`.
+        default_timeout: the default TTL in seconds, or 0 for no expiry.
+        key_prefix: prepended to every key. `clear` deletes only these keys.
         ignore_delete_many_errors: accepted for cachelib compatibility, and ignored.
-        options: further arguments of `cluster.client.blocking.connect`, and a `serializer` instead
+        options: further arguments for `cluster.client.blocking.connect`, and a `serializer` instead
             of pickle.
     """
 
@@ -84,7 +85,7 @@ class Cache(BaseCache):
         return self._client.statistics()
 
     def _ttl(self, timeout: Timeout) -> int | None:
-        """Return the seconds until a value expires; None: never."""
+        """Return the TTL in seconds, or None for no expiry."""
         return (self.default_timeout if timeout is None else _seconds(timeout)) or None
 
     def get(self, key: str) -> Any:
@@ -98,7 +99,7 @@ class Cache(BaseCache):
         return loaded(self._objects, self._store.get(self._front + key, default), default)
 
     def get_many(self, *keys: str) -> list[Any]:
-        """Return the values of several keys, read in one batch; None for keys without one."""
+        """Return the values of several keys in one batch, with None for missing keys."""
         found = self._store.get_many([self._front + key for key in keys])
         _versions_read.set({key: found[key] for key in found if key.endswith(_VERSION_SUFFIX)})
         return [loaded(self._objects, found.get(self._front + key), None) for key in keys]
@@ -124,7 +125,7 @@ class Cache(BaseCache):
         return store.client.add(self._front + key, stored, ttl, timeout=store.left_s) is not None
 
     def set_many(self, mapping: dict[str, Any], timeout: Timeout = None) -> list[Any]:
-        """Store several values in one batch; returns their keys."""
+        """Store several values in one batch, and return their keys."""
         items = {self._front + key: self._objects.stored(value) for key, value in mapping.items()}
         store, ttl = self._store, self._ttl(timeout)
         for key, version in _versions_read.get({}).items():
@@ -136,7 +137,7 @@ class Cache(BaseCache):
         return list(mapping)
 
     def delete(self, key: str) -> bool:
-        """Delete a key; returns whether it existed. Concurrent callers may get the same answer."""
+        """Delete a key, and return whether it existed. Concurrent callers may all get True."""
         return self._store.delete(self._front + key)
 
     def delete_many(self, *keys: str) -> list[Any]:
@@ -155,12 +156,12 @@ class Cache(BaseCache):
         return store.client.incr(self._front + key, delta, self._ttl(None), timeout=store.left_s)
 
     def dec(self, key: str, delta: int = 1) -> int:
-        """Subtract from an integer, in one step."""
+        """Atomically decrement an integer, treating a missing key as 0."""
         return self.inc(key, -delta)
 
 
 def _seconds(timeout: int | dt.timedelta) -> int:
-    """Return a timeout as an integer, for older releases of cachelib; rounded up, as 0 is never."""
+    """Convert a `timedelta` to seconds for older cachelib, rounding up since 0 means never."""
     return math.ceil(timeout.total_seconds()) if isinstance(timeout, dt.timedelta) else timeout
 
 

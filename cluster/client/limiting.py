@@ -1,4 +1,4 @@
-"""A limit on how often something may happen, counted in the whole cluster.
+"""Cluster-wide rate limits.
 
     from cluster.client.limiting import RateLimit
 
@@ -7,12 +7,12 @@
     if not logins.hit(address):  # on trio and asyncio: `if not await logins.hit(address)`
         ...
 
-A window of `per` seconds begins with the first hit, and the clocks of the nodes decide when it
-ends. Hits are counted atomically in one key. So a window never allows more hits than the limit.
-Within `per` seconds that span two windows there may be twice as many.
+A window of `per` seconds begins with the first hit, and the nodes' clocks decide when it ends. Hits
+are counted atomically in one key, so a window never allows more hits than the limit. An interval of
+`per` seconds that spans two windows may contain twice as many.
 
-If the cluster cannot count a hit, each client enforces the limit on the hits that it knows of. So a
-failing cache neither stops the service nor lets a flood through.
+If the cluster cannot count a hit, each client enforces the limit on the hits that it knows about. A
+cache failure therefore neither stops the service nor lets a flood through.
 """
 
 import sys
@@ -50,15 +50,15 @@ TIMEOUT_S: Final = 0.5
 """Seconds that a hit may wait for the cluster, unless `timeout` is given."""
 
 SUFFIX: Final = b":rate"
-"""Added to the name of a limit and `who` to make the key of a counter.
+"""Appended to a limit's name and `who` to form a counter's key.
 
-The first colon of a key ends the name of the limit. If the name itself has a colon, its length
+The first colon in a key ends the limit's name. If the name itself contains a colon, its length
 follows this suffix. Otherwise the limits `api` and `api:user` could share a counter.
 """
 
 
 class _Uses:
-    """Notices a hit that is used in two ways. `_use` is not a field, so `Hit` does not show it."""
+    """Warns if a hit is both truth-tested and asked for `is_allowed`. `_use` is not a field."""
 
     __slots__ = ("_use",)
 
@@ -83,7 +83,7 @@ class Hit(_Uses):
     Attributes:
         is_allowed: whether the hit was within the limit.
         left: how many more hits this window allows.
-        retry_after_s: seconds until the window ends, if the hit was not allowed; else 0.
+        retry_after_s: seconds until the window ends if the hit was refused, otherwise 0.
     """
 
     is_allowed: bool
@@ -120,7 +120,7 @@ class RateLimit(Generic[H]):
         InvalidValue: an argument is invalid.
     """
 
-    @overload  # first, as a function of unknown type mostly returns such a cache
+    @overload  # first, since an untyped function usually returns an async client
     def __init__(
         self: "RateLimit[Coroutine[Any, Any, Hit]]",
         cache: _cache.Cache | Callable[[], _cache.Cache],
@@ -162,7 +162,7 @@ class RateLimit(Generic[H]):
         self._cache = cache
         self._name = encode_key(name)
         self._suffix = SUFFIX
-        if b":" in self._name:  # then only its length tells where the name ends in a key
+        if b":" in self._name:  # the length shows where the name ends in a key
             self._suffix += b"%d" % len(self._name)
         self._rule = Rule(limit, seconds_of(per), check_timeout(timeout), bool(strict))
 

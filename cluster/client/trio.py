@@ -1,4 +1,4 @@
-"""The client for programs on trio; `cluster.client.connect` is the function of this module."""
+"""The client for trio. Its `connect` is also exported as `cluster.client.connect`."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -70,8 +70,8 @@ def connect(
         token: the access token (docs/security.md), or a function called for each connection to
             allow rotation. It crosses the network only over TLS; otherwise the client proves that
             it knows it.
-        near: caches values in this process's memory, and serves reads from there. A number is for
-            how many seconds; `Near(...)` has more options. None: every read asks the nodes.
+        near: serves reads from a cache in this process's memory. Pass a lifetime in seconds, or
+            `Near(...)` for more options.
         tls: enables TLS. Pass the path of a PEM CA file, or an `ssl.SSLContext`, which can include
             a client certificate.
         direct: True contacts replicas directly, and False uses a coordinator. None uses a
@@ -81,7 +81,7 @@ def connect(
             without access control.
         prefix: transparently prepended to every key, confining the client to that namespace.
         transport: replaces TCP, for nodes that use `--transport` (docs/plugins.md).
-        environment: the clock, randomness and network to use, for simulations; None: the real ones.
+        environment: replaces the real clock, randomness and network in simulations.
 
     Raises:
         Unavailable: no node answered within `timeout`; the message gives the reason for each
@@ -95,7 +95,7 @@ def connect(
 
     @asynccontextmanager
     async def connected() -> AsyncIterator[Cache]:
-        # This module is imported on connecting, so that importing the client stays fast.
+        # Imported late, so that importing the client stays fast.
         from cluster.client.drivers.trio_block import opened, real_environment  # noqa: PLC0415
 
         if not trio.lowlevel.in_trio_task():

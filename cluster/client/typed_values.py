@@ -1,10 +1,10 @@
 """Stores the types that msgpack lacks: dates, times, decimals, UUIDs and sets.
 
-Such a value is a map whose only key is a list that names its type: `{["date"]: "2030-01-31"}`.
-No dict has that form, so clients up to release 0.2.0 refuse it. They would return an extension type
-of msgpack as if it were the value.
+Such a value is a map whose only key is a list that names its type: `{["date"]: "2030-01-31"}`. No
+dict has that form, so clients up to release 0.2.0 reject it. A msgpack extension type would be
+unsafe, because they would return it as if it were the value.
 
-This is stored data: every later release has to read it.
+This is a stored format, which every later release must be able to read.
 """
 
 import datetime as dt
@@ -40,26 +40,26 @@ _NAMES: Final = {
 }
 """The stored name of each class. The last three are subclasses that stand in for their base."""
 HEADS: Final = tuple(b"\x81" + msgpack.packb([name]) for name in _READERS)
-"""The bytes with which these values begin."""
+"""The byte prefixes that identify these values."""
 CACHED_RESULT: Final = "cached result"
-"""Marks a value of this form that only a cached function can read (`caching.results.trees`)."""
+"""The type name for values that only a cached function can read (`caching.results.trees`)."""
 _FOLD: Final = "[fold=1]"
 
 
 @attrs.frozen
 class _TypeName:
-    """The key of such a map, until it is packed as a list."""
+    """A hashable map key that is packed as a list with the type name."""
 
     name: str
 
 
 @attrs.frozen
 class MissingZone(dt.tzinfo):
-    """Stands for a zone that this machine lacks. A value that is stored again keeps the name.
+    """Replaces a time zone that this machine lacks. Storing the value again keeps the name.
 
     Attributes:
-        key: the name of the zone.
-        offset: the stored one. As in the zone itself, most times without a date have none.
+        key: the zone's name.
+        offset: the stored UTC offset. As in the real zone, most times without a date have none.
     """
 
     key: str
@@ -82,7 +82,7 @@ class MissingZone(dt.tzinfo):
 
 
 def packable(value: Any, new_packer: Callable[[], Callable[[Any], bytes]]) -> Any:
-    """Return the form in which msgpack stores a value; None: it has none of these types."""
+    """Return a value's msgpack-compatible form, or None if its type is not supported."""
     if type(value) is _TypeName:
         return [value.name]
     name = name_of_type(value)
@@ -94,12 +94,12 @@ def packable(value: Any, new_packer: Callable[[], Callable[[Any], bytes]]) -> An
 
 
 def name_of_type(value: Any) -> str | None:
-    """Return the name under which the type of a value is stored; None if it is none of these."""
+    """Return the stored name of a value's type, or None if the type is not supported."""
     return _NAMES.get(f"{type(value).__module__}.{type(value).__qualname__}")
 
 
 def text_of(value: Any) -> str:
-    """Return a value other than a set as text; times in ISO 8601, with the name of their zone."""
+    """Format a non-set value as a string. Times use ISO 8601, followed by the zone's name."""
     if isinstance(value, dt.timedelta):
         seconds, rest = divmod(abs(value), dt.timedelta(seconds=1))
         fraction = f".{rest.microseconds:06}".rstrip(".0")
@@ -112,7 +112,7 @@ def text_of(value: Any) -> str:
 
 
 def typed(name: str, content: Any) -> Any:
-    """Make a value from the name of its type, and its text or members; or raise `ValueError`."""
+    """Build a value from its type name and its string or members, or raise `ValueError`."""
     if name == CACHED_RESULT:
         raise ValueError(
             "it holds objects that a cached function has returned; only that function can read it"
@@ -128,7 +128,7 @@ def typed(name: str, content: Any) -> Any:
 
 
 def unpacked(data: bytes, convert: Callable[[str, Any], Any] = typed) -> Any:
-    """Unpack msgpack data; `convert` makes the values of these types, as `typed` does."""
+    """Unpack msgpack data, and build typed values with `convert`."""
 
     def of_pairs(given: Any) -> Any:
         match pairs := list(given):
@@ -140,7 +140,7 @@ def unpacked(data: bytes, convert: Callable[[str, Any], Any] = typed) -> Any:
 
 
 def _moment_in(kind: type[dt.datetime | dt.time], text: str) -> dt.datetime | dt.time:
-    """Parse a time as `text_of` writes it: ISO 8601, then perhaps `[zone]` and `[fold=1]`."""
+    """Parse a time written by `text_of`: ISO 8601, then optionally `[zone]` and `[fold=1]`."""
     written, _, zone = text.removesuffix(_FOLD).removesuffix("]").partition("[")
     moment = kind.fromisoformat(written).replace(fold=int(text.endswith(_FOLD)))
     zoned = moment.replace(tzinfo=_zone_of(moment, zone)) if zone else moment
@@ -154,7 +154,7 @@ def _zone_of(moment: dt.datetime | dt.time, name: str) -> dt.tzinfo:
         return ZoneInfo(name)
     except ZoneInfoNotFoundError:
         if isinstance(moment, dt.datetime) and moment.utcoffset() is None:
-            raise  # no client stores that, and its moment is unknown
+            raise  # without an offset, the instant is unknown; no client stores this
         return MissingZone(name, moment.utcoffset())
 
 

@@ -1,13 +1,14 @@
-"""Converts keys, values and times of callers to what is sent to nodes, and back.
+"""Converts callers' keys, values and durations to their wire form and back.
 
-A body is one flags byte that names the encoding, then the value. `bytes` and `str` are stored as
-they are, everything else is encoded by msgpack or by the caller's serializer. Nothing is pickled.
-Encoding is strict: a value that would be read back as something else (a tuple as a list, a subclass
-as its base) is refused when it is written. Only members of enumerations that equal their text or
-number are stored as that. `typed_values` has dates, decimals, UUIDs and sets.
+A body is one flags byte that names the encoding, followed by the value. `bytes` and `str` are
+stored unchanged, and everything else is encoded by msgpack or the caller's serializer. Nothing is
+pickled. Encoding is strict: a value that would be read back as something else (a tuple as a list, a
+subclass as its base) is rejected when it is written. The exception is an enum member that equals
+its string or integer value, which is stored as that value. `typed_values` handles dates, decimals,
+UUIDs and sets.
 
-The nodes' limit for values (`--value-max`) is not checked here. The client core knows it once it is
-connected.
+The nodes' value size limit (`--value-max`) is not checked here, since it is known only once the
+client has connected.
 """
 
 import datetime as dt
@@ -36,35 +37,34 @@ K = TypeVar("K", str, bytes, str | bytes)
 V = TypeVar("V")
 
 Key = str | bytes
-"""A `str` is its UTF-8 bytes: "a" and b"a" are one key."""
+"""A `str` is encoded as UTF-8, so "a" and b"a" are the same key."""
 
 Duration = float | dt.timedelta
-"""A time: a number is seconds."""
+"""A `timedelta`, or a number of seconds."""
 
 ConsistencyOrName = Consistency | Literal["ONE", "QUORUM", "ALL", "LINEARIZABLE"]
 
 TTL_S_MAX: Final = 100 * 365 * 86_400
-"""Longest time to live in seconds: a hundred years."""
+"""The maximum TTL, which is a hundred years."""
 TIMEOUT_S_MAX: Final = 86_400.0
-"""Longest time a caller may wait for one operation, in seconds: a day."""
+"""The maximum timeout of an operation, which is one day."""
 AMOUNT_LIMIT: Final = 1 << 63
-"""Counters and amounts are integers from minus this number up to one below it."""
+"""Counters and amounts are signed 64-bit integers, in `range(-AMOUNT_LIMIT, AMOUNT_LIMIT)`."""
 
 _BYTES: Final = bytes((record.BYTES,))
 _STR: Final = bytes((record.STR,))
 _MSGPACK: Final = bytes((record.MSGPACK,))
 _CUSTOM: Final = bytes((record.CUSTOM,))
 _BASES: Final = (str, bytes, int, float, list, dict, set, frozenset)
-"""Types that are stored, but whose subclasses are not."""
+"""Types that can be stored, although their subclasses cannot."""
 _ONLY_BYTES: Final = frozenset((bytes,))
 _ONLY_STR: Final = frozenset((str,))
 _SHOWN_CHARS: Final = 80
 _KEY_TYPES_REMEMBERED: Final = 256
 _SKIMMED_BYTES_MIN: Final = 16 * 1024
-"""Values of at least this size are checked for false list lengths before they are unpacked.
+"""Values of at least this size are checked for forged list lengths before they are unpacked.
 
-In smaller values such lengths can cost only some MB of memory, and most small values are read
-often.
+Smaller values skip the check for speed, since they can waste only a few MB of memory.
 """
 
 
@@ -85,7 +85,7 @@ class PassOn:
     """
 
     def dumps(self, value: Any) -> bytes:
-        """Refuse the value: only `bytes`, `str` and `Packed` can be stored."""
+        """Reject the value, because only `bytes`, `str` and `Packed` can be stored."""
         raise TypeError(f"give bytes, str or Packed, not {type(value).__name__}")
 
     def loads(self, data: bytes) -> Any:
@@ -94,7 +94,7 @@ class PassOn:
 
 
 def encode_key(key: Key, prefix: bytes = b"") -> bytes:
-    """Return a key as the nodes know it: as bytes, behind the prefix of its client.
+    """Encode a key as bytes, and prepend the client's prefix.
 
     Raises:
         InvalidKey: the key is neither `str` nor `bytes`, has no UTF-8 form, or is not 1 to 1,024
@@ -125,10 +125,10 @@ def encode_key(key: Key, prefix: bytes = b"") -> bytes:
 
 
 def _text_of_key(key: str) -> str:
-    """Return the text under which an object of a subclass of `str` is stored: its `str()`.
+    """Return the key for an instance of a `str` subclass, which is its `str()`.
 
-    For a member of a `(str, Enum)` that is `Class.NAME`. Programs have stored such keys, so they
-    stay, although the member equals another text.
+    For a member of a `(str, Enum)`, that is `Class.NAME`, although the member equals a different
+    string. This is kept because programs have already stored such keys.
     """
     text = str.__str__(str(key))  # `str` alone may return the subclass again
     if text != str.__str__(key):
@@ -138,7 +138,7 @@ def _text_of_key(key: str) -> str:
 
 @lru_cache(_KEY_TYPES_REMEMBERED)
 def _warn_of_key_type(name: str, *, is_enum: bool) -> None:
-    """Log one warning for each class whose objects are other keys than the texts they equal."""
+    """Warn once per class whose instances name a different key than the strings they equal."""
     import logging  # noqa: PLC0415 - seldom needed
 
     logging.getLogger("cluster.client").warning(
@@ -151,10 +151,10 @@ def _warn_of_key_type(name: str, *, is_enum: bool) -> None:
 
 
 def encode_prefix(prefix: Key, name: str = "a prefix") -> bytes:
-    """Return a part of a key as bytes; it may be empty.
+    """Encode a possibly empty part of a key as bytes.
 
     Raises:
-        InvalidKey: no key could have this part.
+        InvalidKey: it cannot be part of a valid key.
     """
     try:
         return b"" if type(prefix) in (str, bytes) and not prefix else encode_key(prefix)
@@ -212,13 +212,13 @@ def encode_keys(keys: Iterable[Key]) -> list[bytes]:
     lengths = set(map(len, encoded))
     if lengths and min(lengths) > 0 and max(lengths) <= KEY_BYTES_MAX:
         return encoded
-    return [encode_key(key) for key in keys]  # other types, or a key to refuse
+    return [encode_key(key) for key in keys]  # other types, or an invalid key
 
 
 def plain_number(given: Any) -> Any:
-    """Return a number of another class, such as an `IntEnum` or one of numpy, as int or float.
+    """Convert another numeric type, such as an `IntEnum` or numpy scalar, to int or float.
 
-    Anything else is returned unchecked. That includes a bool, and a `timedelta64` of numpy, which
+    Anything else is returned unchecked. That includes a bool, and numpy's `timedelta64`, which
     claims to be an integer but has a unit.
     """
     if type(given) in (int, float, bool):
@@ -240,23 +240,23 @@ class _Omitted:
 
 
 OMITTED: Final[Any] = _Omitted()
-"""The default of a `ttl`. It means None, but shows that the caller did not choose that."""
+"""The default `ttl`. It acts like None, but shows that the argument was omitted."""
 
 
 def optional_seconds(time: Duration | None) -> float | None:
-    """Like `seconds_of`, for a time that may be None."""
+    """Like `seconds_of`, but pass None through."""
     return None if time is None else seconds_of(time)
 
 
 def ttl_to_ms(ttl: Duration | None, name: str = "a ttl") -> int:
-    """Convert a time to live to whole milliseconds; None becomes 0: no expiry.
+    """Convert a TTL to whole milliseconds. None becomes 0, which means no expiry.
 
     Args:
-        ttl: in seconds, or a `timedelta`.
-        name: what the error calls it.
+        ttl: seconds, or a `timedelta`.
+        name: the argument's name in the error message.
 
     Raises:
-        InvalidValue: the ttl is not a time above 0 and up to `TTL_S_MAX`.
+        InvalidValue: the TTL is not a positive duration of at most `TTL_S_MAX`.
     """
     if ttl is None:
         return 0
@@ -271,10 +271,10 @@ def ttl_to_ms(ttl: Duration | None, name: str = "a ttl") -> int:
 
 
 def check_timeout(timeout: Duration, name: str = "a timeout") -> float:
-    """Check a timeout, and return it in seconds.
+    """Validate a timeout, and return it in seconds.
 
     Raises:
-        InvalidValue: the timeout is not a time above 0 and up to `TIMEOUT_S_MAX`.
+        InvalidValue: the timeout is not a positive duration of at most `TIMEOUT_S_MAX`.
     """
     if (type(timeout) is float or type(timeout) is int) and 0 < timeout <= TIMEOUT_S_MAX:
         return timeout
@@ -308,7 +308,7 @@ class ValueCodec:
     def __init__(self, serializer: Serializer | None = None) -> None:
         self._serializer = serializer
         self._packers: list[Callable[[Any], bytes]] = []
-        """Packers that no thread uses at the moment."""
+        """A pool of idle packers, so that no two threads use the same one."""
 
     @property
     def has_serializer(self) -> bool:
@@ -363,7 +363,7 @@ class ValueCodec:
         return [encode(value) for value in values]
 
     def decode(self, data: bytes) -> Any:
-        """Decode the value of a record that has one.
+        """Decode a record's value. The record must have one.
 
         Raises:
             InvalidValue: the bytes do not match their encoding, or need a serializer.
@@ -391,10 +391,10 @@ class ValueCodec:
 
 
 def check_amount(amount: int) -> int:
-    """Check an amount for a counter, and return it as an int.
+    """Validate a counter amount, and return it as an int.
 
     Raises:
-        InvalidValue: the amount is not an integer of 64 bits.
+        InvalidValue: the amount is not a signed 64-bit integer.
     """
     amount = plain_number(amount)
     if type(amount) is int and -AMOUNT_LIMIT <= amount < AMOUNT_LIMIT:
@@ -403,7 +403,7 @@ def check_amount(amount: int) -> int:
 
 
 def body_of_amount(amount: int) -> bytes:
-    """Check an amount for a counter, and encode it by msgpack, independent of the serializer."""
+    """Validate a counter amount, and encode it with msgpack regardless of the serializer."""
     return _MSGPACK + msgpack.packb(check_amount(amount))
 
 
@@ -424,7 +424,7 @@ def amount_of(data: bytes) -> int:
 
 
 def has_stamp(stamp: object) -> bytes:
-    """Make the condition of an atomic operation that the key still has this stamp.
+    """Return the atomic operation condition that requires the key to have this stamp.
 
     Raises:
         InvalidValue: the argument is not a stamp.
@@ -440,7 +440,7 @@ def record_of(body: bytes) -> bytes:
 
 
 def expires_at(data: bytes) -> float | None:
-    """Return when a record expires, in seconds since the epoch; None: never."""
+    """Return a record's expiry in seconds since the epoch, or None if it has none."""
     expiry_ms = record.expiry_of(data)
     return expiry_ms / MS_PER_S if expiry_ms else None
 
@@ -452,7 +452,7 @@ def _described(error: Exception) -> str:
 
 
 def _let_interruptions_pass(error: Exception) -> None:
-    """Raise an exception again if it is from a signal handler, not about the value."""
+    """Re-raise an exception if it came from a signal handler."""
     from cluster.client._interruption import is_of_signal_handler  # noqa: PLC0415 - seldom needed
 
     if is_of_signal_handler(error):
@@ -474,17 +474,17 @@ def check_lengths(data: bytes) -> None:
 
 def _unpacked(data: bytes) -> Any:
     """Unpack a msgpack value, which any client may have packed."""
-    if len(data) >= _SKIMMED_BYTES_MIN:  # saves most reads a call
+    if len(data) >= _SKIMMED_BYTES_MIN:  # avoids a call for most reads
         check_lengths(data)
     try:
         return msgpack.unpackb(data, strict_map_key=False)
-    except TypeError:  # a key of a map is a list
+    except TypeError:  # a map key is a list, so this has a typed value
         return _typed_values().unpacked(data)
 
 
 @cache
 def _typed_values() -> ModuleType:
-    """Load that module when it is first needed: its imports would delay every program."""
+    """Import `typed_values` lazily, because its imports would slow down every program's start."""
     return import_module("cluster.client.typed_values")
 
 
@@ -495,7 +495,7 @@ def _packer() -> Callable[[Any], bytes]:
 
 
 def _plain(value: Any) -> Any:
-    """Return what msgpack stores in place of a value whose type it lacks, or refuse that."""
+    """Return a substitute for a value that msgpack does not support, or raise an error."""
     if isinstance(value, enum.Enum) and isinstance(value, str | int) and value == value.value:
         return value.value
     if type(value) is int:
@@ -511,17 +511,17 @@ class _TupleError(TypeError):
 
 
 def dumped(serializer: Serializer, value: Any) -> bytes:
-    """Return what a serializer makes of a value, as bytes."""
+    """Serialize a value, and return the result as bytes."""
     data: object = serializer.dumps(value)
     if isinstance(data, bytes | bytearray | memoryview):
         return bytes(data)
-    if isinstance(data, str):  # as of json, whose `loads` takes bytes, too
+    if isinstance(data, str):  # as from `json`, whose `loads` also accepts bytes
         return data.encode()
     raise TypeError(f"its dumps returned {type(data).__name__}, not bytes or str")
 
 
 def type_name(value: object) -> str:
-    """Return the name of a value's type for a message, with its module: numpy has a `bool`, too."""
+    """Return a value's type name for messages, with its module, since numpy also has a `bool`."""
     kind = type(value)
     return kind.__name__ if kind.__module__ == "builtins" else f"{kind.__module__}.{kind.__name__}"
 

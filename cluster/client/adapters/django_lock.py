@@ -35,14 +35,14 @@ class _Hold:
 
 
 class _Local:
-    """The state of a lock object. Programs may set `token` to take over another's lock."""
+    """The state of a lock object. Programs may set `token` to take over another holder's lock."""
 
     token: Token | None = None
     hold: _Hold | None = None
 
 
 class _ThreadLocal(_Local, threading.local):
-    """The same, for each thread."""
+    """Per-thread lock state."""
 
 
 @attrs.define(eq=False, slots=False)
@@ -82,9 +82,10 @@ class DjangoLock:
         blocking_timeout: float | None = None,
         token: Token | None = None,
     ) -> bool:
-        """Return whether the lock was acquired. The first arguments override those of the lock.
+        """Acquire the lock, and return whether that succeeded.
 
-        Any process that knows the `token` can release or extend the lock. By default it is random.
+        `sleep`, `blocking` and `blocking_timeout` override the lock's settings. Any process that
+        knows the `token` can release or extend the lock. By default it is random.
         """
         blocking = self.blocking if blocking is None else blocking
         wait_s = self.blocking_timeout if blocking_timeout is None else blocking_timeout
@@ -102,7 +103,7 @@ class DjangoLock:
         return self._take(_encoded(token), wait_s=0, sleep_s=0)
 
     def release(self) -> None:
-        """Release the lock; raises `LockNotOwnedError` if it has expired or was deleted."""
+        """Release the lock, or raise `LockNotOwnedError` if it has expired or was deleted."""
         token = self._token()
         was_owned = self._release(_encoded(token))
         if self.local.token is token:  # without `thread_local`, it may be a successor's by now
@@ -110,18 +111,18 @@ class DjangoLock:
         self._check(was_owned)
 
     def do_release(self, expected_token: Token) -> None:
-        """Release the lock if it is held with this token; raises like `release`."""
+        """Release the lock if it is held with this token, or raise like `release`."""
         self._check(self._release(_encoded(expected_token)))
 
     def extend(self, additional_time: float, replace_ttl: bool = False) -> Literal[True]:
-        """Add seconds to the lock's TTL, or replace it; raises like `release`."""
+        """Add seconds to the lock's TTL, or replace it. Errors are the same as for `release`."""
         self._token()
         if not self.timeout:
             raise self._error(LockError, "a lock without a timeout cannot be extended")
         return self.do_extend(additional_time, replace_ttl)
 
     def do_extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
-        """Like `extend`, whatever the `timeout` of this object."""
+        """Like `extend`, but without checking this object's `timeout`."""
         lease, seconds = self._find(_encoded(self._token())), seconds_of(additional_time)
         self._check(
             lease is not None and result_of(lease.extend(seconds, is_added=not replace_ttl))

@@ -37,7 +37,7 @@ _ADVICE: Final = {
 
 
 def check_settings(nodes: tuple[str | Startable, ...], options: Mapping[str, Any]) -> None:
-    """Raise `ImproperlyConfigured` with all problems, but no values: they may include a token."""
+    """Raise `ImproperlyConfigured` for all problems, omitting values, which may hold a token."""
     problems = []
     if any(
         isinstance(each, str) and re.search(r"^(rediss?|unix)://|^[^?]*/\d+(\?|$)", each)
@@ -59,7 +59,7 @@ def check_settings(nodes: tuple[str | Startable, ...], options: Mapping[str, Any
 
 @functools.cache  # Django creates a backend for each thread or request
 def warn_about_project(backend: str) -> None:
-    """Log the settings that work, but probably not as intended."""
+    """Warn about settings that work, but probably not as intended."""
     caches = settings.CACHES if settings.configured else {}
     ours = {alias: each for alias, each in caches.items() if each.get("BACKEND") == backend}
     for (alias, one), (other_alias, other) in permutations(ours.items(), 2):

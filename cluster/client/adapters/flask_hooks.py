@@ -1,7 +1,7 @@
-"""Gives Flask's extensions fresh reads wherever they write something that depends on a read.
+"""Makes Flask extensions use fresh reads wherever a write depends on a read.
 
-They do not tell a backend why they read, and their keys can have any form. So these methods are
-wrapped in a `FreshReads` block, which has no effect on anything but near caches.
+The extensions do not tell a backend why they read, and their keys can have any form. The relevant
+methods are therefore wrapped in a `FreshReads` block, which affects only near caches.
 """
 
 import functools

@@ -1,9 +1,9 @@
-"""The client as the caches of Django and Flask use it, whose callers often get no errors.
+"""The storage layer of the Django and Flask backends, whose callers often never see errors.
 
-So a failed write or delete must leave no old value behind. Otherwise a user who has logged out
-would be logged in again, or a session without its last change would be served until it expires. If
-nodes answer, the old value is deleted at once; if not, a thread deletes it as soon as they do. A
-value that was written since is not deleted.
+A failed write or delete must therefore not leave the old value behind. Otherwise a user who has
+logged out would be logged in again, or an outdated session would be served until it expires. If
+nodes are responding, the old value is deleted at once. If not, a thread deletes it as soon as they
+do. A value written after the failure is kept.
 """
 
 import copy
@@ -34,7 +34,7 @@ from cluster.core.types import MS_PER_S
 from cluster.errors import BatchError, ClusterError, ConfigError, Effect, InvalidValue, NodeFailed
 
 OLD_VALUES_MAX: Final = 10_000
-"""Most old values that are remembered; beyond that the oldest is forgotten."""
+"""The maximum number of old values to track. Beyond that, the oldest is forgotten."""
 
 KEPT_S: Final = 3600.0
 """Seconds for which an old value is remembered while no node answers."""
@@ -43,17 +43,15 @@ PAUSE_S: Final = 0.5
 """Seconds between two attempts to delete old values."""
 
 LEFT_MIN_S: Final = 0.001
-"""The timeout of a step whose call has no time left; clients refuse 0."""
+"""The timeout of a step when its call has no time left. Clients reject a timeout of 0."""
 
 OWN_S: Final = 0.5
-"""Seconds by which a value's stamp may be older than an unanswered write and still be from that
-write, since the clocks of nodes differ.
+"""Clock skew allowance: a stamp this much older than an unanswered write may still be that
+write's.
 """
 
 APART_S: Final = 0.05
-"""Seconds by which a value's stamp may be newer than a delete although it was written before, for
-the same reason.
-"""
+"""Clock skew allowance: a stamp this much newer than a delete may still predate it."""
 
 
 def is_lock(stored: Any) -> bool:
@@ -62,10 +60,9 @@ def is_lock(stored: Any) -> bool:
 
 
 def loaded(objects: Objects, stored: Any, default: Any) -> Any:
-    """Return the object for a stored value; the default if this program cannot read it.
+    """Deserialize a stored value, or return the default if this program cannot read it.
 
-    This happens for instance after a new release of the program that no longer has the object's
-    class.
+    That happens, for example, when a new version of the program no longer has the object's class.
     """
     if is_lock(stored):
         warn("a key that holds a lock was read, and counts as missing: give the lock its own name")
@@ -75,14 +72,14 @@ def loaded(objects: Objects, stored: Any, default: Any) -> Any:
     except Exception as error:
         if is_of_signal_handler(error):
             raise
-        kind = type(error).__name__  # its text may hold a part of the value
+        kind = type(error).__name__  # its message may contain part of the value
         warn(f"a stored object cannot be read, and counts as missing ({kind})")
         return default
 
 
 @contextmanager
 def abandoned_on_error(miss: Miss) -> Iterator[None]:
-    """End the claim of a key if the block that computes its value fails."""
+    """Delete a key's claim if the block that computes its value fails."""
     try:
         yield
     except Exception:
@@ -91,12 +88,12 @@ def abandoned_on_error(miss: Miss) -> Iterator[None]:
 
 
 class FrameworkStore:
-    """Reads, writes and deletes for the caches of frameworks; errors are raised.
+    """Reads, writes and deletes for the framework backends. Errors are raised, not ignored.
 
     Args:
-        client: the client to use; any number of threads may share it, and it may be connected
-            before a fork. Or the error of all calls, until `use` brings a client.
-        timeout: for all steps of a call together.
+        client: the client, which threads may share and which may be connected before a fork.
+            If it is an error, all calls raise it until `use` supplies a client.
+        timeout: the total timeout for all steps of a call.
     """
 
     def __init__(self, client: Cache | ClusterError, timeout: Duration) -> None:
@@ -105,17 +102,15 @@ class FrameworkStore:
         self._begun_at: Final = ContextVar[float]("begun_at")
         self._is_joined: Final = ContextVar("is_joined", default=False)
         self._process = 0
-        """The process that has noted old values."""
+        """The id of the process that `_old` belongs to."""
         self._old: dict[str, float] = {}
-        """Keys that may hold an old value, with the time of the failed write or delete on the
-        client's clock.
-        """
+        """Keys that may hold an old value, with the client time of the failed write or delete."""
         self._is_removing = threading.Lock()
         """Held by the thread that deletes old values."""
 
     @property
     def client(self) -> Cache:
-        """The client; raises why there is none."""
+        """The client. If there is none, this raises the reason."""
         if isinstance(client := self._client, ClusterError):
             raise copy.copy(client)  # else its traceback would grow with each call
         return client
@@ -126,13 +121,13 @@ class FrameworkStore:
         self._start_removing()
 
     def begin_call(self) -> None:
-        """Let the timeout of this thread's next steps begin."""
+        """Start the timeout of a new call in this thread, unless it is inside `within`."""
         if not self._is_joined.get():
             self._begun_at.set(host.now())
 
     @contextmanager
     def within(self, left_s: float) -> Iterator[None]:
-        """Give all calls of a block this time together."""
+        """Make all calls in a block share one timeout of `left_s`."""
         self._begun_at.set(host.now() + left_s - self._timeout_s)
         before = self._is_joined.set(True)
         try:
@@ -149,9 +144,9 @@ class FrameworkStore:
     # ---------------------------------------------------------------- reading
 
     def get(self, key: str, default: Any, *, is_deciding: bool = False) -> Any:
-        """Return the stored value of a key; the default if it has none or it cannot be decoded.
+        """Return a key's stored value, or the default if it is missing or cannot be decoded.
 
-        With `is_deciding` the read belongs to a write, so it uses `deciding_entry`.
+        `is_deciding` means that a write depends on this read, so it uses `deciding_entry`.
         """
         if key in self._old:
             self._remove_old(key)
@@ -165,7 +160,7 @@ class FrameworkStore:
             return default
 
     def get_many(self, keys: Iterable[str]) -> dict[str, Any]:
-        """Return the stored values of those keys whose value exists and can be decoded."""
+        """Return the stored values, omitting those that are missing or cannot be decoded."""
         keys = list(keys)
         for key in sorted(self._noted(keys)):
             self._remove_old(key)
@@ -179,19 +174,19 @@ class FrameworkStore:
             return error.results
 
     def deciding_entry(self, key: str, timeout_s: float) -> Entry | None:
-        """Read a key on which a write depends: from the nodes, not from the near cache."""
+        """Read a key on which a write depends, bypassing the near cache."""
         return self.client.get_entry(key, consistency=self._deciding_level, timeout=timeout_s)
 
     @property
     def _deciding_level(self) -> Consistency:
-        """The level of reads that belong to a write: the higher one of reads and writes."""
+        """The level for reads that a write depends on: the higher of the read and write levels."""
         calls = self._calls
         return max(calls._consistency, calls._read_consistency)  # noqa: SLF001 - of this package
 
     # ---------------------------------------------------------------- writing
 
     def set(self, key: str, stored: Any, ttl: float | None) -> None:
-        """Store a value."""
+        """Store a value. If that fails, the old value is deleted."""
         with self._removing_old_if_it_fails([key], -OWN_S):
             self.client.set(key, stored, ttl, timeout=self.left_s)
 
@@ -201,7 +196,7 @@ class FrameworkStore:
             self.client.set_many(items, ttl, timeout=self.left_s)
 
     def delete(self, key: str) -> bool:
-        """Delete a key; returns whether it existed or may have existed."""
+        """Delete a key, and return whether it existed or may have existed."""
         with self._removing_old_if_it_fails([key], APART_S):
             try:
                 was_there = self.deciding_entry(key, self.left_s / 2) is not None
@@ -223,11 +218,11 @@ class FrameworkStore:
         return self.client._session  # noqa: SLF001 - of this package
 
     def begin_miss(self, key: str) -> Miss:
-        """Note the state of a key whose value is about to be computed."""
+        """Read or claim a key whose value is about to be computed."""
         return result_of(begin_miss(self._calls, key, self.left_s))
 
     def value_in(self, miss: Miss, default: Any) -> Any:
-        """Return the value that a key had after all, or the default as `get` does."""
+        """Return the value that `begin_miss` found, if any, or the default as `get` does."""
         if not has_value(miss.record):
             return default
         try:
@@ -236,7 +231,7 @@ class FrameworkStore:
             return default
 
     def fill(self, miss: Miss, stored: Any, ttl: float | None) -> bool:
-        """Store a value if its key is unchanged since the miss; returns whether it was."""
+        """Store a value if its key is unchanged since the miss. Return whether it was stored."""
         with abandoned_on_error(miss):
             body = self._calls._encode_value(stored)  # noqa: SLF001 - as above
         return result_of(miss.store(body, ttl, self.left_s))
@@ -245,12 +240,12 @@ class FrameworkStore:
 
     @contextmanager
     def _removing_old_if_it_fails(self, keys: Iterable[str], margin_s: float) -> Iterator[None]:
-        """Run a block that writes or deletes keys; if it fails, have their old values deleted.
+        """Run a block that writes or deletes keys. If it fails, delete their old values.
 
         Args:
             keys: the keys that the block writes or deletes.
-            margin_s: values written up to this many seconds after the block began count as old; a
-                negative number means before it began.
+            margin_s: values written up to this many seconds after the block began count as old. It
+                may be negative.
         """
         begun_at = host.now()
         try:
@@ -263,10 +258,9 @@ class FrameworkStore:
         self._forget(keys, begun_at + APART_S)
 
     def _forget(self, keys: Iterable[str], until: float) -> None:
-        """Forget old values of these keys, as far as they were noted for a time up to `until`.
+        """Stop tracking these keys, unless their failure time is later than `until`.
 
-        Old values that were noted for a later time may still exist, or may even have just been
-        written.
+        After a later failure, an old value may still exist, or may even have just been written.
         """
         for key in self._noted(keys):
             if self._old.get(key, inf) <= until:
@@ -286,7 +280,7 @@ class FrameworkStore:
             self._process, self._old, self._is_removing = os.getpid(), {}, threading.Lock()
         self._old |= dict.fromkeys(failed, at)
         refused = [key for key, error in failed.items() if not isinstance(error, PASSING)]
-        if refused:  # nodes answer, but refuse the values
+        if refused:  # the nodes are up, but rejected the values
             with suppress(ClusterError):
                 self.client.delete_many(refused, timeout=self.left_s)
                 self._forget(refused, at)
@@ -305,7 +299,7 @@ class FrameworkStore:
                 self._is_removing.release()
 
     async def _remove_all(self, driver: ThreadsDriver) -> None:
-        """Delete old values as soon as nodes answer; runs in a thread of the client."""
+        """Delete old values as soon as nodes answer. This runs in a background thread."""
         start = 0
         while self._old and not driver.is_closed:
             await driver.sleep(PAUSE_S)
@@ -322,7 +316,7 @@ class FrameworkStore:
             self._start_removing()
 
     def _try_to_remove(self, key: str) -> bool:
-        """Delete a key's old value; returns whether that succeeded, or can never succeed."""
+        """Delete a key's old value. Return False if that should be retried later."""
         self._begun_at.set(host.now())
         try:
             self._remove_old(key)
@@ -333,10 +327,10 @@ class FrameworkStore:
         return True
 
     def _remove_old(self, key: str) -> None:
-        """Delete the value that a key had when a write or delete failed, but no newer one.
+        """Delete the value that a key had when a write or delete failed, but not a newer one.
 
-        A stamp that is ahead of the time, as after clocks were set back, does not show when its
-        value was written. That value goes, too: a miss is better than an outdated hit.
+        A stamp in the future, as after clocks were set back, does not show when its value was
+        written. Such a value is deleted too, because a miss is better than a stale hit.
         """
         at = self._old.get(key)
         if at is None:

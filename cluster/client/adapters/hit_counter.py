@@ -35,10 +35,12 @@ COUNTERS_MAX: Final = 10_000
 
 REFUSALS_COUNTED: Final = 10
 RECHECK_S: Final = 1.0
-"""After this many refusals in a row, one hit per interval is sent, to notice a deleted counter."""
+"""After `REFUSALS_COUNTED` consecutive refusals, hits are refused locally. One per `RECHECK_S` is
+still sent, to notice a deleted counter.
+"""
 
 QUEUED_SHARE: Final = 0.1
-"""The share of its timeout for which a batch waits for the previous one."""
+"""The fraction of its timeout for which a batch waits for the previous one."""
 
 STALL_S: Final = 10.0
 """Seconds beyond the timeout after which a batch is abandoned, because its sender is stuck."""
@@ -69,7 +71,7 @@ class _Batch:
     done: OneShotEvent
     cost: int = 0
     start: int | ClusterError | None = None
-    """The position before its first hit; None if the sender has not finished."""
+    """The position before its first hit, or the error. None until the sender finishes."""
 
 
 class HitCounter:
@@ -83,7 +85,7 @@ class HitCounter:
         self._open: _Batch | None = None
         self._sending: OneShotEvent | None = None
         self.pending = 0
-        """The cost of the hits that wait for a position."""
+        """The total cost of the hits that are waiting for a position."""
         self.ends_at = -inf
         self._counted = 0
         self._uncounted = 0
@@ -116,7 +118,7 @@ class HitCounter:
         return self._rule.limit + cost
 
     def _is_refused(self, now: float) -> bool:
-        """Whether to refuse a hit without a request; if not, the next recheck is postponed."""
+        """Return whether to refuse a hit locally. If not, postpone the next recheck."""
         with self._lock:
             if now >= self.ends_at:
                 self._counted = self._uncounted = self._refusals = 0
@@ -130,8 +132,8 @@ class HitCounter:
         turn = driver.new_event()
         try:
             self._queue.enter(turn)
-            await driver.sleep(0)  # a burst of tasks joins before the timeout starts
-            # A strict hit needs no turn: its timeout is raised, so it cannot pass uncounted.
+            await driver.sleep(0)  # let a burst of tasks join before the timeout starts
+            # A strict hit skips the queue. A timeout raises, so it cannot pass uncounted.
             if self._rule.strict or turn.is_set() or await turn.wait(QUEUED_S_MAX):
                 await self._send(cache, batch, own_cost)
             else:
@@ -196,7 +198,7 @@ class HitCounter:
             self._finish(batch, total - batch.cost)
 
     async def _increment(self, cache: Cache, amount: int, timeout_s: float) -> bytes:
-        """Return the counter's record, which has the sum and the expiry. Retries on overload."""
+        """Increment the counter, retrying on overload. Return its record, with sum and expiry."""
         driver = cache._driver  # noqa: SLF001 - same package
         deadline, delays = driver.deadline(timeout_s), AttemptDelays(driver.rng)
         body, ttl = body_of_amount(amount), self._rule.per_s
@@ -216,10 +218,10 @@ class HitCounter:
                 return record
 
     async def _shorten(self, cache: Cache, record: bytes, deadline: float) -> bytes:
-        """Let a window that began with a longer `per` end after ours; return its record.
+        """Shorten a window that began with a longer `per` to this rule's, and return its record.
 
-        The write depends on the stamp, so it undoes no increment, even if it arrives late. If it
-        fails, the next hit tries again.
+        The write is conditional on the stamp, so it cannot undo an increment even if it arrives
+        late. If it fails, the next hit tries again.
         """
         left_s = deadline - cache._driver.now()  # noqa: SLF001 - same package
         if left_s <= 0:
@@ -242,7 +244,7 @@ class HitCounter:
                 self._counted = self._uncounted = 0
                 self.ends_at = now + self._rule.per_s
             start = self._counted + self._uncounted
-            # A burst may have caused the failure itself, and other processes may get it, too.
+            # The burst itself may have caused the failure, and may be hitting other processes too.
             if not is_outage and start + self.pending > self._rule.limit:
                 start = self._rule.limit
             self._uncounted += batch.cost
@@ -277,6 +279,6 @@ _by_client: Final[WeakKeyDictionary[Cache, _Counters]] = WeakKeyDictionary()
 
 
 def counter_of(cache: Cache, key: bytes, rule: Rule) -> HitCounter:
-    """Return a counter. It belongs to the client, as a `RateLimit` may last for one request."""
+    """Return a counter. The client owns it, as a `RateLimit` may live for only one request."""
     counters = _by_client.get(cache) or _by_client.setdefault(cache, _Counters())
     return counters.get(key, rule)

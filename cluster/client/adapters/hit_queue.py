@@ -1,8 +1,8 @@
-"""Limits the increments that one client's rate limits have in flight.
+"""Limits how many rate limit increments one client has in flight.
 
-Sent all at once, the hits of thousands of users would time out, which looks like an outage. So they
-queue, and their timeouts start when they are sent. If increments fail even then, the outage is
-real, and nothing queues until one succeeds again.
+If the hits of thousands of users were sent at once, they would time out, which looks like an
+outage. They are therefore queued, and their timeouts start when they are sent. If increments still
+fail, the outage is real, and the queue is bypassed until one succeeds.
 """
 
 import threading
@@ -13,7 +13,9 @@ from cluster.client.drivers.base import OneShotEvent
 
 IN_FLIGHT_MAX: Final = 64
 OUTAGE_FAILURES: Final = 2 * IN_FLIGHT_MAX
-"""Failures in a row that mean an outage. The first round may fail while a burst blocks the loop."""
+"""Consecutive failures that indicate an outage. One round may fail while a burst blocks the
+loop.
+"""
 QUEUED_S_MAX: Final = 5.0
 """Seconds after which a queued hit is refused."""
 

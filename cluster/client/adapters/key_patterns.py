@@ -21,7 +21,7 @@ class KeyPattern:
         encoded = pattern.encode()
         self._matches: Final = matcher(encoded)
         self._prefix: Final = fixed_prefix(encoded)
-        # Nodes have another syntax for sets and escapes, so they filter by the part before those.
+        # Nodes use a different syntax for sets and escapes, so they filter only up to the first.
         self._filter: Final = re.sub(rb"(?s)[\[\\].*", b"*", encoded)
 
     def find(self, store: FrameworkStore) -> list[str]:
@@ -30,7 +30,7 @@ class KeyPattern:
         return [key.decode() for key in listed if self._matches(key)]
 
     def delete(self, store: FrameworkStore) -> int:
-        """Delete the matching keys, even those being loaded; return how many had a value."""
+        """Delete the matching keys, even those being loaded, and return how many had a value."""
         session = store.client._session  # noqa: SLF001 - same package
         count = 0
 

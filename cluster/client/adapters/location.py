@@ -1,4 +1,4 @@
-"""Where the cache of a framework is: at addresses, or at a node of `cluster.local.shared`."""
+"""Connects a framework backend to node addresses, or to a `cluster.local.shared` node."""
 
 import os
 import re
@@ -14,23 +14,23 @@ from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT
 from cluster.errors import ClusterError, ConfigError, Timeout
 
 CHECK_EVERY_S: Final = 1.0
-"""Seconds for which a shared node counts as running, or as failed, without a new look."""
+"""Seconds for which a shared node's status is cached."""
 
 _STARTING: Final = "the shared node is still starting; its start() waits for that"
 
 
 @runtime_checkable
 class Startable(Protocol):
-    """A node that runs once it is asked for; the client does not import `cluster.local`."""
+    """A node that starts on demand. This protocol avoids importing `cluster.local`."""
 
     def start(self) -> Any:
-        """Return the node when it serves, with its `address` and `token`."""
+        """Wait until the node is serving, and return it with its `address` and `token`."""
 
     def __hash__(self) -> int: ...
 
 
 def nodes_in(location: str | Startable | Iterable[str | Startable]) -> tuple[str | Startable, ...]:
-    """Return the parts of a setting: a list, addresses with commas, a URL, or a shared node."""
+    """Split a location setting: a list, comma-separated addresses, a URL or a shared node."""
     if isinstance(location, str) and "://" not in location:
         location = re.split("[;,]", location) if location else ()
     elif isinstance(location, str | Startable):
@@ -39,21 +39,23 @@ def nodes_in(location: str | Startable | Iterable[str | Startable]) -> tuple[str
 
 
 class Location:
-    """Gives the store at a location. A shared node is started at the first use, or when it is gone.
+    """Provides the store for a location, and starts or restarts a shared node when needed.
 
     Args:
         nodes: addresses, a URL, or one shared node.
-        options: further arguments of `blocking.connect`.
+        options: further arguments for `blocking.connect`.
 
     Raises:
-        ConfigError: they cannot be used.
+        ConfigError: the nodes or options are invalid.
     """
 
     def __init__(self, nodes: Sequence[str | Startable], options: Mapping[str, Any]) -> None:
         self._options: Final = options
         self._checked_until = -inf
         self._checks: Final[dict[int, threading.Event]] = {}
-        """The end of the look at the node that is under way, by process: a fork has no thread."""
+        """Signals the end of a running node check. Keyed by pid, as threads do not survive
+        a fork.
+        """
         self._reached_by = ("", "")
         self._shared: Final = next((each for each in nodes if isinstance(each, Startable)), None)
         if self._shared is not None and (len(nodes) > 1 or options.get("token") is not None):
@@ -67,21 +69,21 @@ class Location:
         return Location([address], self._options)
 
     def begin_call(self) -> FrameworkStore:
-        """Return the store. The wait for a shared node counts for the timeout of the call.
+        """Begin a call and return the store. Waiting for a shared node counts towards its timeout.
 
-        Without the option `timeout`, the first start may take its time: else a script would fail
-        whenever it is the only user, and end before the node has loaded its records.
+        Without the `timeout` option, the first start is exempt. Otherwise a script that is the
+        node's only user would always fail, and exit before the node had loaded its records.
 
         Raises:
-            ConfigError: its directory or an option cannot be used.
+            ConfigError: the shared node's directory or an option is invalid.
         """
         self._store.begin_call()
         if self._shared is not None and host.now() >= self._checked_until:
             done = self._checks.setdefault(os.getpid(), new := threading.Event())
             if done is new:
-                try:  # in a thread, so that a start continues when the call has given up
+                try:  # in a thread, so that the start continues if the call times out
                     threading.Thread(target=self._check, args=[self._shared], daemon=True).start()
-                except RuntimeError:  # no thread starts while the program exits
+                except RuntimeError:  # threads cannot start during interpreter shutdown
                     self._check(self._shared)
             if self._checked_until == -inf and "timeout" not in self._options:
                 done.wait()  # `start` has a deadline
@@ -92,16 +94,16 @@ class Location:
         return self._store
 
     def _check(self, shared: Startable) -> None:
-        """Start the shared node unless it runs, and connect anew if its address or token is new."""
+        """Start the shared node if necessary, and reconnect if its address or token has changed."""
         try:
             node = shared.start()
             reached_by = node.address, node.token
             if reached_by != self._reached_by:
-                # Values are unpickled: whoever else gets this port must not pass for the node.
+                # Values are unpickled, so another process on this port must not pose as the node.
                 self._client = self._connect([node.address], token=node.token, mutual_auth=True)
             self._reached_by, self._config_error = reached_by, ""
             self._store.use(self._client)
-        except (ConfigError, TypeError) as error:  # the second: `connect` has no such option
+        except (ConfigError, TypeError) as error:  # TypeError means an unknown option
             self._config_error = str(error)
         except ClusterError as error:
             self._config_error = ""

@@ -1,7 +1,7 @@
 """Stores objects of any type, for frameworks whose caches accept them.
 
-Integers are stored like counters, so that `incr` works on them, and texts as they are. All other
-objects are pickled, or encoded by the program's own serializer, and stored as bytes.
+Integers are stored as counters, so that `incr` works on them, and strings are stored unchanged. All
+other objects are pickled, or encoded by the program's serializer, and stored as bytes.
 """
 
 import pickle
@@ -12,9 +12,9 @@ from cluster.plugins import Serializer
 
 
 class Pickle:
-    """A serializer for nearly every object.
+    """A serializer for almost any object.
 
-    It is unsafe if others can write to the nodes: reading a pickled object can run any code.
+    It is unsafe if untrusted clients can write to the nodes, since unpickling can run any code.
     """
 
     def dumps(self, value: Any) -> bytes:
@@ -29,17 +29,17 @@ class Pickle:
 
 
 class Objects:
-    """Converts objects to values that a cache stores, and back.
+    """Converts objects to cache values and back.
 
     Args:
-        serializer: encodes all objects except integers of 64 bits and texts; None: pickle.
+        serializer: encodes everything except 64-bit integers and strings. Defaults to pickle.
     """
 
     def __init__(self, serializer: Serializer | None = None) -> None:
         self._serializer: Final = serializer or Pickle()
 
     def stored(self, value: Any) -> int | str | bytes:
-        """Return the value to store for an object; exceptions of the serializer are raised."""
+        """Return the value to store for an object. Serializer exceptions propagate."""
         if type(value) is int and -AMOUNT_LIMIT <= value < AMOUNT_LIMIT:
             return value
         return value if type(value) is str else dumped(self._serializer, value)

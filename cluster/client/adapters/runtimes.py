@@ -1,7 +1,7 @@
 """Runs the same code with the clients for trio, asyncio and threads.
 
-Features built on a cache are written once, as coroutine functions that take a `Cache`. This
-module passes them the one inside the client that the program has.
+Features built on a cache are written once, as coroutine functions that take an async `Cache`. For
+the blocking client, this module passes them the async `Cache` that it wraps.
 """
 
 from collections.abc import Callable
@@ -11,17 +11,17 @@ from cluster.client.methods import cache as _cache
 from cluster.errors import InvalidValue
 
 CacheSource: TypeAlias = Any
-"""A client for trio, asyncio or threads, or a function without arguments that returns it.
+"""A client for trio, asyncio or threads, or a function without arguments that returns one.
 
-Programs that define their functions before they connect use a function.
+The function form is for programs that define their cached functions before they connect.
 """
 
 
 def cache_from(source: CacheSource) -> Any:
-    """Return the client itself.
+    """Resolve a `CacheSource` to a client.
 
     Raises:
-        InvalidValue: there is no client, for instance because the program has not connected yet.
+        InvalidValue: there is no client, for example because the program has not connected yet.
     """
     cache = source if hasattr(source, "get_or_load") or not callable(source) else source()
     if hasattr(cache, "get_or_load"):
@@ -33,12 +33,12 @@ def cache_from(source: CacheSource) -> Any:
 
 
 def is_awaited(cache: Any) -> bool:
-    """Whether the methods of a cache are to be awaited."""
+    """Return whether a client's methods must be awaited."""
     return isinstance(cache, _cache.Cache)
 
 
 def run_with(cache: Any, work: Callable[[_cache.Cache], Any]) -> Any:
-    """Call a coroutine function; returns its result on threads, else an awaitable of it."""
+    """Call `work`, and return its result for a blocking client, or an awaitable otherwise."""
     if is_awaited(cache):
         return work(cache)
     from cluster.client.drivers.background import result_of  # noqa: PLC0415 - others do without
