@@ -1,11 +1,12 @@
-"""Tells peers which partitions of this node are recovering or not synced, and which boots it knows.
+"""Announces this node's recovering and unsynced partitions, and the boots it knows, to its peers.
 
-Peers that coordinate route requests by the first, and void acks of older boots by the second
-(`voting_replicas` explains why). What a peer has not confirmed is sent again, with growing pauses.
-**Until the peer has confirmed it, every answer to it carries the boots** (`unheard_boots`), so that
-each ack of this node arrives together with the restarts that this node knew of when it gave the
-ack. Nothing is sent while all peers are up to date, and an announcement leaves out the boots of
-third nodes that its receiver has confirmed: no node forgets a boot.
+Coordinators use the partitions to route requests, and the boots to invalidate acks from older boots
+(`voting_replicas` explains why). An announcement is resent with exponential backoff until the peer
+confirms it. **Until then, every answer to that peer also carries the boots** (`unheard_boots`), so
+each ack arrives together with all the restarts that this node knew of when it sent the ack.
+
+Nothing is sent while all peers are up to date. Nodes never forget a boot, so an announcement omits
+the third-party boots that its receiver has already confirmed.
 """
 
 from operator import attrgetter
@@ -19,14 +20,15 @@ from cluster.core.messages.transfer import WarmBits, WarmBitsHeard, bitmap_of
 from cluster.core.types import BootId, NodeId
 
 PACE_S: Final = 0.05
-"""Changes within this time are sent together."""
+"""Changes within this interval are sent in one announcement."""
 
 PROGRESS_S: Final = 1.0
-"""Changes within this time are sent together if they only say how much is missing for the target
-owners: peers do not use that until nothing is missing."""
+"""The longer interval for changes that only report the progress of a ring change. Peers do not act
+on that until all partitions are synced.
+"""
 
 AGAIN: Final = ExponentialBackoff(0.2, 2.0)
-"""Pauses before an unconfirmed message is sent again."""
+"""Backoff for resending an unconfirmed announcement."""
 
 
 @attrs.define(eq=False)
@@ -34,21 +36,21 @@ class _ToldPeer:
     boot: BootId
     is_up: bool = True
     heard: int = 0
-    """The highest version that the peer has confirmed; 0: none."""
+    """The highest version that the peer has confirmed, or 0."""
     told: int = 0
-    """The version that was sent last; 0: none."""
+    """The last version sent, or 0."""
     told_at: float = -AGAIN.max_s
-    """When it was sent. The default is so long ago that the next message is due at once."""
+    """When `told` was sent. The default makes the next message due immediately."""
     repeats: int = 0
-    """How often the same version was sent again."""
+    """How many times the same version has been resent."""
     due_at: float = 0.0
     """When to send the latest version, unless the peer has confirmed it."""
 
 
 class Announcements:
-    """The announcements that each peer was sent and has confirmed.
+    """Tracks which announcements each peer has been sent, and which it has confirmed.
 
-    Their versions count up within one boot of this node.
+    Version numbers increase within one boot of this node.
     """
 
     def __init__(self) -> None:
@@ -57,20 +59,20 @@ class Announcements:
         self._pressing = 1
         """The last version that changed more than the progress of a ring change."""
         self.bits = 0
-        """The partitions that are recovering, as a bitmap, in the latest version."""
+        """The bitmap of recovering partitions in the latest version."""
         self._unsynced = self._epoch = 0
         self._disk: DiskNews | None = None
         self._memory_bytes = 0
         self._needs_void = False
         self._boots: list[tuple[NodeId, BootId]] = []
         self._since: dict[tuple[NodeId, BootId], int] = {}
-        """For each of these boots, the version since which it is among them."""
+        """The version in which each (node, boot) pair first appeared."""
         self._peers: dict[NodeId, _ToldPeer] = {}
         self.behind: Final[dict[NodeId, _ToldPeer]] = {}
         """Peers that are up and have not confirmed the latest version."""
 
     def peer_up(self, node: NodeId, boot: BootId) -> None:
-        """Note that a peer is reachable. In a boot that is new here it knows nothing yet."""
+        """Mark a peer as reachable. If its boot has changed, it has confirmed nothing yet."""
         peer = self._peers.get(node)
         if peer is None or peer.boot != boot:
             peer = self._peers[node] = _ToldPeer(boot)
@@ -80,7 +82,7 @@ class Announcements:
             self._plan(peer)
 
     def peer_down(self, node: NodeId) -> None:
-        """Note that a peer is unreachable; what it has confirmed is kept."""
+        """Mark a peer as unreachable, but remember what it has confirmed."""
         peer = self._peers.get(node)
         if peer is not None:
             peer.is_up = False
@@ -97,16 +99,16 @@ class Announcements:
         *,
         needs_void: bool = False,
     ) -> None:
-        """Set the state of this node. If it has changed, it will be sent to all peers.
+        """Set this node's state. If it has changed, schedule an announcement to all peers.
 
         Args:
-            bits: the partitions of this node that are recovering, as a bitmap.
-            boots: the known boots of nodes, sorted.
-            unsynced: the partitions of the target that are not synced, as a bitmap.
-            epoch: epoch of the ring while it is changing, else 0. Each new epoch is sent, even if
-                nothing is missing.
-            disk: the state of its journal; None if it has none.
-            memory_bytes: its size; see `memory_sizes`.
+            bits: a bitmap of this node's recovering partitions.
+            boots: the known (node, boot) pairs, sorted.
+            unsynced: a bitmap of the target table's partitions that are not yet synced.
+            epoch: the ring's epoch during a ring change, otherwise 0. Each new epoch is announced,
+                even if all partitions are synced.
+            disk: the state of this node's journal, or None if it has none.
+            memory_bytes: this node's memory size; see `memory_sizes`.
             needs_void: see `WarmBits`.
         """
         before = (
@@ -146,12 +148,12 @@ class Announcements:
         return not self._peers[node].heard
 
     def unheard_boots(self, node: NodeId) -> list[tuple[NodeId, BootId]]:
-        """Return the boots that an answer to this peer must carry; none if it knows them all."""
+        """Return the boots that an answer to a peer must carry, or [] if it knows them all."""
         peer = self._peers.get(node)
         return [] if peer is not None and peer.heard >= self._boots_version else self._boots
 
     def due(self, now: float) -> list[tuple[NodeId, WarmBits]]:
-        """Return the messages to send now, each with its peer."""
+        """Return the announcements that are due, as (peer, message) pairs."""
         found: list[tuple[NodeId, WarmBits]] = []
         for node, peer in self.behind.items():
             if peer.due_at > now:
@@ -164,9 +166,9 @@ class Announcements:
         return found
 
     def _message(self, node: NodeId, heard: int) -> WarmBits:
-        """Make the announcement for a peer that has confirmed version `heard`.
+        """Build the announcement for a peer that has confirmed version `heard`.
 
-        It names the boots that were learned since, and the peer's own boot.
+        It includes the boots learned since that version, and the peer's own boot.
         """
         boots = [each for each, since in self._since.items() if since > heard or each[0] == node]
         bits, unsynced = bitmap_of(self.bits), bitmap_of(self._unsynced)
@@ -183,7 +185,7 @@ class Announcements:
         )
 
     def on_heard(self, node: NodeId, boot: BootId, message: WarmBitsHeard) -> None:
-        """Note that a peer has confirmed a version."""
+        """Record that a peer has confirmed a version."""
         peer = self._peers.get(node)
         if peer is None or peer.boot != boot or message.version > self._version:
             return
@@ -193,19 +195,19 @@ class Announcements:
 
     @property
     def wake_at(self) -> float | None:
-        """When to call `due` next; None if all peers are up to date."""
+        """When to call `due` next, or None if all peers are up to date."""
         return min(map(attrgetter("due_at"), self.behind.values())) if self.behind else None
 
     def _plan(self, peer: _ToldPeer) -> None:
-        """Set when the next message to a peer is due: a new version, or a resend."""
+        """Schedule the next message to a peer, which is either a new version or a resend."""
         is_new = peer.told < self._version
         pause_s = self._pace_for(peer) if is_new else AGAIN.pause_s(peer.repeats)
         peer.due_at = peer.told_at + pause_s
 
     def _pace_for(self, peer: _ToldPeer) -> float:
-        """Return for how long changes for a peer are collected.
+        """Return how long to batch changes for a peer.
 
-        That all replicas are complete is sent at once.
+        Once all replicas are complete, changes are sent immediately.
         """
         if peer.told >= self._pressing:
             return PROGRESS_S

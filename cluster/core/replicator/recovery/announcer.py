@@ -1,7 +1,7 @@
-"""Keeps the announcements of a node in step with its replicas, its journal and the boots it knows.
+"""Keeps a node's announcements in sync with its replicas, its journal and its known boots.
 
-These may change many times within one batch of messages. So a change is only noted, and the state
-is read once, when it is needed. `announcements` decides when each peer is told.
+The state may change many times within one batch of messages, so a change only sets a flag, and the
+state is read lazily. `announcements` decides when to send to each peer.
 """
 
 from collections.abc import Set as AbstractSet
@@ -24,7 +24,7 @@ from cluster.core.types import (
 
 
 class Announcer:
-    """The news of this node for its peers."""
+    """Builds this node's announcements to its peers."""
 
     def __init__(
         self,
@@ -42,7 +42,7 @@ class Announcer:
         self._counters: Final = counters
         self._announcements: Final = Announcements()
         self._changing_epoch = 0
-        """The epoch of the ring while it is changing, else 0."""
+        """The ring's epoch during a ring change, otherwise 0."""
         self._has_changed = True
         """Whether `note_change` was called since the last `refresh`."""
         self._boots_learned = 0
@@ -62,20 +62,20 @@ class Announcer:
 
     @property
     def informed(self) -> AbstractSet[NodeId]:
-        """The peers that surely know all boots. An answer to others carries `unheard_boots`."""
+        """The peers known to have all boots. Answers to other peers carry `unheard_boots`."""
         return frozenset() if self._is_stale else self._informed
 
     def note_change(self) -> None:
-        """Note that members, local replicas, or what peers know of them may have changed."""
+        """Record that the members, the local replicas or the peers' knowledge may have changed."""
         self._has_changed = True
 
     def enter_ring(self, view: RingView) -> None:
-        """Let the next announcement be about this ring."""
+        """Switch the announcements to a new ring."""
         self._changing_epoch = view.epoch if view.is_changing else 0
         self.note_change()
 
     def set_needs_void(self, *, is_needed: bool) -> None:
-        """Announce whether the void members have to return without waiting for their backoff."""
+        """Announce whether this node needs the void members back, regardless of their backoff."""
         if is_needed != self._needs_void:
             self._needs_void = is_needed
             self.note_change()
@@ -99,36 +99,36 @@ class Announcer:
 
     @property
     def unsynced(self) -> int:
-        """The partitions of the target that are incomplete, in memory or on the disk."""
+        """The target table's partitions that are incomplete, either in memory or on disk."""
         return self._voting.unsynced | (0 if self._disk is None else self._disk.unsaved_for_target)
 
     def unheard_boots(self, node: NodeId) -> list[tuple[NodeId, BootId]]:
-        """Return the boots that an answer to this peer must carry; none if it is `informed`."""
+        """Return the boots that an answer to a peer must carry, or [] if it is `informed`."""
         self.refresh()
         return self._announcements.unheard_boots(node)
 
     def peer_up(self, node: NodeId, boot: BootId) -> None:
-        """Note that a peer is reachable, so that it can get announcements."""
+        """Mark a peer as reachable, so that it gets announcements."""
         self._announcements.peer_up(node, boot)
         self.note_change()
 
     def peer_down(self, node: NodeId) -> None:
-        """Note that a peer is unreachable."""
+        """Mark a peer as unreachable."""
         self._announcements.peer_down(node)
 
     def on_heard(self, sender: NodeId, boot: BootId, message: WarmBitsHeard) -> None:
-        """Note that a peer has confirmed a message."""
+        """Record that a peer has confirmed an announcement."""
         self._announcements.on_heard(sender, boot, message)
         self.note_change()
 
     def due(self) -> list[tuple[NodeId, WarmBits]]:
-        """Return the announcements to send now, each with its peer."""
+        """Return the announcements that are due, as (peer, message) pairs."""
         found = self._announcements.due(self._time.now)
         self._counters.warm_bits_told += len(found)
         return [(node, self._with_floors(node, message)) for node, message in found]
 
     def _with_floors(self, node: NodeId, message: WarmBits) -> WarmBits:
-        """Add the floors for a peer that may pull replicas from which tombstones were purged."""
+        """Add the journal floors if the peer may pull replicas whose tombstones were purged."""
         if self._disk is None or not (self._changing_epoch or self._announcements.is_new(node)):
             return message
         _, floors, *_ = self._routes.known_boots.journals.as_rows()
@@ -136,5 +136,5 @@ class Announcer:
 
     @property
     def wake_at(self) -> float | None:
-        """When to call `due` next; None if all peers are up to date."""
+        """When to call `due` next, or None if all peers are up to date."""
         return self._announcements.wake_at

@@ -1,9 +1,8 @@
-"""Decides when a node may do by its wall clock what cannot be undone.
+"""Decides when a node's wall clock is trusted enough for irreversible actions.
 
-The clock of a machine that has just started may be wrong. If it is ahead, the node would remove
-valid values that it has loaded from its disk, and save a ceiling for which later boots have to
-wait. The clock is compared with those of the other members when they connect, which is before
-replicas are pulled from them.
+The clock of a machine that has just started may be wrong. If it is ahead, the node would expire
+valid values loaded from its disk, and save a ceiling that later boots must wait for. The clock is
+compared with those of the other members when they connect, before replicas are pulled from them.
 """
 
 from typing import Final
@@ -13,7 +12,7 @@ from cluster.core.replicator.requests.coordinator import Coordinator
 
 
 class ClockTrust:
-    """The trust of one node in its wall clock."""
+    """Tracks whether one node trusts its wall clock."""
 
     def __init__(self, voting: VotingReplicas, coordinator: Coordinator, *, has_disk: bool) -> None:
         self._voting: Final = voting
@@ -23,9 +22,9 @@ class ClockTrust:
 
     @property
     def is_trusted(self) -> bool:
-        """Whether values may expire for good, and the ceiling may rise."""
+        """Whether values may be expired permanently, and the ceiling may be raised."""
         if not self._has_disk:
-            return True  # nothing outlives this boot
+            return True  # without a disk, a mistake ends with this boot
         if self._settings.is_clock_learned():
             return True
         view = self._routes.view

@@ -1,29 +1,27 @@
-"""The counters that the parts of `recovery` share."""
+"""The counters shared by the recovery components."""
 
 import attrs
 
 
 @attrs.define
 class RecoveryCounters:
-    """Counts of events since the start; the names are those of the statistics.
+    """Event counts since the node started. The attribute names appear in the statistics.
 
     Attributes:
         transfer_pages_given: pages sent to other nodes.
         transfer_keys_given: records in the pages sent to other nodes.
-        transfer_partitions_same: partitions not sent because the other node already has the same
+        transfer_partitions_same: partitions not sent because the other node already had the same
             records.
-        transfer_refused: requests for pages, and relayed pages, that were refused.
+        transfer_refused: page requests and relayed pages that were refused.
         transfer_relayed: page requests and replies relayed around a broken link.
         transfer_records_invalid: pulled pages that were not merged because of malformed records.
         transfer_records_skewed: pulled pages that were not merged because of stamps too far ahead.
-        warm_bits_told: messages to peers about partitions being recovered and known boots.
-        warm_bits_refused: messages of peers about their recovery that named partitions which do not
-            exist.
-        copies_dropped: partitions whose replica was dropped because the ring gives them to other
-            nodes.
+        warm_bits_told: announcements of recovering partitions and known boots sent to peers.
+        warm_bits_refused: peer announcements refused because they named nonexistent partitions.
+        copies_dropped: replicas dropped because the ring assigns their partitions to other nodes.
         copies_superseded: replicas discarded because the other owners had continued without them.
-        copies_too_large: replicas on the disk that were discarded, since only the other nodes have
-            room for them.
+        copies_too_large: replicas on disk that were discarded because only the other nodes had room
+            for them.
         copies_without_all_owners: replicas recovered without pulling from every owner.
         stray_writes_passed_on: writes accepted while running as a separate cluster, and since
             forwarded to a majority.

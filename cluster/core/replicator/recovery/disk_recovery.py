@@ -1,9 +1,10 @@
-"""The part of recovery that only nodes with a journal have.
+"""The part of recovery that applies only to nodes with a journal.
 
-It applies `loaded_replicas` and `majority` to the node: it tells pulling owners and peers about the
-journal, fences absent owners, keeps replicas without a vote until the ceilings have passed, and
-finds the replicas to discard. `recovery` calls it, and changes the table.
-docs/protocol/full-stop.md has the rules.
+It applies the rules in `loaded_replicas` and `majority`. It reports the journal's state to peers,
+fences absent owners, withholds votes until the ceilings have passed, and finds the replicas to
+discard. `recovery` calls it, and makes the changes to the table.
+
+The rules are described in docs/protocol/full-stop.md.
 """
 
 from collections.abc import Mapping, Sequence
@@ -31,14 +32,14 @@ from cluster.core.types import COUNTER_BITS, BootId, NodeId, fence_above
 from cluster.core.values import quorum
 
 CEILING_WAIT_MS: Final = CEILING_MS + 4_000
-"""Longest wait for a ceiling. One that is further ahead shows that the clock was set back."""
+"""Maximum wait for a ceiling. A ceiling further ahead means that the clock was set back."""
 
 SAVING_S: Final = 1.0
-"""Longest time for which a request for a page waits for the disk."""
+"""Maximum time that a page request waits for the disk."""
 
 
 def present_owner(heard: PulledFrom) -> PresentOwner:
-    """Return a source as `majority` sees it; one without a journal has no more than its vote."""
+    """Convert a source to a `PresentOwner`. Without a journal, its state is inferred."""
     if heard.replica is None or heard.disk is None:
         replica = ReplicaState(heard.boot, is_whole=True) if heard.remembers else NO_REPLICA
         replica = replica if heard.recovering else ReplicaState(heard.boot, is_whole=True)
@@ -47,11 +48,11 @@ def present_owner(heard: PulledFrom) -> PresentOwner:
 
 
 class DiskRecovery:
-    """The part of recovery that only nodes with a journal have. Sets of partitions are bitmaps.
+    """Applies the recovery rules for a node with a journal. Sets of partitions are bitmaps.
 
     Attributes:
-        replicas: the lasting states of the replicas.
-        fenced: the nodes that were fenced here and are not logged yet.
+        replicas: the persistent states of the replicas.
+        fenced: the nodes that this node has fenced but not yet logged.
     """
 
     def __init__(
@@ -75,46 +76,48 @@ class DiskRecovery:
         self._ceiling = 0
         """The ceiling that was loaded from the disk."""
         self._lost = self._lost_before = 0
-        """Partitions that may have lost writes, and a clock reading above those; see `DiskNews`."""
+        """Partitions that may have lost writes, and a reading above those writes; see
+        `DiskNews`.
+        """
         self._lost_at: Final[dict[NodeId, tuple[BootId, int]]] = {}
-        """By current owner: its boot, and the `lost` that it has announced in this ring."""
+        """Each current owner's boot, and the `lost` bitmap that it has announced in this ring."""
         self._heard_in: Final[dict[NodeId, BootId]] = {}
-        """By peer: the boot of its last announcement."""
+        """The boot in which each peer made its last announcement."""
         self._saving_since: float | None = None
-        """Since when requests for pages wait for the known boots to be saved."""
+        """When page requests began to wait for the known boots to be saved."""
         self._unsaved_votes = 0
-        """Complete replicas that get their votes once their states are on the disk."""
+        """Complete replicas that will vote once their states have been saved."""
         self._reports_loss: Final[dict[NodeId, bool]] = {}
-        """By peer: whether its last announcement names a possible loss."""
+        """Whether each peer's last announcement reported a possible loss."""
         self._may_have_lost = False
         """Whether any owner has reported a possible loss since this node last became void."""
         self._trust: Final = trust
         self._awaited_state: object = None
-        """The state for which the journal was last asked to save at once."""
+        """The state for which an immediate flush was last requested."""
         self.use_saved_ceiling()
 
     # ------------------------------------------------------------------ what the journal saves
 
     def saved_replicas(self) -> SavedReplicas:
-        """Return the states of the replicas."""
+        """Return the replica states to save."""
         return self.replicas.saved()
 
     def next_ceiling(self, wall_ms: int) -> int:
-        """Return the ceiling to save now. Only a disk that lags behind the replies needs one."""
+        """Return the ceiling to save now. It is needed only if replies can precede the disk."""
         if self._ledger.is_strict or not self._trust.is_trusted:
             return NO_CEILING
         return self._clock.read(wall_ms) + (CEILING_MS << COUNTER_BITS)
 
     def use_saved_ceiling(self) -> None:
-        """Let the tokens of locks rise up to the ceiling that is on the disk."""
+        """Allow lock tokens up to the ceiling that has been saved to disk."""
         if not self._ledger.is_strict:
             self._replicas.ceiling = self._ledger.saved.ceiling
 
     def save_awaited_state(self, attempt: int) -> None:
-        """Have the next flush begin at once if a state that peers wait for has changed."""
+        """Request an immediate flush if state that peers are waiting for has changed."""
         are_all_recovered = not self._voting.recovering_bits
         are_all_synced = not self._voting.unsynced
-        state = (  # only compared with the last one
+        state = (  # used only to detect changes
             self._ledger.ring,
             self._ledger.known_boots.changes,
             attempt,
@@ -130,7 +133,7 @@ class DiskRecovery:
     # ------------------------------------------------------------------ start and ring
 
     def load(self) -> None:
-        """Take over the states of the replicas from the journal, once its ring was entered."""
+        """Load the replica states from the journal. Call this after entering the journal's ring."""
         found, boots = self._ledger.found.replay, self._routes.known_boots
         assert found is not None, "it has named the ring"
         saved = SavedReplicas()
@@ -140,7 +143,7 @@ class DiskRecovery:
             saved = SavedReplicas(
                 ((ReplicaState(found.boot, is_whole=True), self._voting.replicas.current),)
             )
-        # After a crash, writes since the last save may be missing. 0 would mean "no doubt".
+        # After a crash, writes since the last save may be missing. 0 is reserved for "no doubt".
         doubt_ms = saved.doubt_ms or (0 if found.is_closed else max(1, found.saved_ms))
         self.replicas.load(saved, doubt_ms)
         self._ceiling = found.ceiling
@@ -151,12 +154,12 @@ class DiskRecovery:
                 self._coordinator.learn_boot(node, fence)
 
     def enter_ring(self, view: RingView, before: RingView | None, dropped: Sequence[int]) -> None:
-        """Follow a ring; call it before the `dropped` replicas are removed from the table."""
+        """Adopt a ring. Call this before the `dropped` replicas are removed from the table."""
         if before is not None and before.epoch != view.epoch:
             self._lost = self._lost_before = self._unsaved_votes = 0
             self._lost_at.clear()
-            # A finished change has brought the replicas to the new owners' disks, if this node
-            # was a source. If it has missed the change, it cannot know that.
+            # If this node was a source of a finished change, its replicas are now on the new
+            # owners' disks. A node that missed the change cannot be sure of that.
             was_source = before.is_changing and not (before.loss and self._own in before.removed)
             is_safe_to_drop = view.table_number == before.table_number or (
                 was_source and view.table_number == before.epoch
@@ -170,7 +173,7 @@ class DiskRecovery:
         self.replicas.note_returning(self._voting.returning)
 
     def void_journal(self) -> VoidJournal:
-        """Return what becomes of the journal that the node had when it became void."""
+        """Decide what to do with the journal that the node had when it became void."""
         if self._may_have_lost:
             return VoidJournal.HAND_OVER
         view, voting = self._routes.view, self._voting
@@ -178,10 +181,10 @@ class DiskRecovery:
         return VoidJournal.DELETE if is_owner and not voting.recovering_bits else VoidJournal.KEEP
 
     def note_dropped(self, partitions: Sequence[int], *, quarantines: bool) -> None:
-        """Tell the journal that replicas are about to be dropped, and whether to keep its files."""
+        """Tell the journal that replicas will be dropped, and whether to quarantine its files."""
         self._ledger.note_dropped(partitions, quarantines=quarantines)
 
-    # ------------------------------------------------------------------ what others are told
+    # ------------------------------------------------------------------ reports to peers
 
     def report(self) -> DiskReport:
         """Return the state of the journal, for an owner that pulls from this node."""
@@ -200,10 +203,11 @@ class DiskRecovery:
         return self._routes.is_reachable(node) and node not in self._routes.fences
 
     def may_give(self, partitions: Sequence[int]) -> bool:
-        """Whether the node may answer a request for a page now.
+        """Return whether this node may answer a page request now.
 
-        It saves the boot of the asking node first, so that a later fence is above that boot. A disk
-        that fails or hangs holds up no recovery. Loaded replicas wait until the node is confirmed.
+        The requester's boot is saved first, so that any later fence is above it. A failed or hung
+        disk does not block recovery, though. Loaded replicas are not sent until the node is
+        confirmed.
         """
         ledger, now = self._ledger, self._time.now
         if ledger.saved.state.boots == ledger.known_boots.changes:
@@ -222,14 +226,14 @@ class DiskRecovery:
         return self._voting.confirmed or not any(self.replicas.loaded >> p & 1 for p in partitions)
 
     def is_held_back(self, partition: int) -> bool:
-        """Whether a replica may not be given to others yet; see `LoadedReplicas.is_held_back`."""
+        """Return whether a replica must not be sent yet; see `LoadedReplicas.is_held_back`."""
         if partition in self._ledger.trimmed:
             return True
         return self.replicas.is_held_back(partition, self._voting.lost_sources)
 
     @property
     def unsaved_for_target(self) -> int:
-        """The partitions of the target table that are not complete on the disk."""
+        """The target table's partitions that are not yet complete on disk."""
         view, saved = self._routes.view, self._ledger.saved.state.replicas
         if view is None or not view.is_changing:
             return 0
@@ -249,24 +253,24 @@ class DiskRecovery:
             holds_up_change=bool(self.unsaved_for_target) and not self._voting.unsynced,
         )
 
-    # ------------------------------------------------------------------ what others announce
+    # ------------------------------------------------------------------ peer announcements
 
     def hear(self, node: NodeId, boot: BootId, news: DiskNews | None) -> None:
-        """Take the announcement of a peer."""
+        """Process a peer's announcement."""
         self._heard_in[node] = boot
         self._reports_loss[node] = news is not None and any(news.lost)
         self._may_have_lost |= self._reports_loss[node]
         if news is not None and news.has_saved:
             self._routes.known_boots.note_proven(node, boot)
-        # A node without a journal has no replica that outlasts its boot, and supersedes none.
+        # A node without a journal keeps no replicas across boots, and supersedes none.
         lacking = bitmap_of(self._routes.recovering_of(node))
         self.replicas.hear(node, news or DiskNews(lacking=lacking))
 
     def outdated_for_target(self, node: NodeId, boot: BootId, news: DiskNews) -> int:
-        """Return the replicas for the target that may have writes which a current owner has lost.
+        """Return the target replicas that may contain writes which a current owner has lost.
 
-        A replica that was reported as complete is spared unless that owner stays: the change may be
-        finished already, and then no other replica might be left.
+        A replica that was already reported as complete is kept, unless that owner is also a target
+        owner. The change may have finished, in which case this could be the only replica left.
         """
         view, replicas = self._routes.view, self._voting.replicas
         assert view is not None, "the announcement is about its epoch"
@@ -285,7 +289,7 @@ class DiskRecovery:
     def present(
         self, partition: int, heard: Mapping[NodeId, PulledFrom], report: DiskReport
     ) -> dict[NodeId, PresentOwner]:
-        """Return this node with its `report`, and the owners that a replica was pulled from."""
+        """Return the owners that a replica was pulled from, plus this node with its `report`."""
         present = {node: present_owner(each) for node, each in heard.items()}
         present[self._own] = PresentOwner(
             votes=False, replica=self.replicas.state_of(partition), disk=report
@@ -293,18 +297,18 @@ class DiskRecovery:
         return present
 
     def may_vote(self, partition: int, present: Mapping[NodeId, PresentOwner]) -> bool:
-        """Whether the clock and the disks let a replica get its vote, whatever the rule."""
+        """Return whether the clock and the disks allow a replica to vote, under any rule."""
         if self._settings.clock_doubt():
-            return False  # fences, and the ballots that it would refuse, are readings of the clock
+            return False  # fences and ballot floors are taken from the clock
         fence = superseded_by(present.values()).get(self._own)
         if fence is not None and self.replicas.superseded_at(fence) >> partition & 1:
-            return False  # it is discarded once that is announced
+            return False  # it will be discarded when the announcement arrives
         assert self._routes.view is not None, "partitions are of a ring"
         owners = len(self._routes.view.holders[partition])
         doubtful = [each for each in present.values() if may_have_forgotten(each)]
         if len(doubtful) + owners - len(present) < quorum(owners):
             return True
-        # A majority is absent or may have forgotten writes: wait until the ceilings have passed.
+        # A majority is absent or may have forgotten writes, so wait until the ceilings have passed.
         ceiling = max((each.disk.ceiling for each in doubtful), default=0)
         ahead_ms = (ceiling >> COUNTER_BITS) - self._time.wall_ms
         return owners == 1 or not 0 <= ahead_ms <= CEILING_WAIT_MS
@@ -312,10 +316,10 @@ class DiskRecovery:
     def by_majority(
         self, partition: int, present: Mapping[NodeId, PresentOwner]
     ) -> tuple[VotingRule, Sequence[tuple[NodeId, BootId]]] | None:
-        """Decide about a replica without its absent owners, and fence these if that is needed.
+        """Decide whether a replica may vote without its absent owners, fencing them if needed.
 
         Returns:
-            The rule by which it may vote, and the nodes that it supersedes then. None: it may not.
+            The voting rule and the nodes that the replica supersedes, or None if it may not vote.
         """
         assert self._routes.view is not None, "partitions are of a ring"
         if not self.replicas.has_waited:
@@ -337,10 +341,11 @@ class DiskRecovery:
         return None
 
     def note_vote(self, partition: int, supersedes: Sequence[tuple[NodeId, BootId]]) -> None:
-        """Note that a replica is complete.
+        """Record that a replica is complete.
 
-        If it leaves an absent owner behind, or was left behind itself, it votes once that is saved.
-        Otherwise another crash could forget it, after clients have relied on the replica.
+        If it supersedes an absent owner, or was itself superseded, it votes only once its new state
+        has been saved. Otherwise another crash could lose that state after clients had relied on
+        it.
         """
         before = self.replicas.state_of(partition).supersedes
         was_superseded = self.replicas.vote(partition, supersedes)
@@ -351,11 +356,11 @@ class DiskRecovery:
 
     @property
     def unsaved_votes(self) -> int:
-        """Complete replicas that wait for the disk before they vote."""
+        """Complete replicas that are waiting for their states to be saved before they vote."""
         return self._unsaved_votes
 
     def give_saved_votes(self) -> bool:
-        """Let the replicas vote whose states are saved by now. Returns whether there are any."""
+        """Enable the votes of replicas whose states are now saved. Return whether any were."""
         boot = self._settings.boot
         saved = sum(
             bits for each, bits in self._ledger.saved.state.replicas.states if each.voted_in == boot
@@ -367,7 +372,7 @@ class DiskRecovery:
         return bool(new_votes)
 
     def note_loss(self, partition: int) -> None:
-        """Note that a replica has got its vote with a possible loss."""
+        """Record that a replica has regained its vote, but may have lost writes."""
         self._may_have_lost = True
         self._lost |= 1 << partition
         clock = self._clock

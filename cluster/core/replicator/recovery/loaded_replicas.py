@@ -1,9 +1,11 @@
-"""The replicas of a node with a journal: where their records come from, and which are superseded.
+"""Tracks the origin of a journaled node's replicas, and which of them are superseded.
 
-`voting_replicas` knows which replicas vote in this boot. This module knows what outlasts a boot:
-which replicas are whole, in which boot they voted last, and which absent owners they supersede. It
-also holds a loaded replica back until the node has heard whether others have gone on without it.
-docs/protocol/full-stop.md has the rules.
+`voting_replicas` tracks which replicas vote in this boot. This module tracks the state that
+survives a restart: which replicas are *whole* (once complete, and not discarded since), the boot in
+which each last voted, and the absent owners that each supersedes. It also withholds a replica
+loaded from disk until the node has learned whether the other owners continued without it.
+
+The rules are described in docs/protocol/full-stop.md.
 """
 
 from collections.abc import Collection, Iterable
@@ -17,16 +19,17 @@ from cluster.core.types import BootId, NodeId
 from cluster.core.values import quorum
 
 MAJORITY_WAIT_S: Final = 4.0
-"""How long a confirmed node waits for all other owners before a majority is enough."""
+"""How long a confirmed node waits for all other owners before it settles for a majority."""
 
 
 class LoadedReplicas:
-    """The lasting states of the replicas of one node. Sets of partitions are bitmaps.
+    """The persistent states of one node's replicas. Sets of partitions are bitmaps.
 
     Attributes:
-        loaded: replicas from the disk that have not been completed in this boot.
-        doubt_ms: since when these may lack writes, by the wall clock; 0: they lack none.
-        has_waited: whether the other owners have had their time to start.
+        loaded: the replicas loaded from disk that have not yet been completed in this boot.
+        doubt_ms: the wall clock time after which loaded replicas may lack writes, or 0 if they have
+            all their writes.
+        has_waited: whether the grace period for the other owners to start has ended.
     """
 
     def __init__(self, node_id: NodeId, boot: BootId) -> None:
@@ -38,24 +41,24 @@ class LoadedReplicas:
         self._synced = 0
         self._synced_in = boot
         self._lacking_at: Final[dict[NodeId, int]] = {}
-        """By peer that was heard in this boot: its replicas that have never been complete."""
+        """The `lacking` bitmap of each peer that has sent an announcement in this boot."""
         self._announced: Final[dict[BootId, int]] = {}
-        """By fence of this node: the partitions in which peers have said they supersede it."""
+        """For each fence against this node, the partitions in which peers have superseded it."""
         self.loaded = 0
         self.doubt_ms = 0
         self.has_waited = False
 
     def load(self, saved: SavedReplicas, doubt_ms: int) -> None:
-        """Take over the states from the disk; they belong to the current ring."""
+        """Load the states saved on disk, which must belong to the current ring."""
         self._states = {state: bits & self._owned.current for state, bits in saved.states}
         self._synced = saved.synced & self._owned.moving
         self._synced_in = saved.synced_in if self._synced else self._boot
         self.loaded = self._owned.held
         self.doubt_ms = doubt_ms
-        self._forget(0)  # only removes empty states, and the doubt if no replica is loaded
+        self._forget(0)  # drop empty states, and clear `doubt_ms` if nothing was loaded
 
     def saved(self) -> SavedReplicas:
-        """Return the states as the journal saves them."""
+        """Return the states in the form that the journal saves."""
         owned = self._owned
         return SavedReplicas(
             tuple(self._states.items()),
@@ -68,7 +71,7 @@ class LoadedReplicas:
         )
 
     def state_of(self, partition: int) -> ReplicaState:
-        """Return where the records of a replica in the current table come from."""
+        """Return the state of a replica in the current table, or `NO_REPLICA`."""
         return next(
             (each for each, bits in self._states.items() if bits >> partition & 1), NO_REPLICA
         )
@@ -86,7 +89,7 @@ class LoadedReplicas:
     # ------------------------------------------------------------------ changes
 
     def enter_ring(self, view: RingView) -> None:
-        """Keep the states of the replicas that `local_replicas.carry_over` keeps."""
+        """Adopt a ring, keeping the states of replicas that `local_replicas.carry_over` keeps."""
         before, owned = self._view, self._owned
         if before is not None and before.epoch == view.epoch:
             return
@@ -97,7 +100,7 @@ class LoadedReplicas:
             kept = owned.target & ~owned.moving | self._synced
             self._set(self._synced & ~self.whole, ReplicaState(self._synced_in, is_whole=True))
             for state, bits in list(self._states.items()):
-                if state.is_whole:  # synced in this boot, so these vote now
+                if state.is_whole:  # replicas that were synced in this boot now vote
                     self._set(
                         bits & ~self.loaded,
                         ReplicaState(self._boot, is_whole=True, supersedes=state.supersedes),
@@ -108,15 +111,15 @@ class LoadedReplicas:
         self._forget(~kept)
 
     def note_returning(self, partitions: int) -> None:
-        """Note replicas that have acknowledged nothing: they are whole even if they are empty."""
+        """Mark replicas as whole, even if empty, because they have acknowledged no writes."""
         self._set(partitions, ReplicaState(self._boot, is_whole=True))
 
     def vote(self, partition: int, supersedes: Iterable[tuple[NodeId, BootId]]) -> bool:
-        """Note that a replica has got its vote, and which nodes it supersedes by its sources.
+        """Record that a replica now votes, and the superseded nodes inherited from its sources.
 
         Returns:
-            Whether its state on the disk is a superseded one. After a crash, `majority` would
-            conclude from it that this node has acknowledged nothing.
+            Whether the replica's saved state is superseded. After a crash, `majority` would infer
+            from that state that this node has acknowledged nothing.
         """
         before = self.state_of(partition)
         fences = highest_fences((*before.supersedes, *supersedes))
@@ -131,32 +134,32 @@ class LoadedReplicas:
         return 0 < before.voted_in < fences.get(self._node_id, 0)
 
     def sync(self, partition: int) -> None:
-        """Note that a replica was pulled for the target table."""
+        """Record that a replica has been pulled for the target table."""
         self._synced |= 1 << partition
         self._settle(1 << partition)
 
     def discard(self, partitions: int) -> None:
-        """Note that the records of these replicas were removed, to be pulled again."""
+        """Record that replicas were emptied, and must be pulled again."""
         for state, bits in list(self._states.items()):
             self._set(bits & partitions, ReplicaState(state.voted_in))
         self._synced &= ~partitions
         self._settle(partitions)
 
     def _set(self, partitions: int, state: ReplicaState) -> None:
-        """Give these replicas a state, in place of their former ones."""
+        """Replace the state of the given replicas."""
         if partitions:
             states = ((each, bits & ~partitions) for each, bits in self._states.items())
             self._states = {each: bits for each, bits in states if bits}
             self._states[state] = self._states.get(state, 0) | partitions
 
     def _forget(self, partitions: int) -> None:
-        """Remove the states of these replicas, which then no longer count as loaded."""
+        """Remove the states of the given replicas, and stop counting them as loaded."""
         states = ((each, bits & ~partitions) for each, bits in self._states.items())
         self._states = {each: bits for each, bits in states if bits}
         self._settle(partitions)
 
     def _settle(self, partitions: int) -> None:
-        """Note that these replicas are no longer as they were loaded."""
+        """Stop counting replicas as loaded, and clear `doubt_ms` once none is left."""
         self.loaded &= ~partitions
         if not self.loaded:
             self.doubt_ms = 0
@@ -164,11 +167,11 @@ class LoadedReplicas:
     # ------------------------------------------------------------------ other owners
 
     def end_wait(self) -> None:
-        """Note that the other owners have had their time to start."""
+        """End the grace period for the other owners to start."""
         self.has_waited = True
 
     def hear(self, node: NodeId, news: DiskNews) -> None:
-        """Take the announcement of a peer."""
+        """Process a peer's announcement."""
         if not news.is_saving:
             self._lacking_at[node] = int.from_bytes(news.lacking, "little")
         for name, fence, bitmap in news.supersedes:
@@ -178,17 +181,17 @@ class LoadedReplicas:
 
     @property
     def superseded(self) -> int:
-        """The loaded replicas that replicas of peers supersede, as far as these were heard."""
+        """The loaded replicas that are superseded, according to the announcements so far."""
         superseded = 0
         for fence, bits in self._announced.items():
             superseded |= bits & self.superseded_at(fence)
         return superseded
 
     def superseded_at(self, fence: BootId) -> int:
-        """Return the loaded replicas that a fence of this node would supersede.
+        """Return the loaded replicas that a given fence against this node would supersede.
 
-        Only whole replicas that have voted since are spared. Others have taken writes without a
-        vote, in boots that no journal names.
+        Only whole replicas that have voted since the fence are exempt. The others may have accepted
+        writes without voting, in boots that no journal records.
         """
         voted_since = (
             bits for each, bits in self._states.items() if each.is_whole and each.voted_in > fence
@@ -196,15 +199,15 @@ class LoadedReplicas:
         return self.loaded & ~sum(voted_since)
 
     def forget_peer(self, node: NodeId) -> None:
-        """Note that a peer has restarted since it was heard."""
+        """Forget a peer's announcement, because the peer has restarted since."""
         self._lacking_at.pop(node, None)
 
     def is_held_back(self, partition: int, gone: Collection[NodeId] = ()) -> bool:
-        """Whether a loaded replica may be superseded, or out of date, for all that this node knows.
+        """Return whether this node cannot yet rule out that a loaded replica is superseded.
 
         Args:
             partition: an owned partition.
-            gone: owners that are not waited for.
+            gone: the owners not to wait for.
         """
         if self._view is None or not self.loaded >> partition & 1:
             return False

@@ -37,8 +37,8 @@ class PresentOwner:
     """An owner from which the whole partition was pulled, or this node.
 
     Attributes:
-        votes: whether its replica has its vote.
-        replica: where the records of its replica come from.
+        votes: whether its replica votes.
+        replica: the persistent state of its replica.
         disk: the state of its journal when the pull began.
     """
 
@@ -52,8 +52,8 @@ class MayVote:
     """The replica may vote.
 
     Attributes:
-        is_lossy: whether acknowledged writes may be lost.
-        supersedes: the absent owners that it supersedes from now on, with their fences.
+        is_lossy: whether acknowledged writes may have been lost.
+        supersedes: the absent owners that the replica now supersedes, with their fences.
     """
 
     is_lossy: bool = False
@@ -73,12 +73,12 @@ class MustWait:
 
 @attrs.frozen
 class PossibleLoss:
-    """Acknowledged writes that may be lost. Times are milliseconds of the wall clock.
+    """Acknowledged writes that may have been lost. Times are wall clock milliseconds.
 
     Attributes:
-        partitions: how many partitions of this node are affected.
-        from_ms: writes from before this time are there; 0: writes of any age may be lost.
-        until_ms: writes from after this time are there.
+        partitions: the number of this node's partitions that are affected.
+        from_ms: writes before this time are safe. 0 means that writes of any age may be lost.
+        until_ms: writes after this time are safe.
     """
 
     partitions: int
@@ -96,7 +96,7 @@ class PossibleLoss:
 def decide(
     present: Mapping[NodeId, PresentOwner], absent: Collection[NodeId]
 ) -> MayVote | MustWait:
-    """Decide about one replica; `present` and `absent` together are the owners of its partition."""
+    """Decide whether a replica may vote. `present` and `absent` together are all its owners."""
     needed = quorum(len(present) + len(absent))
     superseded = superseded_by(present.values())
     # The present owners that were superseded after their replicas last voted.
@@ -112,13 +112,13 @@ def decide(
     unreached = [node for node in absent if node not in reached]
     boots = {node: max(boot for boot, _ in reports[node]) for node in unreached}
     fences = {node: min(fence for _, fence in reports[node]) for node in unreached}
-    # The absent owners that may have acknowledged writes which still count.
+    # The absent owners that may have acknowledged writes that still count.
     voters = [node for node in absent if node in reached or superseded.get(node, 0) <= boots[node]]
     forgetful = sum(may_have_forgotten(each) for n, each in present.items() if n not in covered)
     if len(voters) + forgetful < needed:
         return MayVote()  # every majority includes a present owner that remembers its writes
     if reached:
-        return MustWait()  # the writes of a node that is known to run are not given up
+        return MustWait()  # never abandon the writes of a node that is known to be running
     if sum(not each.votes for each in present.values()) < needed:
         return MustWait()
     if unfenced := tuple((node, boots[node]) for node in voters if fences[node] <= boots[node]):
@@ -129,14 +129,14 @@ def decide(
 def _reports_of_absence(
     owners: Collection[PresentOwner], node: NodeId
 ) -> list[tuple[BootId, BootId]]:
-    """Return the latest boot and the saved fence of a node, from each owner that misses it."""
+    """Return a node's latest boot and saved fence, from each owner that reports it as absent."""
     return [
         (boot, fence) for each in owners for name, boot, fence in each.disk.absent if name == node
     ]
 
 
 def superseded_by(owners: Collection[PresentOwner]) -> dict[NodeId, BootId]:
-    """Return the nodes that the replicas of these owners supersede together, with their fences."""
+    """Return the nodes that any of these owners' replicas supersede, with their highest fences."""
     return highest_fences(pair for each in owners for pair in each.replica.supersedes)
 
 
@@ -146,7 +146,7 @@ def may_have_forgotten(owner: PresentOwner) -> bool:
 
 
 def doubt_since_ms(present: Collection[PresentOwner], owners: int) -> int:
-    """Return since when a majority of the owners may lack writes; 0: they may lack all of them."""
+    """Return the time after which a majority of the owners may lack writes, or 0 for any time."""
     since_ms = [
         each.disk.doubt_ms if each.replica.is_whole else 0
         for each in present

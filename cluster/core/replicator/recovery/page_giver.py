@@ -1,6 +1,6 @@
-"""Answers the requests of other owners for pages, as far as the journal of this node allows it.
+"""Answers page requests from other owners, subject to the state of this node's journal.
 
-`source` makes the pages, and `disk_recovery` has the rules for replicas that came from a disk.
+`source` builds the pages, and `disk_recovery` has the rules for replicas loaded from disk.
 """
 
 from itertools import takewhile
@@ -22,7 +22,7 @@ puller sees no progress and repeats its request."""
 
 
 class PageGiver:
-    """This node as a source for other owners."""
+    """Serves pages to the owners that pull from this node."""
 
     def __init__(
         self,
@@ -49,7 +49,7 @@ class PageGiver:
         )
 
     def client_load(self) -> int:
-        """Return the `ClientLoad.level`. It is measured only in ring changes, which are paced."""
+        """Return the `ClientLoad.level`. It is measured only to throttle ring changes."""
         view, time = self._routes.view, self._time
         if view is None or not view.is_changing:
             return 0 if time.is_idle else HEAVY_LOAD
@@ -61,7 +61,7 @@ class PageGiver:
         return request.request_id in self._large_pages
 
     def answer(self, request: TransferRead, *, same_ring: bool) -> TransferReply:
-        """Answer a request for a page. Learn the boot of the requesting node before."""
+        """Answer a page request. The caller must record the requester's boot first."""
         if self._disk is not None and same_ring and request.partitions:
             reply = self._answer_with_disk(self._disk, request)
         else:
@@ -77,10 +77,10 @@ class PageGiver:
         return reply
 
     def _answer_with_disk(self, disk: DiskRecovery, request: TransferRead) -> TransferReply:
-        """Make a page that also names the states of its replicas and of the journal.
+        """Build a page that also reports the states of its replicas and of the journal.
 
-        The page ends before the first loaded replica that may not be given yet. If the request
-        begins with such replicas, the answer withholds them.
+        The page ends before the first loaded replica that must not be sent yet. If the request
+        starts with such replicas, the answer marks them as withheld.
         """
         asked = request.partitions
         if not disk.may_give(asked):
@@ -96,6 +96,6 @@ class PageGiver:
         page = self._source.answer(request, same_ring=True, load=self.client_load())
         if page.refused:
             return page
-        # The page may also hold a part of the partition after the complete ones.
+        # The page may also contain part of the partition that follows the complete ones.
         replicas = [disk.replicas.state_of(each).as_row() for each in asked[: page.done + 1]]
         return attrs.evolve(page, copies=replicas, disk=[disk.report()])

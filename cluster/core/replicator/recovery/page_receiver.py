@@ -1,7 +1,7 @@
-"""Checks pulled pages and merges them into the record table.
+"""Validates pulled pages and merges them into the record table.
 
-A page is checked as a whole before any of its records is stored. This module also looks up the
-digests of the local replicas, which the next requests name.
+The whole page is validated before any of its records is stored. This module also looks up the
+digests of the local replicas, which are included in the next page requests.
 """
 
 from collections.abc import Sequence
@@ -27,7 +27,7 @@ from cluster.core.types import (
 
 
 class PageReceiver:
-    """The record table of this node as the destination of pulls."""
+    """Stores pulled pages in this node's record table."""
 
     def __init__(self, coordinator: Coordinator, counters: RecoveryCounters) -> None:
         self._coordinator: Final = coordinator
@@ -37,32 +37,30 @@ class PageReceiver:
         self._counters: Final = counters
         self._epoch = 0
         self._last_partition: Final[dict[NodeId, tuple[int, set[bytes]]]] = {}
-        """By owner: the partition in which its last page ended, and the keys that it sent of it."""
+        """For each source, the partition in which its last page ended, and the keys sent for it."""
 
     def start_over(self, epoch: int) -> None:
-        """Forget the partly received partitions, and accept only pages of this epoch."""
+        """Forget partially received partitions, and accept only pages for `epoch`."""
         self._epoch = epoch
         self.forget_parts()
 
     def forget_parts(self) -> None:
-        """Forget the keys of partly received partitions, since no page will continue them."""
+        """Forget the keys of partially received partitions, because no page will continue them."""
         self._last_partition.clear()
 
     def merge(self, sender: NodeId, page: TransferReply, epoch: int = 0) -> str:
-        """Merge a page that another owner sent.
+        """Merge a page from another owner.
 
-        This also takes over the boots that the owner knows, its promises, retired registers and
-        evictions, and how popular its keys are.
-
-        Only an undersized node checks whether there is enough memory: see `storage.memory.limit`.
+        This also adopts the owner's known boots, promises, retired registers, evictions and key
+        popularity. Only an undersized node checks for free memory; see `storage.memory.limit`.
 
         Args:
             sender: the other owner.
-            page: its page.
-            epoch: epoch at which the page was requested; 0 stands for the current one.
+            page: the page.
+            epoch: the epoch at which the page was requested, or 0 for the current epoch.
 
         Returns:
-            Why nothing was merged; empty if it was.
+            Why the page was rejected, or an empty string if it was merged.
         """
         if epoch not in {0, self._epoch}:
             return f"it was asked for at epoch {epoch}"
@@ -102,9 +100,9 @@ class PageReceiver:
             self._take_watermarks(self._table, sender, page)
 
     def _take_watermarks(self, table: EvictingTable, sender: NodeId, page: TransferReply) -> None:
-        """Take over an owner's watermarks of the partitions that are complete with a page.
+        """Adopt an owner's watermarks for the partitions that a page completes.
 
-        The table needs all keys that the owner has sent of such a partition, in earlier pages too.
+        The table needs every key that the owner has sent for such a partition, in any page.
         """
         shift = partition_shift(table.partitions)
         sent: dict[int, set[bytes]] = {}
@@ -120,7 +118,7 @@ class PageReceiver:
             table.take_watermarks(partition, readings, at_owner)
 
     def roots(self, partitions: Sequence[int]) -> list[tuple[int, int]]:
-        """Return the digests of local replicas, for as many partitions as fit into one slice."""
+        """Return the root digests of local replicas, for as many partitions as fit in a slice."""
         found: list[tuple[int, int]] = []
         looked = 0
         for partition in partitions:
@@ -131,13 +129,13 @@ class PageReceiver:
         return found
 
     def sums(self, roots: Sequence[tuple[int, int]]) -> list[tuple[int, bytes]]:
-        """Return the digests of the sixteenths of partitions whose digests were just looked up."""
+        """Return the 16 inner digests of each partition whose root was just looked up."""
         found = [(partition, sums_of(self._table, partition)) for partition, _ in roots]
         return [(partition, sums) for partition, sums in found if sums]
 
 
 def _checked_stamps(page: TransferReply, partitions: int) -> list[bytes]:
-    """Check the form of a page, and return all its parts that begin with a clock reading.
+    """Validate a page, and return all its items that begin with a clock reading.
 
     Raises:
         CoreError: if a record, key, ballot or watermark is malformed.

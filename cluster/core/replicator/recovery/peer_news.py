@@ -1,7 +1,7 @@
-"""Takes the announcements of peers: which partitions they recover, and which boots they know.
+"""Processes the announcements in which peers list their recovering partitions and known boots.
 
-Announcements may arrive twice or out of order, so only the latest one of each peer sets its routes.
-What an announcement means for the local replicas is left to `recovery`.
+Announcements may be duplicated or reordered, so only a peer's latest one updates the routes.
+`recovery` handles the consequences for the local replicas.
 """
 
 from typing import Final
@@ -19,11 +19,11 @@ from cluster.core.types import (
 
 @attrs.frozen
 class HeardNews:
-    """The result of taking one announcement.
+    """The result of processing one announcement.
 
     Attributes:
-        is_new: whether it was accepted, and is later than all others of its sender.
-        may_confirm: whether to confirm it. Without that, the peer sends it again.
+        is_new: whether it was accepted, and is the latest from its sender.
+        may_confirm: whether to confirm it. The peer resends unconfirmed announcements.
     """
 
     is_new: bool
@@ -34,24 +34,24 @@ _IGNORED: Final = HeardNews(is_new=False, may_confirm=False)
 
 
 class PeerNews:
-    """The announcements that this node has got from its peers."""
+    """Tracks the announcements received from peers."""
 
     def __init__(self, coordinator: Coordinator, counters: RecoveryCounters) -> None:
         self._coordinator: Final = coordinator
         self._counters: Final = counters
         self._bitmap_bytes_max: Final = (coordinator.replicas.table.partitions + 7) // 8
         self._latest: Final[dict[NodeId, tuple[BootId, int]]] = {}
-        """By peer: the boot and the version of its latest announcement."""
+        """The boot and version of each peer's latest announcement."""
         self.needs_void: Final[dict[NodeId, bool]] = {}
-        """By peer: that field of its latest announcement."""
+        """The `needs_void` field of each peer's latest announcement."""
 
     def hear(self, sender: NodeId, boot: BootId, message: WarmBits) -> HeardNews:
         """Learn the boots that a peer announces, and the partitions that it is recovering."""
         if not self._coordinator.routes.is_current(sender, boot):
-            # The new boot of the peer would take a confirmation for one of its own message.
+            # The peer's new boot would mistake a confirmation for that of its own announcement.
             return _IGNORED
         if len(message.warming) > self._bitmap_bytes_max:
-            # Both nodes have had the same number of partitions since the handshake.
+            # This is malformed, because the handshake ensures equal partition counts.
             self._counters.warm_bits_refused += 1
             return _IGNORED
         believes_boots = self._coordinator.boot_gossip.learn_from(sender, message.boots)
@@ -62,9 +62,9 @@ class PeerNews:
             self._latest[sender] = (boot, message.version)
             self.needs_void[sender] = message.needs_void
             self._coordinator.set_recovering(sender, int.from_bytes(message.warming, "little"))
-        # After a confirmation, the peer relies on this node to know all of those boots.
+        # Once confirmed, the peer assumes that this node knows all the announced boots.
         return HeardNews(is_new=is_new, may_confirm=believes_boots)
 
     def is_latest(self, sender: NodeId, boot: BootId, message: WarmBits) -> bool:
-        """Whether no later message of this peer has arrived before this one."""
+        """Return whether `message` is the latest announcement received from its sender."""
         return self._latest.get(sender) == (boot, message.version)

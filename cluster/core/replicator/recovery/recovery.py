@@ -1,12 +1,13 @@
-"""Recovery: how a node gets its replicas, after a restart or for another ring, and drops them.
+"""Recovery: how a node acquires and drops replicas after a restart or a ring change.
 
-This is the part that runs next to the record table. `Recovery` follows the ring, drops the replicas
-that no longer count, and passes each change of a replica on to the rest of the node. Its parts
-merge, judge and give pages, and exchange news with peers. `pulls`, elsewhere in the node, decides
-what to pull from which owner. `voting_replicas` explains why all this is enough.
+This is the part that runs in the replicator, with access to the record table. `Recovery` follows
+the ring, drops obsolete replicas, and publishes each change in a replica's state to the rest of the
+node. Its components serve and merge pages, judge replicas, and exchange announcements with peers.
+`pulls`, in the rebalancer, decides what to pull from which owner. `voting_replicas` explains why
+this is safe.
 
-Invariant: routes, replica, watermarks and announcements agree with `VotingReplicas` about the
-partitions of this node. So each change of it is followed by `Recovery._publish_replicas`.
+Invariant: the routes, replica, watermarks and announcements agree with `VotingReplicas` about this
+node's partitions. Every change to it must therefore be followed by `Recovery._publish_replicas`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -41,14 +42,14 @@ from cluster.core.types import (
 
 @attrs.frozen
 class PullVerdict:
-    """The result for partitions that seemed to be completely pulled.
+    """The result for partitions that appeared to be completely pulled.
 
     Attributes:
-        whole: partitions that need no more pulling: their replicas vote, and are synced.
-        lost: partitions in which acknowledged writes may be lost.
-        boots: the boots that this node knows. Partitions that are not in `whole` have to be pulled
-            again from sources of which this names a newer boot.
-        put_off: partitions that wait for the clock or the disk, and have to be judged again.
+        whole: partitions that need no more pulling, because their replicas vote and are synced.
+        lost: partitions in which acknowledged writes may have been lost.
+        boots: the boots that this node knows. Partitions that are not in `whole` must be pulled
+            again from any source that has a newer boot in this list.
+        put_off: partitions that are waiting for the clock or the disk, and must be judged again.
     """
 
     whole: list[int]
@@ -58,18 +59,18 @@ class PullVerdict:
 
 
 class Recovery:
-    """The replicas of one node. Sets of partitions are bitmaps.
+    """Manages the lifecycle of one node's replicas. Sets of partitions are bitmaps.
 
     Attributes:
-        disk: the rules for a node with a journal; None without one.
-        sizes: the memory of this node and of its peers.
+        disk: the rules for a node with a journal, or None if it has no journal.
+        sizes: the memory sizes of this node and its peers.
         receiver: merges the pages that this node pulls.
-        judge: decides whether a pulled replica is complete, and keeps the possible loss.
-        giver: makes the pages that other owners pull.
-        announcer: tells peers about this node.
-        peer_news: keeps track of what peers tell about themselves.
-        stray_writes: passes on what this node has taken in a ring that it had bootstrapped again.
-        attempt: how often replicas were discarded; pulls from before that do not count.
+        judge: decides whether a pulled replica is complete, and tracks possible data loss.
+        giver: builds the pages that other owners pull.
+        announcer: announces this node's state to its peers.
+        peer_news: tracks the peers' announcements.
+        stray_writes: forwards the writes that this node accepted as part of a separate cluster.
+        attempt: incremented whenever replicas are discarded, which invalidates earlier pulls.
     """
 
     def __init__(
@@ -100,8 +101,9 @@ class Recovery:
         self._is_founder = False
         """Whether the current ring was bootstrapped in this boot of this node."""
         self._restored = 0
-        """The recovering partitions, as a bitmap, whose replicas were on the disk: they lack no
-        more than the last moments of the boot before."""
+        """A bitmap of the recovering partitions whose replicas were restored from disk. They lack
+        at most the last moments of the previous boot.
+        """
         if isinstance(self._table, EvictingTable):
             self._table.watermarks.lacking = voting.recovering_bits
 
@@ -110,7 +112,7 @@ class Recovery:
     def enter_ring(
         self, view: RingView, founding: Mapping[NodeId, BootId], *, confirmed: bool = True
     ) -> None:
-        """Adopt a ring, and drop the replicas that this node is not to hold in it."""
+        """Adopt a ring, and drop the replicas that this node no longer holds in it."""
         before = self._view
         self._view = view
         if before is not None and view.table_number != before.table_number:
@@ -140,11 +142,11 @@ class Recovery:
     def _follow_founding(
         self, founding: Mapping[NodeId, BootId], dropped: Sequence[int]
     ) -> list[tuple[bytes, bytes]]:
-        """Note whether this boot is among those that have bootstrapped the new ring.
+        """Record whether this boot is among those that bootstrapped the new ring.
 
         Returns:
-            The keys and records of the `dropped` replicas if the node leaves a ring that it has
-            bootstrapped for one that it may not have, since the owners in that ring may lack them.
+            The keys and records of the `dropped` replicas, if this boot bootstrapped the old ring
+            but not the new one. The new ring's owners may lack those records.
         """
         settings = self._coordinator.settings
         was_founder = self._is_founder
@@ -154,7 +156,7 @@ class Recovery:
         return []
 
     def _drop(self, partitions: Sequence[int]) -> None:
-        """Remove the records and promises of replicas that do not count in the new ring."""
+        """Remove the records and promises of replicas that are obsolete in the new ring."""
         if not partitions:
             return
         for partition in partitions:
@@ -164,14 +166,14 @@ class Recovery:
         self.counters.copies_dropped += len(partitions)
 
     def restored(self, *, is_whole: bool) -> None:
-        """Note that the table was restored from a disk, and that the ring is the one it belongs to.
+        """Finish restoring the table from disk. The current ring must be the journal's ring.
 
         Args:
-            is_whole: whether nothing on the disk was damaged.
+            is_whole: whether the journal was undamaged.
         """
         self.judge.note_restored()
         for partition in range(self._table.partitions):
-            # A flush of the journal may be later than its ring, and have parts of other replicas.
+            # A journal flush may be newer than its saved ring, and contain parts of other replicas.
             if self._table.size_of(partition) and not self._voting.is_own(partition):
                 self._table.drop(partition)
         if self.disk is not None:
@@ -181,7 +183,7 @@ class Recovery:
             self._table.watermarks.lacking &= ~self._restored
 
     def on_saved(self) -> None:
-        """Note that the journal has saved another state, for which votes may have waited."""
+        """Handle a newly saved journal state, which may allow replicas to vote."""
         if self.disk is not None and self.disk.give_saved_votes():
             self._publish_replicas()
         self.announcer.note_change()
@@ -189,7 +191,7 @@ class Recovery:
     # ------------------------------------------------------------------ memory
 
     def follow_size(self, size_bytes: int) -> None:
-        """Take this node's present size (`memory_sizes`). It may just have got a memory limit."""
+        """Update this node's size (`memory_sizes`). It may have just been given a memory limit."""
         if size_bytes != self.sizes.own_bytes:
             self.sizes.own_bytes = size_bytes
             self.announcer.note_change()
@@ -198,7 +200,7 @@ class Recovery:
 
     @property
     def has_trimmed_replicas(self) -> bool:
-        """Whether it is still open what becomes of some replicas; see `JournalLedger.trimmed`."""
+        """Whether any trimmed replicas still await a decision; see `JournalLedger.trimmed`."""
         return self._journal is not None and bool(self._journal.trimmed)
 
     def peers_without_room(self) -> frozenset[NodeId]:
@@ -208,9 +210,9 @@ class Recovery:
         return self.sizes.peers_without_room(self._view, self._table.held_bytes)
 
     def compare_sizes(self) -> None:
-        """Find out whether this node is undersized. If not, what it could not load is evicted.
+        """Check whether this node is undersized. If not, evict the records that it could not load.
 
-        Call it when a peer comes or goes, and from `MemorySizes.look_at` on.
+        Call this when a peer connects or disconnects, and once `MemorySizes.look_at` is reached.
         """
         if self._view is None:
             return
@@ -229,7 +231,8 @@ class Recovery:
     def _discard_trimmed(self) -> None:
         """Discard the replicas that did not fit when they were loaded, if larger owners hold them.
 
-        All go at once: the journal then begins again, and would save the watermarks of the rest.
+        They are discarded together, because the journal is then rewritten, and would save the
+        watermarks of any that remained.
         """
         if self._view is None or self._journal is None or not self._journal.trimmed:
             return
@@ -244,8 +247,8 @@ class Recovery:
         """Return the partitions to pull.
 
         Returns:
-            Those that this node is recovering, those for the target owners, and those of both that
-            it mostly holds already.
+            The recovering partitions, the partitions to sync for the target table, and those in
+            either list for which this node already has most of the records.
         """
         voting = self._voting
         if not voting.confirmed:
@@ -257,9 +260,9 @@ class Recovery:
     def try_complete(
         self, pulled: Sequence[tuple[int, Mapping[NodeId, PulledFrom]]]
     ) -> PullVerdict:
-        """Let replicas vote, or count as synced, if enough was pulled at this epoch.
+        """Let replicas vote, or count as synced, if enough was pulled in this epoch.
 
-        Pages from a node that has restarted since do not count.
+        Pages from a node that has since restarted do not count.
         """
         verdicts: list[ReplicaVerdict] = []
         if self._view is not None and self._voting.confirmed:
@@ -276,22 +279,22 @@ class Recovery:
             put_off=[each.partition for each in verdicts if each.is_put_off],
         )
 
-    # ------------------------------------------------------------------ what peers cause
+    # ------------------------------------------------------------------ peer messages
 
     def accept_writes(self, node: NodeId) -> None:
-        """Note that a node uses the current ring: see `VotingReplicas.accept_writes`."""
+        """Record that a node uses the current ring; see `VotingReplicas.accept_writes`."""
         if self._voting.refusing_bits and self._voting.accept_writes(node):
             self._publish_replicas()
             self._coordinator.own_replicas_opened()
 
     def on_bits(self, sender: NodeId, boot: BootId, message: WarmBits) -> list[WarmBitsHeard]:
-        """Take a peer's announcement, and discard the records that the peer has gone on without.
+        """Process a peer's announcement, and discard the replicas that the peer has superseded.
 
-        The announcement names the partitions that the peer is recovering, and the boots it knows.
+        The announcement lists the peer's recovering partitions and known boots.
 
         Returns:
-            The confirmation to send. There is none for a message that is malformed or from an
-            earlier boot of the peer, or if this node does not believe all of those boots.
+            The confirmation to send. The list is empty if the message is malformed, comes from an
+            earlier boot of the peer, or contains an implausible boot.
         """
         heard = self.peer_news.hear(sender, boot, message)
         if heard.is_new:
@@ -305,7 +308,7 @@ class Recovery:
     def _on_disk_news(
         self, disk: DiskRecovery, sender: NodeId, boot: BootId, message: WarmBits
     ) -> None:
-        """Discard replicas that a peer supersedes, and target replicas with writes it has lost."""
+        """Discard replicas that a peer supersedes, and target replicas with writes that it lost."""
         news = next(iter(message.disk), None)
         disk.hear(sender, boot, news)
         self._discard_superseded()
@@ -318,7 +321,7 @@ class Recovery:
                 self._discard(outdated, keep_from=news.lost_before)
 
     def _discard_superseded(self) -> None:
-        """Discard replicas that peers have gone on without; the ring may come after the news."""
+        """Discard superseded replicas. The announcement may have arrived before the ring."""
         if self.disk is not None and self.disk.replicas.loaded:
             superseded = self.disk.replicas.superseded & self._voting.recovering_bits
             if superseded:
@@ -326,20 +329,20 @@ class Recovery:
                 self._discard(superseded)
 
     def _discard(self, partitions: int, *, keep_from: int | None = None) -> None:
-        """Remove the records of replicas that do not vote, and pull these again from the start.
+        """Remove the records of non-voting replicas, and pull those replicas again from scratch.
 
-        Reserved keys stay: this disk may be one of the majority that has acknowledged them, and no
-        other owner has gone on without such a record. The others do no harm when they come back.
+        Reserved keys are kept. This disk may be part of the majority that acknowledged them, and no
+        owner has continued without such a record. Unacknowledged ones are harmless if they
+        reappear.
 
         Args:
-            partitions: the replicas, as a bitmap.
-            keep_from: a clock reading from which on records are kept, and promises with them. None:
-                no others are kept.
+            partitions: a bitmap of the replicas.
+            keep_from: if given, also keep the records with this clock reading or a later one.
         """
         assert self.disk is not None, "other nodes have no records from an earlier boot"
         table = self._table
         listed = list(bits_of(partitions))
-        # The journal sets its files aside if they may be the last ones with these records.
+        # The journal quarantines its files if they may hold the last copy of these records.
         may_be_last = keep_from is None or bool(partitions & self.disk.replicas.whole)
         self.disk.note_dropped(listed, quarantines=may_be_last)
         for partition in listed:
@@ -363,10 +366,10 @@ class Recovery:
     # ------------------------------------------------------------------ the invariant
 
     def _publish_replicas(self) -> None:
-        """Let the announcer, the table and the routes know the present state of the replicas."""
+        """Propagate the replicas' current state to the announcer, the table and the routes."""
         voting = self._voting
         self.announcer.note_change()
-        # A replica that has just got its vote cannot know which writes were overwritten before.
+        # A replica that has just gained its vote cannot know which writes were overwritten earlier.
         overwritten = self._table.overwritten
         new_votes = overwritten.non_voting & ~voting.non_voting_bits
         overwritten.non_voting = voting.non_voting_bits

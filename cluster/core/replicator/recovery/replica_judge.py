@@ -1,7 +1,7 @@
-"""Judges pulled replicas: lets them vote or count as synced, and notes which writes may be lost.
+"""Decides whether pulled replicas may vote or count as synced, and records possible data loss.
 
-`voting_replicas` has the rules for all nodes, and `disk_recovery` those for nodes with a journal.
-This module applies both. It runs next to the record table, where all boots are known.
+It applies the general rules in `voting_replicas`, and those for nodes with a journal in
+`disk_recovery`. It runs in the replicator, which knows all boots.
 """
 
 from collections.abc import Mapping, Sequence
@@ -32,9 +32,9 @@ class ReplicaVerdict:
     """The result for one pulled replica.
 
     Attributes:
-        partition: the partition of the replica.
-        rule: the rule by which the replica has become complete; None if nothing has changed.
-        is_put_off: whether the replica waits for the clock or the disk, and has to be judged again.
+        partition: the replica's partition.
+        rule: the rule under which the replica became complete, or None if nothing changed.
+        is_put_off: whether it is waiting for the clock or the disk, and must be judged again.
     """
 
     partition: int
@@ -43,10 +43,10 @@ class ReplicaVerdict:
 
 
 class ReplicaJudge:
-    """The judge of the replicas that one node has pulled.
+    """Judges the replicas that one node has pulled.
 
     Attributes:
-        loss: the writes that may be lost, until that is acknowledged; None if there are none.
+        loss: the writes that may have been lost, or None. `acknowledge_loss` clears it.
     """
 
     def __init__(
@@ -67,7 +67,7 @@ class ReplicaJudge:
         self.loss: PossibleLoss | None = None
 
     def note_restored(self) -> None:
-        """Note that this node has loaded records from a disk, which keeps no promises."""
+        """Record that this node has loaded its records from disk, which stores no promises."""
         self._was_restored = True
 
     def acknowledge_loss(self) -> PossibleLoss | None:
@@ -79,9 +79,9 @@ class ReplicaJudge:
     def decide(
         self, view: RingView, pulled: Sequence[tuple[int, Mapping[NodeId, PulledFrom]]]
     ) -> list[ReplicaVerdict]:
-        """Complete each replica for which the answers of its sources are enough.
+        """Complete each replica that has been pulled from enough sources.
 
-        Answers of a node that has restarted since do not count.
+        Answers from a node that has since restarted do not count.
         """
         assert self._voting.confirmed, "no replica votes in a ring that may be outdated"
         is_current = self._routes.is_current
@@ -99,7 +99,7 @@ class ReplicaJudge:
     def _decide_in_memory(
         self, view: RingView, partition: int, heard: Mapping[NodeId, PulledFrom]
     ) -> ReplicaVerdict:
-        """Judge one replica of a node without a journal."""
+        """Judge one replica on a node without a journal."""
         rule = self._voting.try_complete(partition, heard, self._routes.is_current)
         if rule is VotingRule.LOSS:
             this_node = PresentOwner(votes=False, replica=NO_REPLICA, disk=DiskReport())
@@ -109,7 +109,7 @@ class ReplicaJudge:
     def _decide_with_disk(
         self, view: RingView, partition: int, heard: Mapping[NodeId, PulledFrom], report: DiskReport
     ) -> ReplicaVerdict:
-        """Judge one replica of a node with a journal, whose own state is in `report`."""
+        """Judge one replica on a node with a journal. `report` is the local journal's state."""
         disk = self._disk
         assert disk is not None, "the node has a journal"
         present = disk.present(partition, heard, report)
@@ -120,7 +120,7 @@ class ReplicaJudge:
         rule = self._complete_on_disk(disk, partition, heard, present)
         ceiling = max(each.disk.ceiling for each in present.values())
         if rule is VotingRule.LOSS:
-            # New writes have to be stamped above the lost ones, which may yet come back.
+            # New writes must be stamped above the lost ones, which may still reappear.
             self._clock.advance_to(ceiling)
             self._note_loss(view, partition, [*present.values()])
             disk.note_loss(partition)
@@ -137,10 +137,10 @@ class ReplicaJudge:
         heard: Mapping[NodeId, PulledFrom],
         present: Mapping[NodeId, PresentOwner],
     ) -> VotingRule | None:
-        """Complete a replica by the usual rules or by a majority, and have its new state saved.
+        """Complete a replica under the usual rules or the majority rule, and record its state.
 
         Returns:
-            The rule that applied; None if none did.
+            The rule that applied, or None.
         """
         voting = self._voting
         was_recovering = _has(voting.recovering_bits, partition)
@@ -161,23 +161,22 @@ class ReplicaJudge:
         return rule
 
     def _note_loss(self, view: RingView, partition: int, present: Sequence[PresentOwner]) -> None:
-        """Add a partition to `loss`, with the span of time whose writes it may lack."""
+        """Add a partition to `loss`, with the period in which writes may have been lost."""
         since_ms = doubt_since_ms(present, len(view.holders[partition]))
         now_ms = self._time.wall_ms
-        # The doubt is dated by other clocks or earlier boots, so it may seem to begin after now.
+        # `since_ms` comes from other clocks or earlier boots, so it may appear to be in the future.
         loss = PossibleLoss(1, min(since_ms, now_ms), max(since_ms, now_ms))
         self.loss = loss if self.loss is None else self.loss + loss
 
     def _refuse_earlier_ballots(self, partition: int) -> None:
-        """Promise a ballot with the current time for all registers of a partition.
+        """Promise a ballot with the current time for all registers in a partition.
 
-        A majority of its acceptors has forgotten its promises, but not its records. A proposal that
-        was prepared before might otherwise be accepted after another one that it does not know.
+        A majority of its acceptors have lost their promises but kept their records. Without this, a
+        proposal prepared earlier could be accepted after another one that it has not seen.
         """
         now = ballot(self._clock.read(self._time.wall_ms), boot=0)
         self._acceptor.recover((), ((partition, now),))
 
 
 def _has(partitions: int, partition: int) -> bool:
-    """Whether a bitmap of partitions includes this one."""
     return bool(partitions >> partition & 1)

@@ -1,33 +1,32 @@
-"""The side of a transfer that sends the records of whole partitions.
+"""The sending side of a partition transfer.
 
-A node pulls partitions from another owner in pages. A request names the partitions that are left,
-in order, and the key in the first of them after which to continue. An answer is limited in keys and
-bytes, so that neither side works on it for long. Within a partition, keys are sent in the order in
-which they first arrived. Writes do not change that order: new keys are added at the end. So a key
-tells where to continue.
+A node pulls partitions from another owner in pages. Each request lists the remaining partitions in
+order, and the key after which to continue in the first one. Pages are limited in keys and bytes, so
+that neither side is busy for long. Within a partition, keys are sent in insertion order. Overwrites
+do not change that order and new keys are appended, so a key can serve as the cursor.
 
-A key that is removed may come again, at the end, and a transfer that continued after it would skip
-all keys in between. So each page has a mark (`RecordTable.bookmark`), and the next request repeats
-it. If the last key of the page may have been removed since, the partition starts again. Other
-removals must not cause that: a node that evicts removes records all the time.
+If the cursor key is removed and then reinserted at the end, continuing after it would skip all the
+keys in between. Each page therefore has a mark (`RecordTable.bookmark`), which the next request
+echoes. If the page's last key may have been removed since, the partition restarts. Other removals
+must not cause a restart, because an evicting node removes records constantly.
 
-Nothing is sent of a partition that the requesting node already holds. Its request may name the
-digest of its replica (`merkle`). Each record that it held when it looked up the digest it still
-holds, or a newer one. So if the digest here is the same now, it has all records that are here.
-While clients write, digests mostly differ because of a record or two. So a request may also name
-the digests of the sixteenths of a partition, and gets only those that differ.
+A partition that the requester already has is skipped. The request may include the digest of the
+requester's replica (`merkle`), and that replica still has each record covered by the digest, or a
+newer one. So if the source's digest matches, the requester has all the source's records. While
+clients are writing, digests usually differ by only a record or two. A request may therefore also
+include a partition's 16 inner digests, and gets only the subtrees that differ.
 
-Along with a partition, the source sends its watermarks (`watermarks`): up to when it has evicted
-keys. Another owner may hold older records of keys that this node no longer has. The requesting node
-takes keys that were not sent for evicted. So a partition with watermarks is sent whole, and starts
-again if it gets its first one between two pages: the mark tells that, too.
+The source also sends each partition's `watermarks`, which say up to when it has evicted keys,
+because another owner may hold older records for those keys. The requester treats keys that were not
+sent as evicted. A partition with watermarks is therefore sent in full, and restarts if it gets its
+first watermark between two pages. The mark detects this too.
 
-A pull guarantees two things: it contains all records that the source held when it answered the
-first page and has not removed since, and from then on the source knew the boot of the requesting
-node. `voting_replicas` says why both matter.
+A pull has two guarantees. It contains every record that the source held when it answered the first
+page and has not since removed, and the source knew the requester's boot from that moment on.
+`voting_replicas` explains why both matter.
 
-The messages are in `core.messages.transfer`. The rebalancer of the other node decides which
-partitions are pulled from which node, and when.
+The messages are in `core.messages.transfer`. The requester's rebalancer decides which partitions to
+pull from which node, and when.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -51,12 +50,11 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.types import ITEM_BYTES, BootId, NodeId, Stamp, hash_of
 
 ROOTS_LOOKED_MAX: Final = 1_000
-"""Records that are read for one page to rebuild digests. The page ends with the partition in which
-this number is reached."""
+"""Limit on the records scanned per page to rebuild digests. It is checked between partitions."""
 
 
 SUMMED_MIN: Final = 8
-"""Partitions with fewer records are sent as a whole if they differ."""
+"""Partitions with fewer records are sent in full if they differ."""
 
 
 class TransferSource:
@@ -75,12 +73,12 @@ class TransferSource:
         """Set up the source.
 
         Args:
-            boot: boot of this node.
-            table: records of this node.
-            voting: which replicas of this node are complete.
+            boot: this node's boot id.
+            table: the local records.
+            voting: tracks which local replicas are complete.
             boots: returns the boots that this node knows.
-            promised_in: returns the promises in partitions; see `acceptor.Acceptor`.
-            bytes_max: most bytes of a page.
+            promised_in: returns the promises in the given partitions; see `acceptor.Acceptor`.
+            bytes_max: maximum size of a page.
         """
         self._boot: Final = boot
         self._table: Final = table
@@ -89,15 +87,16 @@ class TransferSource:
         self._promised_in: Final = promised_in
         self._bytes_max: Final = min(bytes_max, PAGE_BYTES_MAX)
         self.refused = 0
-        """Refused requests: under another ring, for partitions that this node does not own, or
-        malformed."""
+        """The number of refused requests, for example for a different ring or unowned
+        partitions.
+        """
         self.same = 0
-        """Partitions of which nothing was sent, since the requesting node has the same replica."""
+        """The number of partitions skipped because the requester had an identical replica."""
 
     def answer(
         self, message: TransferRead, *, same_ring: bool, load: int = HEAVY_LOAD
     ) -> TransferReply:
-        """Answer another owner with a page. Learn the boot of that owner before."""
+        """Answer another owner with a page. The caller must record that owner's boot first."""
         partitions = message.partitions
         if not same_ring:
             return self.refuse(message, FailureCode.NOT_OWNER)
@@ -137,11 +136,11 @@ class TransferSource:
         return table.watermarks.of_partition(partition) if isinstance(table, EvictingTable) else b""
 
     def _mark(self, partition: int, after: bytes) -> int:
-        """Return the mark of a page: the bookmark of its last key, then a bit for watermarks."""
+        """Return a page's mark: the bookmark of its last key, with a low bit for watermarks."""
         return 2 * self._table.bookmark(after) + bool(self._watermarks_of(partition))
 
     def _may_continue(self, message: TransferRead) -> bool:
-        """Whether a partition can continue after the last page, whose `_mark` is in `removals`."""
+        """Return whether the previous page's cursor is still valid. Its mark is in `removals`."""
         bookmark, had_watermarks = divmod(message.removals, 2)
         if not had_watermarks and self._watermarks_of(message.partitions[0]):
             return False
@@ -151,7 +150,7 @@ class TransferSource:
         """Fill a page.
 
         Returns:
-            How many partitions are complete with it, and the last key sent of the next one.
+            The number of partitions that the page completes, and the last key sent from the next.
         """
         table, after, looked = self._table, message.after, 0
         if not self._may_continue(message):
@@ -173,7 +172,7 @@ class TransferSource:
             if promises:
                 page.promise(partition, promises)
             is_same = False
-            # Watermarks go with all keys: the receiver may have got others since its digest.
+            # Watermarks require all keys, as the receiver may have gained keys since its digest.
             if root and not after and not readings:
                 looked += to_look_at(table, partition)
                 is_same = root == root_of(table, partition)
@@ -192,7 +191,7 @@ class TransferSource:
         return len(message.partitions), b""
 
     def withhold(self, message: TransferRead, count: int) -> TransferReply:
-        """Answer that this many partitions, from the first on, have to be requested again later."""
+        """Answer that the first `count` partitions must be requested again later."""
         boots = self._boots()
         return TransferReply(
             message.request_id, self._boot, count, b"", [], [], b"", boots, withheld=True
@@ -205,25 +204,25 @@ class TransferSource:
 
 
 def to_look_at(table: RecordTable, partition: int) -> int:
-    """Return how many records `root_of` has to read."""
+    """Return how many records `root_of` would have to scan."""
     digests = table.digests
     return 0 if digests.is_exact(partition) else digests.size(partition)
 
 
 def root_of(table: RecordTable, partition: int) -> int:
-    """Return the current digest of a partition; rebuild only that one, and only if necessary."""
+    """Return a partition's root digest, rebuilding only that partition and only if necessary."""
     digests = table.digests
     if not digests.size(partition):
-        return 0  # without reading digests, which would end a burst
+        return 0  # avoid reading the digests, which would end `merkle`'s burst mode
     if not digests.is_exact(partition):
         digests.refresh(iter((partition,)), 1)
     return digests.root(partition)
 
 
 def sums_of(table: RecordTable, partition: int) -> bytes:
-    """Return the digests of the sixteenths of a partition, whose own digest must be exact.
+    """Return a partition's 16 inner digests. Its root digest must be up to date.
 
-    Empty for a small partition.
+    The result is empty for a small partition.
     """
     if table.digests.size(partition) < SUMMED_MIN:
         return b""
@@ -233,7 +232,7 @@ def sums_of(table: RecordTable, partition: int) -> bytes:
 def _different(
     table: RecordTable, partition: int, sums: bytes, items: Iterator[tuple[bytes, bytes]]
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Filter records of a partition: leave out the sixteenths whose digests are equal to `sums`."""
+    """Filter out the records in subtrees whose inner digests match those in `sums`."""
     digests = table.digests
     if len(sums) != FAN_OUT * DIGEST_BYTES or not digests.is_exact(partition):
         return items
@@ -267,11 +266,11 @@ class _Page:
         """Add records until the page is full.
 
         Args:
-            items: the keys and records that are left of a partition.
-            last: the last key of the partition that was sent before.
+            items: the partition's remaining keys and records.
+            last: the partition's last key that has already been sent.
 
         Returns:
-            Whether all of them fit. If not, also the last key of the partition that was sent.
+            Whether all records fit and, if they did not, the partition's last key sent.
         """
         for key, record in items:
             size = len(key) + len(record) + ITEM_BYTES
@@ -287,7 +286,7 @@ class _Page:
 def _behind(
     records: Mapping[bytes, bytes], after: bytes
 ) -> tuple[Iterator[tuple[bytes, bytes]], bytes]:
-    """Return the records after a key, and that key; if the key is missing, all records."""
+    """Return the records after a key, and that key. If it is missing, start from the beginning."""
     items = iter(records.items())
     if after not in records:
         return items, b""

@@ -1,18 +1,19 @@
-"""Passes on the writes that a node has taken while it ran as a separate cluster.
+"""Forwards the writes that a node accepted while it ran as a separate cluster.
 
-Founders that restart empty, and do not reach the other members, bootstrap their first ring again.
-They take writes in it until they learn the later ring, and must then drop their replicas. The
-records of these replicas are *stray writes*. Each is written to a majority of its owners under its
-own stamp, so a later write of the same key wins. If this node is an owner, it stores its own
-replica at once.
+Bootstrap nodes that restart empty and cannot reach the other members bootstrap their first ring
+again. They accept writes in that ring until they learn of the later one, and must then drop their
+replicas. The records in those replicas are *stray writes*. Each is written to a majority of its
+owners under its original stamp, so a later write to the same key wins. If this node is an owner, it
+stores the record locally right away.
 
-A founder that was only away drops its replicas in the same way. Its records are outdated, and would
-bring deleted keys back. So the records are *set aside* until the ring keeper has proven that the
-cluster is older than this boot; see `earlier_cluster`. Without that proof they are never written.
+A bootstrap node that was merely disconnected drops its replicas in the same way, but its records
+are stale and would resurrect deleted keys. The records are therefore *set aside*, and written only
+if the ring keeper proves that the cluster is older than this boot; see `earlier_cluster`.
 
-The records wait in memory, outside the table. There are at most as many as the table has held, and
-clients get that much less memory (`RecordTable.aside_bytes`). The table fills again meanwhile. Once
-both no longer fit, the unproven records are cut down to what has room beside a full table.
+The records wait in memory, outside the table. They are at most as many as the table held, and their
+size is deducted from the memory available to clients (`RecordTable.aside_bytes`). Meanwhile the
+table refills. If both no longer fit, unproven records are dropped until the rest fit alongside a
+full table.
 """
 
 from collections import deque
@@ -29,44 +30,45 @@ from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 
 BATCH_KEYS_MAX: Final = 1_000
 BATCH_S: Final = 5.0
-"""One batch is under way at a time, with this deadline. Keys that fail are queued again."""
+"""Timeout of a batch. Only one batch is in flight at a time, and failed keys are requeued."""
 
 PAUSE_S: Final = 0.1
 RETRY_S: Final = 2.0
-"""Seconds until the next call of `StrayWrites.advance`: usually, and after a batch that failed as a
-whole."""
+"""The usual delay between calls of `StrayWrites.advance`, and the delay after a batch has failed
+completely.
+"""
 
 PAIR_BYTES: Final = 64
-"""Memory of the tuple that holds a key and its record."""
+"""Size of the tuple that holds a key and its record."""
 
 GIVE_UP_S: Final = 3_600.0
-"""Seconds after which the records are dropped that are set aside, or that no majority has taken."""
+"""Records that are still set aside, or not stored by a majority, are dropped after this time."""
 
 
 class StrayWrites:
-    """The stray writes of one node. Its length is the number of those that are not passed on."""
+    """One node's stray writes. `len()` is the number that have not been forwarded yet."""
 
     def __init__(self, coordinator: Coordinator, counters: RecoveryCounters) -> None:
         self._coordinator: Final = coordinator
         self._counters: Final = counters
         self.aside: Final[list[tuple[bytes, bytes]]] = []
-        """The keys and records that are not known to be stray writes."""
+        """The keys and records that are not yet proven to be stray writes."""
         self._waiting: Final[deque[tuple[bytes, bytes]]] = deque()
         self._batch: list[tuple[bytes, bytes]] = []
         self._request: PendingRequest | None = None
-        """The request that writes the batch; None: there is no batch."""
+        """The request that writes the current batch, if there is one."""
         self._give_up_at = 0.0
         self.pause_s = PAUSE_S
-        """Seconds after which `advance` has to be called again, while there are stray writes."""
+        """Seconds until `advance` must be called again, as long as stray writes remain."""
 
     def __len__(self) -> int:
         return len(self.aside) + len(self._waiting) + len(self._batch)
 
     def set_aside(self, items: Iterable[tuple[bytes, bytes]]) -> None:
-        """Take the keys and records of replicas that were dropped.
+        """Set aside the keys and records of dropped replicas.
 
-        Registers are left out: they began from an empty key, so they continue no register of the
-        cluster. So are the pages of ordered databases, which only such a register names.
+        Registers are skipped, because they started from an empty key and do not continue the
+        cluster's registers. So are ordered database pages, which only such a register refers to.
         """
         for key, record in items:
             if not is_ballot(record) and not key.startswith(PREFIX):
@@ -75,7 +77,7 @@ class StrayWrites:
                 self._give_up_at = self._coordinator.time.now + GIVE_UP_S
 
     def release(self) -> None:
-        """Begin to pass on the records that are set aside, since they are proven stray writes."""
+        """Start forwarding the records that were set aside, now proven to be stray writes."""
         coordinator = self._coordinator
         for key, record in self.aside:
             if coordinator.routes.of_key(key).local:
@@ -85,7 +87,7 @@ class StrayWrites:
         self.aside.clear()
 
     def advance(self) -> int:
-        """Begin the next batch once the last one has ended; returns how many were given up now."""
+        """Start the next batch if the last one has ended. Return the number of records dropped."""
         self.pause_s = PAUSE_S
         if self._request is not None:
             if self._request.stage is not RequestStage.DONE:
@@ -100,9 +102,10 @@ class StrayWrites:
         return self._cut_down()
 
     def _cut_down(self) -> int:
-        """Give up unproven records if the table needs their memory; returns how many."""
+        """Drop unproven records if the table needs their memory. Return how many were dropped."""
         table, limit = self._coordinator.replicas.table, self._coordinator.replicas.memory_limit
-        if limit is None or table.dropped.count:  # until it frees them, the table counts them, too
+        # Dropped replicas count twice until they are freed.
+        if limit is None or table.dropped.count:
             return 0
         room_bytes = left_for_aside(limit.bytes_max)
         if table.held_bytes + table.aside_bytes <= limit.bytes_max + room_bytes:
@@ -127,7 +130,7 @@ class StrayWrites:
         self._request = coordinator.pusher.write_to_majority(keys, records, deadline)
 
     def _end_batch(self, request: PendingRequest) -> int:
-        """Queue the keys again that have failed; returns the number of the others."""
+        """Requeue a batch's failed keys, and return the number that succeeded."""
         failed = sorted(request.failures or ())
         self._waiting.extend(self._batch[index] for index in failed)
         self._coordinator.replicas.table.aside_bytes -= _memory_of(self._batch)
@@ -150,6 +153,6 @@ class StrayWrites:
 
 
 def _memory_of(items: Iterable[tuple[bytes, bytes]]) -> int:
-    """Return the bytes that keys and records take while they are set aside."""
+    """Return the memory that keys and records use while they are set aside."""
     overhead_bytes = RECORD_OVERHEAD_BYTES + PAIR_BYTES
     return sum(overhead_bytes + len(key) + len(record) for key, record in items)
