@@ -1,32 +1,31 @@
-"""Eviction: makes room by removing records before they expire, the least popular ones first.
+"""Eviction: frees memory by removing the least popular records before they expire.
 
-**Which node decides.** For each partition, the first of its owners that is reachable decides
-(`deciding_owner`). Otherwise several owners would evict records for the same need. The decision is
-written to all owners like any other write: an eviction marker for each key, in a round that keeps
-the marker's stamp.
+**Which node decides.** For each partition, the first reachable owner decides (`deciding_owner`).
+Otherwise several owners would evict records for the same shortage. The decision is replicated like
+any other write, as one eviction marker per key, in a round that keeps the marker's stamp.
 
-**How much.** Eviction begins a twentieth below the limit. It continues until another fortieth is
-free, or as much as waiting writes need (`backlog`).
+**How much.** Eviction starts at 95 % of the limit. It continues down to 92.5 %, or until the
+waiting writes fit (`backlog`).
 
-**Markers go first.** A marker takes nearly as much memory as a small value did. If a node needs
-room and markers take some of it, the node drops those of ordinary keys before it evicts a value,
-whether the keys were evicted, deleted or have expired. A watermark stands for them (`watermarks`).
-That needs no other owner, so evictions make room even while one is unreachable. But a watermark
-also evicts the older records that the node has missed. So a node that needs no room drops nothing.
+**Markers go first.** A marker takes nearly as much memory as a small value. If a node needs memory
+and markers are using some, it drops the markers of ordinary keys (evicted, deleted or expired)
+before it evicts any value. A watermark replaces them (`watermarks`). This needs no other owner, so
+eviction frees memory even while one is unreachable. However, a watermark also evicts older records
+that the node has missed, so markers are dropped only when memory is needed.
 
-All owners notice the need at about the same time, so each one evicts its share. A node whose values
-take less memory than its share lets others begin. Otherwise the quickest node would evict all
-records that it decides for.
+All owners notice a shortage at about the same time, so each evicts only its share. A node whose own
+partitions hold less than their share of the values lets the others go first. Otherwise the fastest
+node would evict all the records that it decides for.
 
-Owners may have different limits or weights, so a node may be the only one that needs room. If the
-others do not begin, it draws from all partitions that it holds. Otherwise it would evict the
-popular records that it decides for, while unread ones stay in the other partitions. It does the
-same for the writes that wait at it, of which no other node knows, once half of its own share is
-gone. And it evicts in the partitions of others if it stays a twentieth above its limit. But an
-undersized node (`owners.memory_sizes`) evicts nothing, and makes no watermarks.
+Owners may have different limits or weights, so a node may be the only one that is short of memory.
+If the others do not start, it samples all the partitions that it holds. Otherwise it would evict
+popular records from its own partitions while unread ones remained elsewhere. It does the same for
+its waiting writes, which no other node knows about, once half of its own share is gone. It also
+evicts from other nodes' partitions if it stays 5 % above its limit. An undersized node
+(`owners.memory_sizes`) evicts nothing and creates no watermarks.
 
-During a ring change, only current owners decide, and they send the markers to the target owners,
-too. A target owner that still pulls its replica accepts the records whatever its limit is.
+During a ring change, only current owners decide, and they also send the markers to the target
+owners. A target owner that is still pulling its replica accepts records regardless of its limit.
 Otherwise a node that is too small, and may never become a current owner, would evict records that
 the others have room for.
 """
@@ -64,60 +63,60 @@ from cluster.core.types import (
 )
 
 LOOK_PERMILLE: Final = 700
-"""Memory use from which room may be needed for the markers of registers, in permille of the
-limit."""
+"""Memory use, in permille of the limit, above which the fraction of registers is sampled."""
 
 LOW_PERMILLE: Final = 925
 START_PERMILLE: Final = 950
-"""Memory use in permille of the limit. Eviction starts above the second and stops at the first."""
+"""Eviction starts above `START_PERMILLE` of the limit, and stops at `LOW_PERMILLE`."""
 
 MARKERS_SHARE: Final = 20
-"""Markers may take this part of the limit: one twentieth."""
+"""Markers are not dropped while they take less than 1/`MARKERS_SHARE` of the limit."""
 
 MARKER_KEPT_MS: Final = 500
-"""A marker is kept until its stamp is this old, unless clients have to wait for room: older writes
-from other nodes may arrive that late."""
+"""Minimum age of a marker before it is dropped, unless clients are waiting for memory. Older writes
+from other nodes may arrive that late.
+"""
 
 WANTED_SHARE: Final = 2
-"""At most this part of the limit is freed for writes that wait: one half."""
+"""At most 1/`WANTED_SHARE` of the limit is freed for waiting writes."""
 
 LOOKED_MAX: Final = 2_000
-"""Records that one slice checks to find markers, 0.1 us each."""
+"""Maximum records scanned for markers per slice, at 0.1 us each."""
 
 MARKERS_FREED_MAX: Final = 250
-"""Markers that one slice drops, 2.5 us each."""
+"""Maximum markers dropped per slice, at 2.5 us each."""
 
 VICTIMS_MAX: Final = 16
 VICTIMS_WANTED_MAX: Final = 32
-"""Records that one slice evicts, 25 us each; the second number applies while writes wait."""
+"""Maximum records evicted per slice, at 25 us each. The higher limit applies while writes wait."""
 
 TURN_SHARE: Final = 0.95
 WAITING_SHARE: Final = 0.5
-"""Parts of its share of the values. A node that has less than the first lets other nodes begin.
-With less than the second, it evicts in their partitions for the writes that wait at it."""
+"""Thresholds for `Evictor._share_left`. Below `TURN_SHARE`, a node lets the others evict first.
+Below `WAITING_SHARE`, it also evicts from their partitions for its own waiting writes.
+"""
 
 PATIENCE_MS: Final = 2_000
-"""How long a node waits for others to evict before it evicts in their partitions, too."""
+"""How long a node waits for the others to evict before it also evicts from their partitions."""
 
 PAUSE_MS: Final = 50
-"""Pause if nothing was found to evict, or nothing is to be evicted although the limit is
-exceeded."""
+"""Pause after a slice that evicted nothing."""
 EXHAUSTED_PAUSE_MS: Final = 500
 """Pause if the limit is exceeded and no partition has anything to evict."""
 
 DEADLINE_S: Final = 2.0
-"""How long an eviction is resent. Owners that it does not reach find out by comparing replicas."""
+"""How long eviction markers are resent. Owners that miss them catch up through anti-entropy."""
 
 
 def deciding_owner(
     owners: Sequence[NodeId], node: NodeId, is_reachable: Callable[[NodeId], bool]
 ) -> NodeId | None:
-    """The owner that decides for a partition, as `node` sees it: the first that is reachable."""
+    """Return the owner that decides for a partition: the first one that `node` can reach."""
     return next((each for each in owners if each == node or is_reachable(each)), None)
 
 
 class Evictor:
-    """Evicts records of one node. Times are milliseconds of the wall clock, except deadlines."""
+    """Evicts one node's records. Times other than deadlines are wall clock milliseconds."""
 
     def __init__(
         self,
@@ -130,17 +129,17 @@ class Evictor:
         popularity: Popularity,
         rng: random.Random,
     ) -> None:
-        """Start without evictions.
+        """Set up the evictor.
 
         Args:
-            time: of the current batch of mail.
-            routes: say who owns and who decides.
-            replicas: have the table.
+            time: the time of the current message batch.
+            routes: the owners of each partition, and which of them are reachable.
+            replicas: the local replicas, whose table must be an `EvictingTable`.
             writes: sends the eviction markers to the owners.
-            end_register: evicts a key that was written at level LINEARIZABLE.
+            end_register: evicts a key that was written at LINEARIZABLE.
             memory_limit: the memory limit.
-            popularity: of the keys.
-            rng: draws the records to choose from.
+            popularity: estimates how often each key is used.
+            rng: the source of randomness for sampling.
         """
         self._time: Final = time
         self._routes: Final = routes
@@ -160,27 +159,27 @@ class Evictor:
         )
         self._follow_limit()
         self.forgotten = 0
-        """How many markers were dropped."""
+        """The total number of markers dropped."""
         self._next_partition = 0
         self._quota = 0
-        """Bytes that this node still has to evict, as its share of the excess that it found."""
+        """Bytes that this node still has to evict, as its share of the excess."""
         self._rest_until_ms = 0
         self._kept_bytes = 0
         self._kept_since_ms = 0
-        """`MemoryLimit.kept_for_resend` as it was last seen, and since when it is so."""
+        """The last seen value of `MemoryLimit.kept_for_resend`, and when it changed."""
         self._waits_since_ms: int | None = None
-        """Since when this node lets other nodes begin to evict."""
+        """When this node began to wait for other nodes to evict first."""
         self._above_since_ms: int | None = None
-        """Since when the memory use is above `MemoryLimit.high_max`."""
+        """When memory use rose above `MemoryLimit.high_max`."""
         self._view: RingView | None = None
         self._seen: tuple[tuple[NodeId, ...], int] | None = None
-        """The reachable peers and `Routes.recovering_changes` at the last look at the ring."""
+        """The reachable peers and `Routes.recovering_changes` at the last `_sort_partitions`."""
         self._own: list[int] = []
         self._others: list[int] = []
-        """The partitions that this node decides for, and the others that it holds."""
+        """The partitions that this node decides for, and the other partitions that it holds."""
 
     def _follow_limit(self) -> None:
-        """Derive the levels of eviction from the limit, which follows a resized container."""
+        """Derive the eviction thresholds from the limit, which changes with the container size."""
         bytes_max = self._memory_limit.bytes_max
         self._registers.bytes_max = self._sampler.bytes_max = bytes_max
         self._sample_from = bytes_max * LOOK_PERMILLE // PERMILLE
@@ -190,7 +189,7 @@ class Evictor:
 
     @property
     def evicted(self) -> int:
-        """How many records this node decided to evict."""
+        """The total number of records that this node has decided to evict."""
         return self._table.evictions.count
 
     @property
@@ -199,13 +198,13 @@ class Evictor:
         return self._table.evictions.recent
 
     def follow_memory(self) -> None:
-        """Adapt to the present limit and memory use. Call it before `is_due`."""
+        """Adapt to the current limit and memory use. Call this before `is_due`."""
         memory_limit = self._memory_limit
         if memory_limit.bytes_max != self._registers.bytes_max:
             self._follow_limit()
         held = memory_limit.held_bytes
         if held <= memory_limit.bytes_max:
-            # A search that found nothing to evict counts only while the limit is exceeded.
+            # A failed search for victims matters only while the limit is exceeded.
             memory_limit.can_make_room = memory_limit.evicts
         if held > self._sample_from:  # the markers of evicted registers may need room soon
             self._registers.sample_registers()
@@ -219,7 +218,7 @@ class Evictor:
         return self._has_work() and not self._is_resting and self._routes.view is not None
 
     def _has_work(self) -> bool:
-        """Whether room is needed, or eviction markers wait to be sent."""
+        """Return whether memory must be freed, or eviction markers are waiting to be sent."""
         memory_limit = self._memory_limit
         if memory_limit.is_undersized:
             return bool(self._table.queued_markers)
@@ -234,7 +233,7 @@ class Evictor:
 
     @property
     def _is_resting(self) -> bool:
-        """Whether the pause after a slice that found nothing still lasts."""
+        """Whether the evictor is pausing after a slice that found nothing."""
         return 0 < self._rest_until_ms - self._time.wall_ms <= self._pause_ms
 
     @property
@@ -242,7 +241,7 @@ class Evictor:
         return PAUSE_MS if self._memory_limit.can_make_room else EXHAUSTED_PAUSE_MS
 
     def step(self) -> int:
-        """Evict some records, in one slice of the work; returns how many."""
+        """Run one slice of eviction. Return the number of records evicted or markers sent."""
         wall_ms = self._time.wall_ms
         self._sort_partitions()
         memory_limit = self._memory_limit
@@ -255,7 +254,7 @@ class Evictor:
         )
         self._expire_kept_room(wall_ms)
         forgotten_before = self.forgotten
-        if self.free_markers():  # dropping markers will make room, so no value goes
+        if self.free_markers():  # dropping markers will free memory, so evict no values
             if not found and self.forgotten == forgotten_before:
                 self._rest_until_ms = wall_ms + PAUSE_MS
             memory_limit.can_make_room = True
@@ -264,7 +263,7 @@ class Evictor:
         held_with_reserve = held + self._registers.to_keep_free
         writes_begin_below = memory_limit.begins_max
         if memory_limit.wanted and held + wanted <= writes_begin_below:
-            # Only writes of registers still wait, and they have a limit of their own.
+            # Only register writes are still waiting, and they have a lower limit.
             writes_begin_below = self._start_at
         if wanted and held + wanted > writes_begin_below:
             has_enough_own = self._share_left() >= WAITING_SHARE
@@ -284,7 +283,7 @@ class Evictor:
         return found
 
     def _expire_kept_room(self, wall_ms: int) -> None:
-        """Keep room for a refused write only for as long as it may be sent again."""
+        """Release the memory reserved for a refused write once a resend is no longer expected."""
         memory_limit = self._memory_limit
         if memory_limit.kept_for_resend != self._kept_bytes:
             self._kept_bytes = memory_limit.kept_for_resend
@@ -294,7 +293,7 @@ class Evictor:
             self._kept_bytes = 0
 
     def _make_room(self, held: int) -> int:
-        """Evict this node's share of the excess of all owners; returns how many records."""
+        """Evict this node's share of the excess. Return the number of records evicted."""
         found = 0
         if not self._quota and held > self._start_at and self._is_its_turn():
             self._quota = int((held - self._low) * self._fair_share) + 1
@@ -310,10 +309,10 @@ class Evictor:
     # ------------------------------------------------------------------ how much
 
     def free_markers(self) -> bool:
-        """Replace some markers by watermarks, partition by partition, if their room is needed.
+        """If memory is needed, replace some markers with watermarks, one partition at a time.
 
         Returns:
-            Whether the search will make more room in a moment, so that no value is to be evicted.
+            Whether this will soon free more memory, in which case no values should be evicted.
         """
         table = self._table
         is_urgent = self._memory_limit.held_bytes > self._memory_limit.begins_max
@@ -328,16 +327,17 @@ class Evictor:
                     table.watermarks.raise_for(key, marker)
                     table.remove(key)
                     dropped += 1
-                else:  # its watermark would evict the writes that are still under way
+                else:  # its watermark would evict writes that are still in flight
                     young += 1
         self.forgotten += dropped
         goes_on = dropped > 0 or (young > 0 and not self._memory_limit.wanted)
         return goes_on and self._markers_take_room()
 
     def _markers_take_room(self) -> bool:
-        """Whether room is needed, and enough markers of ordinary keys count to search for them.
+        """Return whether memory is needed, and there are enough ordinary markers to search for.
 
-        Markers that the table does not count still take room if they enlarge the reserve.
+        Markers that the table does not count still cost memory if they enlarge the register
+        reserve.
         """
         table, limit = self._table, self._memory_limit
         reserved = self._registers.to_keep_free
@@ -349,8 +349,9 @@ class Evictor:
         )
 
     def _replaceable_markers(self, partition: int) -> list[tuple[bytes, bytes]]:
-        """The keys and markers of a partition for which a watermark may stand."""
-        if has_bit(self._table.watermarks.lacking, partition):  # an older record may yet be pulled
+        """Return the keys and markers in a partition that a watermark may replace."""
+        # An older record may still be pulled.
+        if has_bit(self._table.watermarks.lacking, partition):
             return []
         return [
             (key, record)
@@ -362,18 +363,18 @@ class Evictor:
 
     @property
     def _fair_share(self) -> float:
-        """The share of this node's partitions that it decides for."""
+        """The fraction of this node's partitions that it decides for."""
         return len(self._own) / max(len(self._own) + len(self._others), 1)
 
     def _share_left(self) -> float:
-        """The memory of the values that this node decides for, as a part of its fair share."""
+        """Return the size of the values that this node decides for, relative to its fair share."""
         own, others = map(self._sampler.value_bytes, (self._own, self._others))
         return own / (own + others) / self._fair_share if own else 0.0
 
     def _is_its_turn(self) -> bool:
-        """Whether this node has its share of the values, or others have had time to begin.
+        """Return whether this node has its share of the values, or has waited long enough.
 
-        The first call without that share starts this time.
+        The first call without that share starts the wait for the other nodes.
         """
         wall_ms = self._time.wall_ms
         if not self._own:
@@ -386,9 +387,9 @@ class Evictor:
         return wall_ms - self._waits_since_ms >= PATIENCE_MS
 
     def _stays_far_above_limit(self, held: int) -> bool:
-        """Whether the memory use has been above `MemoryLimit.high_max` for `PATIENCE_MS`.
+        """Return whether memory use has been above `MemoryLimit.high_max` for `PATIENCE_MS`.
 
-        Then the other owners make no room, and this node evicts records in their partitions.
+        If so, the other owners are not freeing memory, and this node evicts from their partitions.
         """
         wall_ms = self._time.wall_ms
         if held <= self._memory_limit.high_max:
@@ -398,12 +399,12 @@ class Evictor:
             self._above_since_ms = wall_ms
         return wall_ms - self._above_since_ms >= PATIENCE_MS
 
-    # ------------------------------------------------------------------ where
+    # ------------------------------------------------------------------ which partitions
 
     def _all_partitions(self) -> list[int]:
-        """The partitions that this node holds, whoever decides for them.
+        """Return all partitions that this node holds, regardless of which node decides for them.
 
-        A draw takes neighbours in the list. It is sorted so that a draw has both kinds.
+        A sample uses consecutive partitions, so the list is sorted to interleave the two kinds.
         """
         return sorted(self._own + self._others)
 
@@ -428,18 +429,18 @@ class Evictor:
                 self._others.append(partition)
 
     def _decides_for(self, partition: int, owners: Sequence[NodeId]) -> bool:
-        """Whether this node is the first owner of a partition that is reachable and complete."""
+        """Return whether this node is a partition's first reachable, non-recovering owner."""
         routes = self._routes
         complete = [node for node in owners if not routes.is_recovering(node, partition)]
         return deciding_owner(complete, routes.node_id, routes.is_reachable) == routes.node_id
 
-    # ------------------------------------------------------------------ ending
+    # ------------------------------------------------------------------ evicting
 
     def _evict(self, partitions: Sequence[int], need: int) -> tuple[int, int]:
-        """Evict about `need` bytes of records of these partitions.
+        """Evict about `need` bytes of records from the given partitions.
 
         Returns:
-            How many records and how many bytes were evicted.
+            The number of records and the number of bytes evicted.
         """
         most = VICTIMS_WANTED_MAX if self._memory_limit.wanted else VICTIMS_MAX
         groups, shift = self._routes.groups, self._shift
@@ -465,10 +466,10 @@ class Evictor:
         return count, freed
 
     def _send_queued_markers(self) -> int:
-        """Send eviction markers for records that other owners sent and that are evicted here.
+        """Send eviction markers for records that other owners sent but this node has evicted.
 
         Returns:
-            How many markers were sent.
+            The number of markers sent.
         """
         queued = self._table.queued_markers
         if not queued:
@@ -482,10 +483,10 @@ class Evictor:
         return len(some)
 
     def _write(self, owners: tuple[NodeId, ...], victims: list[tuple[bytes, bytes]]) -> None:
-        """Send eviction markers to all owners, this node among them.
+        """Send eviction markers to all owners, including this node.
 
-        No hints are kept for owners that miss a marker. They learn of it from the marker at this
-        node, or from a watermark.
+        No hints are kept for owners that miss a marker. They learn of the eviction later, from this
+        node's marker or from a watermark.
         """
         keys, records = map(list, zip(*victims, strict=True))
         self._writes.push(PushRecords(owners, keys, records, self._time.now + DEADLINE_S))

@@ -1,21 +1,23 @@
-"""Eviction of registers: keys that were written at level LINEARIZABLE.
+"""Eviction of registers, the keys that were written at LINEARIZABLE.
 
-An ordinary record is evicted by merging an eviction marker into each replica. For a register that
-would bypass the proposals under way: a client could get another sum for its increment than the one
-that is stored. So a register is evicted by a step that is proposed like those of clients, and that
-changes nothing if the record is no longer the one that was chosen for eviction. All clients see the
-value before that step, and none after it: a counter begins at 0 again. The step needs a majority of
-the owners; without one, only ordinary records are evicted.
+An ordinary record is evicted by merging an eviction marker into each replica. For a register, that
+would bypass proposals in progress, so an increment could return a different sum than the one
+stored. A register is therefore evicted by a step that is proposed like a client's, and that does
+nothing if the record has changed since it was selected. All clients see the value before that step
+and no value after it, so a counter restarts at 0. The step needs a majority of the owners. Without
+one, only ordinary records are evicted.
 
-**Room.** The marker or ballot of an evicted register is kept until all owners are known to have
-dropped it (`retired_register_gc`), since it outranks every ordinary write of its key. That takes
-some minutes, or as long as an owner is unreachable. For a counter it takes as much memory as the
-counter did. So room is reserved in advance, a fifth of the limit if all records are registers, and
-only as many registers are evicted as fit into it. Otherwise a single write that waits for room
-would evict all registers, and still wait. Larger registers, such as most results of cached
-functions, free more than their markers take, and need no such room. The memory that the table does
-not count (`RecordTable.uncounted_bytes_max`) is used first, and replaces as much of the reserve.
-While there is no room, small registers are **blocked**; `victims` says what goes in their place.
+**The reserve.** An evicted register's marker or ballot outranks every ordinary write to its key, so
+it is kept until all owners are known to have dropped the record (`retired_register_gc`). That takes
+several minutes, or as long as an owner is unreachable. For a counter, the marker takes as much
+memory as the value did. Memory is therefore reserved in advance, up to a fifth of the limit if all
+records are registers, and only as many registers are evicted as fit into the reserve. Otherwise a
+single waiting write would evict all registers, and still have to wait. Larger registers, such as
+most cached function results, free more than their markers take and need no reserve. The memory that
+the table does not count (`RecordTable.uncounted_bytes_max`) is used first, and reduces the reserve
+by the same amount.
+
+While the reserve is full, small registers are **blocked**; `victims` says what is evicted instead.
 """
 
 from collections.abc import Callable
@@ -32,32 +34,32 @@ from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.types import NO_STAMP, Level, Stamp
 
 RESERVE_SHARE: Final = 5
-"""The part of the limit that is reserved for evicted registers if all records are registers: one
-fifth."""
+"""If all records are registers, 1/`RESERVE_SHARE` of the limit is reserved for their markers."""
 
 SAMPLE_MS: Final = 1_000
 SAMPLED: Final = 200
-"""How often the share of registers is estimated, and from how many records."""
+"""How often the fraction of registers is estimated, and the sample size."""
 LOOKED_MAX: Final = 5_000
-"""Most records that are looked at to find these among markers."""
+"""Maximum number of records scanned for one sample, including markers."""
 
 UNDER_WAY_MAX: Final = 64
-"""Registers whose eviction is under way at the same time."""
+"""Limit on concurrent register evictions."""
 
 MARKER_BYTES: Final = RECORD_OVERHEAD_BYTES + rec.HEADER_BYTES + rec.EXPIRY_BYTES
-"""Memory that an eviction marker takes, without its key."""
+"""Memory used by an eviction marker, excluding its key."""
 
 EvictRegister: TypeAlias = Callable[[bytes, Stamp, Callable[[Stamp | None], None]], bool]
-"""Evicts a key if it still has this stamp. Returns False if that cannot begin now. Otherwise it
-calls back with the stamp of the eviction marker: empty if the key was not evicted, None if that is
-unknown."""
+"""Evicts a key if it still has the given stamp. Returns False if that cannot start now. Otherwise
+the callback later gets the marker's stamp, b"" if the key was not evicted, or None if the outcome
+is unknown.
+"""
 
 
 class RegisterEvictions:
-    """Evicts the registers that one node chooses.
+    """Evicts the registers that one node has selected.
 
     Attributes:
-        under_way: keys whose eviction is under way, and since when, in seconds on the node's clock.
+        under_way: the start time of each eviction in progress, by key, on the node's clock.
     """
 
     def __init__(
@@ -68,13 +70,13 @@ class RegisterEvictions:
         bytes_max: int,
         end: EvictRegister,
     ) -> None:
-        """Start without evictions.
+        """Start with no evictions in progress.
 
         Args:
-            time: of the current batch of mail.
-            routes: say whether a quorum can be reached.
-            table: holds the registers.
-            bytes_max: limit of the memory for records.
+            time: the time of the current message batch.
+            routes: used to check whether a quorum is reachable.
+            table: the local records.
+            bytes_max: the memory limit for records.
             end: evicts one register.
         """
         self._time: Final = time
@@ -84,15 +86,15 @@ class RegisterEvictions:
         self._end: Final = end
         self.under_way: Final[dict[bytes, float]] = {}
         self._under_way_bytes = 0
-        """Memory that their markers will take."""
+        """Memory that the markers of the evictions in progress will use."""
         self._share = 0.0
-        """The share of registers among the records that have a value."""
+        """The estimated fraction of registers among the records that have a value."""
         self._next_partition = 0
         self._sample_at_ms = 0
 
     @property
     def _marker_bytes(self) -> int:
-        """Memory that evicted registers still take, including those whose eviction is under way."""
+        """Memory still used by evicted registers, including evictions in progress."""
         table = self._table
         return table.gone_register_bytes + self._under_way_bytes + table.retired_registers.bytes
 
@@ -102,7 +104,7 @@ class RegisterEvictions:
 
     @property
     def _uncounted_room_bytes(self) -> int:
-        """Memory that further markers can take without counting for the limit."""
+        """Memory that further markers can use without counting towards the limit."""
         table = self._table
         taken = table.marker_bytes + self._under_way_bytes
         return max(0, table.uncounted_bytes_max - taken)
@@ -120,15 +122,16 @@ class RegisterEvictions:
 
     @property
     def to_keep_free(self) -> int:
-        """Bytes to keep free for the markers of registers that are yet to be evicted."""
+        """Bytes to keep free for the markers of future register evictions."""
         if self._share:
             return max(0, self._reserve_bytes - self._marker_bytes - self._uncounted_room_bytes)
         return 0
 
     def sample_registers(self) -> None:
-        """Estimate the share of registers, once in `SAMPLE_MS`."""
+        """Estimate the fraction of registers, at most once per `SAMPLE_MS`."""
         wall_ms = self._time.wall_ms
-        if wall_ms < self._sample_at_ms <= wall_ms + SAMPLE_MS:  # not due, nor the clock set back
+        # Resample if the clock was set back.
+        if wall_ms < self._sample_at_ms <= wall_ms + SAMPLE_MS:
             return
         self._sample_at_ms = wall_ms + SAMPLE_MS
         table = self._table
@@ -144,15 +147,15 @@ class RegisterEvictions:
         self._share = sum(are_registers) / max(len(are_registers), 1)
 
     def may_evict(self, partition: int, record: bytes) -> bool:
-        """Whether a register of a partition may be evicted, once fewer evictions are under way."""
-        # A small register frees little more than its marker takes, so that needs room.
+        """Return whether a register may be evicted, ignoring the concurrency limit."""
+        # A small register frees little more than its marker uses, so it needs the reserve.
         if len(record) < 2 * MARKER_BYTES and not self._has_room:
             return False
         routes = self._routes
         return routes.route(routes.groups[partition]).serves[Level.LINEARIZABLE]
 
     def evict(self, key: bytes, record: bytes) -> None:
-        """Begin to evict a register, provided that it still has this record."""
+        """Start evicting a register, on condition that it still has this record."""
         looked_at = rec.stamp_of(record)
         self.under_way[key] = self._time.now
         self._under_way_bytes += MARKER_BYTES + len(key)
@@ -160,7 +163,7 @@ class RegisterEvictions:
             self._finish(key)
 
     def _finish(self, key: bytes) -> float:
-        """Note that an eviction is no longer under way; returns when it began."""
+        """Record that an eviction has ended, and return when it started."""
         self._under_way_bytes -= MARKER_BYTES + len(key)
         return self.under_way.pop(key)
 

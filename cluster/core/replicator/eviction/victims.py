@@ -1,26 +1,25 @@
-"""Victims: the choice of the records to evict, and the markers that evict them.
+"""Selects the records to evict, and builds their eviction markers.
 
-Records are drawn at random, and the least popular of them are evicted; among equally popular ones,
-the oldest. A record written within the last second counts as used some times more, since clients
-had no time to use it yet. Deleted and expired records are left alone.
+Records are sampled at random, and the least popular are evicted, with ties going to the oldest. A
+record written within the last second gets a popularity bonus, because clients have had no time to
+use it. Deleted and expired records are never selected, and neither are `reserved_keys`.
 
-So are reserved keys (`reserved_keys`). **Locks** (`paxos.locks`) are spared, since an evicted lock
-gets a second holder, but only in a share of the memory (`locks.held`). The leases of our own client
-are never drawn.
+**Locks** (`paxos.locks`) are protected, because an evicted lock could get a second holder, but only
+up to a fraction of the memory (`locks.held`). Our own client's leases are never selected.
 
-Registers may have to wait: only so many are evicted at a time, and small ones only while their
-markers have room (`eviction.registers`). Meanwhile **the more popular half of the memory stays**,
-so that a flood of unread registers does not push out the values that clients read. New registers
-wait instead. Other writes must not wait for markers, so such values are still evicted to keep the
-node below `MemoryLimit.high_max`.
+Registers may have to wait, because concurrent evictions are limited, and small registers are
+evicted only while their markers have room (`eviction.registers`). Meanwhile **the more popular half
+of the memory is protected**, so that a flood of unread registers does not push out the values that
+clients read. New registers wait instead. Other writes must not wait for markers, so popular values
+are still evicted if that is needed to keep the node below `MemoryLimit.high_max`.
 
-**An eviction marker** is a record without a value that expires now. For an ordinary record, the
-marker's stamp has the same clock reading, and a boot id that is `EVICTED_ABOVE` higher. So a write
-with a later reading always wins, in whatever order the two arrive, even if this node has not
-received it yet: only the record that was drawn is evicted. With the next reading, the marker could
-tie with the next write of a burst, and the boot ids would decide between the two. Records that gave
-the same write another expiry have lower stamps than the marker, and are evicted with it. A register
-is evicted by a step of its own (`eviction.registers`).
+**An eviction marker** is a record without a value that expires immediately. For an ordinary record,
+the marker's stamp has the same clock reading, and a boot id that is `EVICTED_ABOVE` higher. A write
+with a later reading therefore always wins, regardless of arrival order, even if this node has not
+received it yet: only the sampled record is evicted. If the marker used the next reading, it could
+tie with the next write in a burst, and the boot ids would decide. Renewals of the same write have
+lower stamps than the marker, and are evicted with it. A register is evicted by a separate step
+(`eviction.registers`).
 """
 
 import random
@@ -47,31 +46,31 @@ from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable, is_he
 from cluster.core.types import COUNTER_BITS
 
 DRAWN_PER_VICTIM: Final = 8
-"""Records that are drawn for each victim."""
+"""Sample size per victim."""
 
 DRAWN_FOR_SIZE: Final = 64
 DRAWN_FOR_MEDIAN: Final = 128
-"""Records that are drawn to estimate the size of values, and the median of their popularity."""
+"""Sample sizes for estimating the mean value size and the median popularity."""
 
 FRESH_MS: Final = 1_000
 FRESH_USES: Final = 3
-"""A record is new for this long, and counts as used this many times more meanwhile."""
+"""For its first `FRESH_MS`, a record's popularity is raised by `FRESH_USES`."""
 
 CHOICES_PER_COUNT: Final = 64
-"""The values that fit are counted once in so many choices, since that visits every partition."""
+"""The values are recounted only once per this many selections, as that visits every partition."""
 
 DRAWN_PER_PARTITION: Final = 16
 PARTITIONS_MAX: Final = 64
-"""Most records drawn from one partition, and most partitions in one draw."""
+"""Maximum records sampled per partition, and maximum partitions per sample."""
 
 
 def eviction_marker(record: bytes, wall_ms: int) -> bytes:
-    """The eviction marker for an ordinary record; it replaces no newer record."""
+    """Return the eviction marker for an ordinary record. It never replaces a later write."""
     return rec.absent(above(record, EVICTED_ABOVE), wall_ms)
 
 
 def _may_go(unspared: Container[LockGroup], key: bytes, record: bytes) -> bool:
-    """Whether a record has a value that may be evicted: no lock, or one of these groups."""
+    """Return whether a record has an evictable value. Locks qualify only if in `unspared`."""
     if not record[rec.FLAGS_AT] & rec.ENCODING_MASK or key.startswith(PREFIX):
         return False
     if record < LOWEST_BALLOT or not is_held_lock(key, record):
@@ -80,10 +79,10 @@ def _may_go(unspared: Container[LockGroup], key: bytes, record: bytes) -> bool:
 
 
 class VictimSampler:
-    """Draws the records to evict from one table.
+    """Samples one table for records to evict.
 
     Attributes:
-        bytes_max: limit of the memory for records, in a share of which locks are spared.
+        bytes_max: the memory limit for records. Locks are protected up to a fraction of it.
     """
 
     def __init__(
@@ -95,15 +94,15 @@ class VictimSampler:
         under_way: Collection[bytes],
         bytes_max: int,
     ) -> None:
-        """Draw from this table.
+        """Set up the sampler.
 
         Args:
-            table: holds the records.
-            popularity: of the keys.
-            rng: draws partitions and keys.
-            may_evict: whether a register of a partition may be evicted now.
-            under_way: keys of registers whose eviction is under way.
-            bytes_max: limit of the memory for records.
+            table: the local records.
+            popularity: estimates how often each key is used.
+            rng: selects partitions and keys.
+            may_evict: given a partition and a register's record, returns whether it is evictable.
+            under_way: the keys of the registers that are being evicted.
+            bytes_max: the memory limit for records.
         """
         self._table: Final = table
         self._popularity: Final = popularity
@@ -121,17 +120,17 @@ class VictimSampler:
         wall_ms: int,
         popular_bytes_max: int | None = None,
     ) -> list[tuple[bytes, bytes]]:
-        """Choose the records to evict, the least popular first.
+        """Select the records to evict, least popular first.
 
         Args:
-            partitions: to draw from.
-            most: how many at most; there are fewer if few records are found.
+            partitions: the partitions to sample.
+            most: the maximum number of victims. There are fewer if the sample is small.
             wall_ms: the wall clock.
-            popular_bytes_max: about how much may go of the more popular half of the memory; None:
-                any amount.
+            popular_bytes_max: roughly how much of the more popular half of the memory may be
+                evicted, or None for no limit.
 
         Returns:
-            Keys and their records.
+            (key, record) pairs.
         """
         if self._choices % CHOICES_PER_COUNT == 0:
             table = self._table
@@ -148,7 +147,7 @@ class VictimSampler:
             return rank_of(key, record), reading_of(record), record
 
         worst = sorted(found.items(), key=order_of)
-        if len(self._under_way) >= UNDER_WAY_MAX:  # no further register may go for now
+        if len(self._under_way) >= UNDER_WAY_MAX:  # no more registers can be evicted for now
             worst = [(key, record) for key, record in worst if record < LOWEST_BALLOT]
             popular_bytes_max = 0
         victims_max = min(most, ceil(len(found) / DRAWN_PER_VICTIM))
@@ -166,15 +165,15 @@ class VictimSampler:
         return worst
 
     def _rank_of(self, fresh: bytes, key: bytes, record: bytes) -> int:
-        """The popularity of a record, with a bonus if its clock reading is `fresh` or later."""
+        """Return a record's popularity, with a bonus if its clock reading is `fresh` or later."""
         return self._popularity.of(key) + (FRESH_USES if reading_of(record) >= fresh else 0)
 
     def _median_rank(
         self, partitions: Sequence[int], rank_of: Callable[[bytes, bytes], int]
     ) -> int:
-        """Estimate the rank that divides the memory of these partitions into halves.
+        """Estimate the median rank in the given partitions, weighted by memory use.
 
-        Some of them must hold a value.
+        At least one of the partitions must hold a value.
         """
         drawn: list[tuple[int, float]] = []
         for partition in filter(self._table.size_of, self._rotated(partitions)):
@@ -187,10 +186,10 @@ class VictimSampler:
         return rank
 
     def _weigh(self, partition: int) -> Iterable[tuple[bytes, bytes, float]]:
-        """Draw records of a partition, each with the memory that it stands for.
+        """Sample a partition's records, each with the amount of memory that it represents.
 
-        The markers and ballots of registers weigh as far as they count for the limit. Other markers
-        and reserved keys weigh nothing.
+        The markers and ballots of registers are weighted by how much they count towards the limit.
+        Other markers and reserved keys have no weight.
         """
         table = self._table
         ballots = dict(table.retired_registers.in_partition(partition))
@@ -209,7 +208,7 @@ class VictimSampler:
             yield key, record, scale * share * (RECORD_OVERHEAD_BYTES + len(key) + len(record))
 
     def value_bytes(self, partitions: Sequence[int]) -> float:
-        """Estimate the memory of the values that may be evicted from these partitions."""
+        """Estimate the total size of the evictable values in the given partitions."""
         drawn = self.some(partitions, DRAWN_FOR_SIZE)
         if not drawn:
             return 0.0
@@ -218,11 +217,11 @@ class VictimSampler:
         return mean_bytes * sum(map(self._counter(self._unspared()), partitions))
 
     def some(self, partitions: Sequence[int], wanted: int) -> dict[bytes, bytes]:
-        """Draw records that may be evicted now, from the partitions that follow a random one.
+        """Sample evictable records from consecutive partitions, starting at a random one.
 
         Args:
-            partitions: to draw from, each once at most.
-            wanted: about how many; there are fewer if most of the drawn partitions hold few.
+            partitions: the partitions to sample, each at most once.
+            wanted: the approximate sample size. It is smaller if the partitions are sparse.
         """
         rotated = self._rotated(partitions)
         unspared = self._unspared()
@@ -232,7 +231,7 @@ class VictimSampler:
             found.update(
                 (key, record)
                 for key, record in self._some_of(partition, may_go)
-                if record < LOWEST_BALLOT  # it is no register
+                if record < LOWEST_BALLOT  # an ordinary record
                 or (key not in self._under_way and self._may_evict(partition, record))
             )
             if len(found) >= wanted:
@@ -244,11 +243,11 @@ class VictimSampler:
         return chain(partitions[first:], partitions[:first])
 
     def _unspared(self) -> set[LockGroup]:
-        """The groups of locks that compete like other values now."""
+        """Return the lock groups that are currently evictable like other values."""
         return self._table.locks.unspared(self.bytes_max)
 
     def _counter(self, unspared: Collection[LockGroup]) -> Callable[[int], int]:
-        """A function that counts the values of a partition, with its locks if some may go."""
+        """Return a function that counts a partition's values, plus locks if any are evictable."""
         table = self._table
         if not unspared:
             return table.values_in
@@ -257,7 +256,7 @@ class VictimSampler:
     def _some_of(
         self, partition: int, may_go: Callable[[bytes, bytes], bool]
     ) -> list[tuple[bytes, bytes]]:
-        """Draw records that may go. If few of a sample may, filter the whole partition first."""
+        """Sample a partition's evictable records. If they are rare, filter it before sampling."""
         records = self._table.partition(partition)
         keys = self._sample(list(records))
         found = [key for key in keys if may_go(key, records[key])]

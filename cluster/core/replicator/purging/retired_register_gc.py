@@ -11,28 +11,28 @@ They refuse the `set`, and its coordinator runs it through Paxos under a higher 
 
 An owner removes the ballot when both of these conditions hold:
 
-1. This node was compared with every other owner, in its present boot, after this node had retired
-the register, and their leaves were equal. So the other owner has retired it, too, or never had it.
-2. After the last of these comparisons, and `MESSAGE_LIFETIME_MS` more, it was compared with every
-other owner **again**. The leaf was equal, as it was in every comparison in between.
+1. After retiring the register, it was compared with every other owner in that owner's current boot,
+   and the leaf was equal. Each other owner has therefore retired it too, or never had it.
+2. At least `MESSAGE_LIFETIME_MS` after the last of those comparisons, it was compared with every
+   other owner **again**. The leaf was equal then, and in every comparison in between.
 
-**Why an ordinary write is safe.** Some quorum has accepted the record, or has promised its ballot,
-and refuses the write. An owner that restarts recovers the retired registers of the others. The
-first owner that removes the ballot knows that the record is in no table and in no message under
-way. From then on only records that are written later can win over the write.
+**Why an ordinary write is safe.** Some quorum has accepted the record or promised its ballot, and
+refuses the write. An owner that restarts recovers the other owners' retired registers. The first
+owner to remove the ballot knows that the record is in no table and in no message in flight. From
+then on, only records written later can supersede the write.
 
-**Why twice.** An owner that never had the record does not refuse it. Before the others retired it,
-a reader may have sent it there. It arrives within `MESSAGE_LIFETIME_MS`, and the second comparison
-finds it. That owner then has to retire it itself.
+**Why two comparisons.** An owner that never had the record does not refuse it, and a reader may
+have sent it there before the others retired it. It arrives within `MESSAGE_LIFETIME_MS`, so the
+second comparison finds it. That owner must then retire it as well.
 
-**Why it ends.** Owners reach their proofs some time apart. In that time an owner that lacks the
-record is not sent it, and counts as equal for the proof of `tombstone_gc`: sending the record would
-bring it back to the owners that were quicker, for ever. An owner that has retired the record does
-not accept it again either, should a reader send it (`purge_cutoffs`). So each owner retires it
-once, whatever the others do, and then all leaves are equal.
+**Why it terminates.** Owners complete their proofs at different times. In between, an owner that
+lacks the record is not sent it, and counts as equal for the proof in `tombstone_gc`. Otherwise the
+record would keep returning to the faster owners forever. An owner that has retired the record also
+refuses it if a reader sends it (`purge_cutoffs`). Each owner therefore retires it once, regardless
+of the others, and then all leaves are equal.
 
-If the replicas of a leaf differ in every comparison, its retired registers stay. That costs their
-memory, and one more round trip for ordinary writes of these keys.
+If a leaf differs in every comparison, its retired registers remain. That costs memory, and an extra
+round trip for ordinary writes to their keys.
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence
@@ -52,7 +52,7 @@ _UNSETTLED_MS: Final = -1
 """A time before any leaf was found equal."""
 
 Leaf: TypeAlias = int
-"""Number of a leaf within its partition, 0 to 255."""
+"""A leaf's index within its partition, from 0 to 255."""
 NoteFloor: TypeAlias = Callable[[NodeId, JournalPosition], None]
 
 
@@ -69,17 +69,17 @@ class _Comparison:
 
 @attrs.define
 class _Partition:
-    """What is known about the leaves of a partition that have retired registers.
+    """The comparison state of a partition's leaves that contain retired registers.
 
     Attributes:
-        equal: by leaf, when the last of the other owners was first found equal, or else when the
-            register was retired.
-        apart: by other owner, the leaves that have yet to be found equal there. Only comparisons
-            that begin after the given time count.
-        last: by other owner, its boot, and when the last comparison with it began.
-        equal_at: by other owner and leaf, the position of its journal when they were found equal.
-        positions: by other owner, the position in the last comparison.
-        unread: comparisons that `read` has not processed yet.
+        equal: for each leaf, the latest time at which it was newly found equal at another owner, or
+            otherwise when the register was retired.
+        apart: for each other owner, the leaves not yet found equal there. Only comparisons that
+            start after the leaf's stored time count.
+        last: each other owner's boot, and when the last comparison with it started.
+        equal_at: for each other owner and leaf, its journal position when the leaf was found equal.
+        positions: each other owner's journal position in the last comparison.
+        unread: the comparisons that `read` has not processed yet.
     """
 
     equal: dict[Leaf, int] = attrs.field(factory=dict)
@@ -92,7 +92,7 @@ class _Partition:
     def note_retired(
         self, leaves: Collection[Leaf], others: Iterable[NodeId], wall_ms: int
     ) -> None:
-        """Note that registers in these leaves were retired now, or were found to be retired now."""
+        """Record that registers in these leaves were just retired, or found to be retired."""
         since = dict.fromkeys(leaves, wall_ms)
         self.equal.update(since)
         for other in others:
@@ -103,7 +103,7 @@ class _Partition:
         for each in self.unread:
             apart = self.apart.setdefault(each.node, {})
             boot, last_ms = self.last.get(each.node, _NEVER_COMPARED)
-            # After a restart of the other owner, every leaf has to be found equal again.
+            # After the other owner restarts, every leaf must be found equal again.
             if boot != each.position.boot:
                 apart.update(dict.fromkeys(self.equal.keys() - apart.keys(), _LONG_AGO_MS))
                 last_ms = _LONG_AGO_MS
@@ -119,7 +119,7 @@ class _Partition:
         self.unread.clear()
 
     def pop_settled(self, settled_ms: int, note_floor: NoteFloor) -> set[Leaf]:
-        """Remove and return the leaves that have been equal at all other owners since this time."""
+        """Remove and return the leaves that have been equal at all owners since `settled_ms`."""
         settled = {leaf for leaf, equal_ms in self.equal.items() if equal_ms <= settled_ms}
         settled.difference_update(*self.apart.values())
         for leaf in sorted(settled):
@@ -140,7 +140,7 @@ class _Partition:
 
 
 class RetiredRegisterGc:
-    """Removes the retired registers of one table; see the module."""
+    """Removes the retired registers from one table; see the module docstring."""
 
     def __init__(
         self,
@@ -151,9 +151,9 @@ class RetiredRegisterGc:
         """Start without any comparisons.
 
         Args:
-            table: the table.
-            is_current: whether no newer boot of a node is known.
-            note_floor: records the position of an owner's journal that a removal relies on.
+            table: the local records.
+            is_current: returns whether a boot is the latest known boot of a node.
+            note_floor: records the position in an owner's journal that a removal relies on.
         """
         self._table: Final = table
         self._is_current: Final = is_current
@@ -167,7 +167,7 @@ class RetiredRegisterGc:
     def note_retired(
         self, partition: int, keys: Iterable[bytes], others: Iterable[NodeId], wall_ms: int
     ) -> None:
-        """Note that these keys were retired now, or were found to be retired now."""
+        """Record that these keys were just retired, or found to be retired."""
         leaf_of = self._table.digests.leaf_of
         leaves = {leaf_of(hash_of(key)) % LEAVES for key in keys}
         self._known.setdefault(partition, _Partition()).note_retired(leaves, others, wall_ms)
@@ -181,16 +181,16 @@ class RetiredRegisterGc:
         partitions: Iterable[int],
         differed: Iterable[int],
     ) -> None:
-        """Note that partitions were compared with another owner; `work` processes it.
+        """Queue the result of a comparison with another owner, for `work` to process.
 
         Args:
             other: the other owner.
             position: its boot, and the flushes that it has reported.
-            began_ms: a time, by any clock, no later than the comparison began.
-            ended_ms: wall clock after it had ended.
+            began_ms: a time that is no later than the start of the comparison, on any node's clock.
+            ended_ms: the wall clock after the comparison ended.
             partitions: the partitions that were compared completely.
-            differed: leaves of them (`partition * 256 + leaf`) that differed, or in which one of
-                the two nodes lacked a register past its age limit.
+            differed: their leaves (`partition * 256 + leaf`) that differed, or in which one of the
+                two nodes lacked a register past its age limit.
         """
         apart: dict[int, set[Leaf]] = {}
         for leaf in differed:
@@ -205,10 +205,10 @@ class RetiredRegisterGc:
             known[partition].unread.append(comparison)
 
     def work(self, partition: int, others: Sequence[NodeId], wall_ms: int) -> int:
-        """Remove the retired registers of a partition for which that is safe.
+        """Remove a partition's retired registers that are safe to remove.
 
         Returns:
-            How many retired registers were looked at.
+            The number of retired registers examined.
         """
         known = self._known.setdefault(partition, _Partition())
         known.read()
@@ -229,9 +229,9 @@ class RetiredRegisterGc:
         return len(retired)
 
     def _settled_ms(self, known: _Partition, others: Iterable[NodeId], wall_ms: int) -> int:
-        """Return the latest time at which a leaf must have been equal at all other owners.
+        """Return the time since which a leaf must have been equal at all owners to be settled.
 
-        `_UNSETTLED_MS` if an owner has not been compared in its current boot.
+        The result is `_UNSETTLED_MS` if an owner has not been compared in its current boot.
         """
         lasts = [(other, *known.last.get(other, _NEVER_COMPARED)) for other in others]
         if not all(self._is_current(other, boot) for other, boot, _ in lasts):

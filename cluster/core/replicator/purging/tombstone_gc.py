@@ -10,45 +10,44 @@ finds the leaf equal at both again, and purges the tombstone.
 
 The proof has five conditions:
 
-1. The record is past its age limit: a tombstone is older than `tombstone_ttl`; an expired record is
-past its expiry by more than clocks may differ.
-2. After that, the partition was compared with every other owner, and their leaves were equal (or
-the other owner lacked only records past their age limit, since it had purged them already). This
-node held the record when the comparison began: a record that arrives late, already past its age
-limit, voids earlier comparisons.
-3. Then it was compared with every other owner **again**, at least `MESSAGE_LIFETIME_MS` later. That
-is above the longest deadline: every message has expired that a node without the record sent before
-the first comparison. Waiting alone would not be enough: an owner that lacks a record past its age
-limit accepts an older value if one arrives in that time, and no node would notice. Leaves that
-differed in either comparison, or in one in between, are left alone.
-4. The journal of this node is not far behind. (A comparison reports no partition as equal if that
-of either node is.) Each other owner has saved what it held at the first comparison, and has not
-restarted since the last one. That position of its journal is recorded: see `peer_journals`.
-5. The partition is not about to get other owners. Proofs start again with every epoch of the ring.
+1. The record is past its age limit. A tombstone must be older than `tombstone_ttl`, and an expired
+   record must be past its expiry by more than the maximum clock offset.
+2. After that, the partition was compared with every other owner, and the leaves were equal, apart
+   from records past their age limit that the other owner had already purged. This node held the
+   record when the comparison began. A record that arrives late, already past its age limit,
+   invalidates earlier comparisons.
+3. At least `MESSAGE_LIFETIME_MS` later, it was compared with every other owner **again**. That
+   exceeds the longest deadline, so every message sent before the first comparison has expired.
+   Waiting alone would not be enough, because an owner that lacks the record would accept an older
+   value that arrived in that time, and no node would notice. Leaves that differed in either
+   comparison, or in any in between, are skipped.
+4. This node's journal is not far behind. (If either node's is, a comparison reports no partition as
+   equal.) Each other owner has saved what it held at the first comparison, and has not restarted
+   since the last one. That position in its journal is recorded; see `peer_journals`.
+5. The partition's owners are not about to change. Proofs restart with every ring epoch.
 
-A partition's only owner has no other node to compare with. It waits for `MESSAGE_LIFETIME_MS` after
-a record has passed its age limit, or has arrived late: until then an older one may still be under
-way.
+A partition's sole owner has no node to compare with. It waits for `MESSAGE_LIFETIME_MS` after a
+record has passed its age limit or arrived late, because an older record may still be in flight.
 
-A register (level LINEARIZABLE) is not removed then, but retired: see `retired_register_gc`.
+A register (level LINEARIZABLE) is retired instead of being removed; see `retired_register_gc`.
 
-No message can arrive later: hints replay what an owner holds at that moment.
+Hints cannot deliver an older record later, because they replay what an owner currently holds.
 
-Two comparisons are enough if at most one owner lacks a tombstone or expired record that was written
-at a quorum. That holds for up to four owners: by the second comparison, every owner that could send
-that one an older record has the newer one. With five owners, two may lack it. One of them may
-receive an older record between the two comparisons, and pass it on to the other before it is
-repaired itself. This case is not excluded.
+Two comparisons suffice if at most one owner lacks a tombstone or expired record that was written at
+a quorum. That holds for up to four owners: by the second comparison, every owner that could send
+that owner an older record has the newer one. With five owners, two may lack it. One of them could
+receive an older record between the two comparisons, and pass it to the other before being repaired
+itself. The protocol does not prevent this.
 
 **Early purging.** The proof does not depend on the age limit. If all owners of a partition have a
-memory limit, they purge tombstones from `EARLY_AGE_MS` on, much as they purge expired records. They
-tell each other in comparisons, since an owner that keeps a tombstone would send it back for hours.
+memory limit, they purge tombstones after only `EARLY_AGE_MS`, much like expired records. They agree
+on this during comparisons, because an owner that kept a tombstone would send it back for hours.
 
 The second comparison also serves as the first one for records that have passed their age limit by
-then. Work is done in slices. This module does not compare, and it reads no clock.
+then. Work is done in slices. This module neither runs the comparisons nor reads a clock.
 
-The owners of a **busy** partition purge in step: only up to multiples of `BATCH_MS` on the wall
-clock. Otherwise one of them would always lack what another has yet to purge, in nearly every leaf,
+The owners of a **busy** partition purge in lockstep, only up to multiples of `BATCH_MS` on the wall
+clock. Otherwise nearly every leaf would always differ by records that only some owners had purged,
 and retired registers are removed only from leaves that stay equal for a while.
 """
 
@@ -77,19 +76,19 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.types import COUNTER_BITS, BootId, NodeId, hash_of
 
 BATCH_MS: Final = 2 * MESSAGE_LIFETIME_MS
-"""Leaves time for all owners to retire a batch of registers, and then to compare twice."""
+"""The purge interval of busy partitions. It lets all owners retire a batch and compare twice."""
 
 BUSY_MIN: Final = 64
-"""A partition is busy if a purge leaves so many tombstones and records with an expiry."""
+"""A partition is busy if a purge leaves at least this many tombstones and expiring records."""
 
 PURGED_MAX: Final = 500
-"""Most records to purge at a time. The rest of their partition follows in the next slice."""
+"""Maximum records purged at a time. The rest of the partition follows in the next slice."""
 
 PURGE_COST: Final = 10
-"""How many records can be looked at in the time that it takes to purge one, 2.5 us."""
+"""The cost of purging one record (2.5 us), in records scanned."""
 
 GIVEN_UP_COST: Final = 5
-"""How many records can be looked at in the time to check and perhaps remove a retired register."""
+"""The cost of checking and possibly removing a retired register, in records scanned."""
 
 _EXPIRY_END: Final = HEADER_BYTES + EXPIRY_BYTES
 _COUNTERS: Final = (1 << COUNTER_BITS) - 1
@@ -97,7 +96,7 @@ _COUNTERS: Final = (1 << COUNTER_BITS) - 1
 
 @attrs.define
 class TombstoneGcCounters:
-    """Counts of events since the start; the names are those of the statistics.
+    """Event counts since the node started. The attribute names appear in the statistics.
 
     Attributes:
         tombstones_purged: tombstones purged.
@@ -123,12 +122,12 @@ class _Comparison:
     ended_ms: int
     except_leaves: frozenset[int]
     position: JournalPosition
-    """What the other owner has reported about its journal."""
+    """The journal position that the other owner reported."""
 
 
 @attrs.frozen
 class _Proof:
-    """The comparisons with one other owner: the first one that counts, and the last one."""
+    """The first valid comparison with another owner, and the most recent one."""
 
     first: _Comparison
     last: _Comparison
@@ -145,7 +144,7 @@ class _Proof:
 
 
 class TombstoneGc:
-    """Purges the table of one node."""
+    """Purges the tombstones and expired records in one node's table."""
 
     def __init__(
         self,
@@ -163,15 +162,15 @@ class TombstoneGc:
         """Start without any comparisons.
 
         Args:
-            node_id: this node.
-            table: its records.
-            promises: its promises.
-            tombstone_ttl_ms: least age of a tombstone before it is purged.
-            offset_ms: how far two clocks may differ.
-            purges_early: whether this node has a memory limit; see the module.
-            is_disk_behind: whether the journal of this node is too far behind for purging.
-            is_current: whether no newer boot of a node is known.
-            note_floor: records the position of an owner's journal that a purge relies on.
+            node_id: this node's id.
+            table: the local records.
+            promises: the local promises.
+            tombstone_ttl_ms: the minimum age of a tombstone before it is purged.
+            offset_ms: the maximum offset between two nodes' clocks.
+            purges_early: whether this node has a memory limit; see the module docstring.
+            is_disk_behind: returns whether this node's journal is too far behind for purging.
+            is_current: returns whether a boot is the latest known boot of a node.
+            note_floor: records the position in an owner's journal that a purge relies on.
         """
         self._node_id: Final = node_id
         self._table: Final = table
@@ -180,7 +179,7 @@ class TombstoneGc:
         self._least_age_ms: Final = EARLY_AGE_MS if purges_early else tombstone_ttl_ms
         """The age limit of tombstones if all other owners purge early."""
         self._early_peers: Final[set[NodeId]] = set()
-        """The owners whose last comparison with this node has agreed on early purging."""
+        """The owners that agreed to early purging in their last comparison with this node."""
         self._offset_ms: Final = offset_ms
         self._is_disk_behind: Final = is_disk_behind
         self._is_current: Final = is_current
@@ -190,16 +189,17 @@ class TombstoneGc:
         """When this node adopted the current ring."""
         self._wall_ms = 0
         self._due_ms: dict[int, int] = {}
-        """By partition with tombstones or expiring records: a time no later than the first of them
-        passes its age limit. In a busy partition, the end of that batch."""
+        """For each partition with tombstones or expiring records, a lower bound for when the first
+        one passes its age limit. For a busy partition, this is rounded up to the end of a batch.
+        """
         self._busy: Final[set[int]] = set()
         self._proofs: dict[int, dict[NodeId, _Proof]] = {}
         self._not_before_ms: dict[int, int] = {}
-        """By partition: when a record last arrived that was already past its age limit."""
+        """When each partition last received a record that was already past its age limit."""
         self._rest: list[int] = []
-        """Partitions that this pass has not looked at yet."""
+        """The partitions that the current pass has not visited yet."""
         self._given_up_rest: list[int] = []
-        """Partitions with retired registers that this pass has not looked at yet."""
+        """The partitions with retired registers that the current pass has not visited yet."""
         self._retired_gc: Final = RetiredRegisterGc(table, is_current, note_floor)
         self.counters: Final = TombstoneGcCounters()
 
@@ -218,7 +218,7 @@ class TombstoneGc:
         is_same = self._view is not None and self._view.digest == view.digest
         self._view = view
         if is_same:
-            return  # a member has another address
+            return  # only a member's address has changed
         self._since_ms = wall_ms
         self._wall_ms = max(self._wall_ms, wall_ms)
         self._early_peers.clear()
@@ -230,12 +230,12 @@ class TombstoneGc:
         self._table.purge_cutoffs.clear()
 
     def note_new_markers(self, wall_ms: int) -> None:
-        """Register the tombstones and expiring records that have arrived since the last call.
+        """Schedule the tombstones and expiring records that have arrived since the last call.
 
-        Call this soon after a record has arrived. A record that is past its age limit by then is
-        taken to have arrived late, and voids the comparisons of its partition.
+        Call this soon after a record arrives. A record that is already past its age limit is
+        assumed to have arrived late, and invalidates its partition's comparisons.
         """
-        if wall_ms < self._wall_ms:  # set back: start times cannot be compared any more
+        if wall_ms < self._wall_ms:  # the clock was set back, so stored times are invalid
             self._since_ms = wall_ms
             self._not_before_ms = dict.fromkeys(self._not_before_ms, wall_ms)
             self._proofs.clear()
@@ -264,17 +264,17 @@ class TombstoneGc:
         purges_early: bool = False,
         flushes: int = UNNUMBERED,
     ) -> None:
-        """Note that partitions were compared with another owner. Call `note_new_markers` before.
+        """Record a comparison with another owner. Call `note_new_markers` first.
 
         Args:
             node_id: the other owner.
-            at_ms: wall clock of either node before the comparison began.
+            at_ms: either node's wall clock before the comparison began.
             partitions: the partitions that were compared completely.
-            except_leaves: leaves of them (`partition * 256 + leaf`) that differed.
+            except_leaves: their leaves (`partition * 256 + leaf`) that differed.
             wall_ms: this node's wall clock.
-            boot: boot of the other owner.
-            lacking_leaves: leaves in which one of the two nodes lacked a register past its age
-                limit; None if the comparison did not look for that.
+            boot: the other owner's boot.
+            lacking_leaves: the leaves in which one of the two nodes lacked a register past its age
+                limit, or None if the comparison did not check for that.
             purges_early: whether both nodes purge early.
             flushes: the numbered flushes that the other owner has saved in this boot.
         """
@@ -284,9 +284,9 @@ class TombstoneGc:
             self._early_peers.discard(node_id)
         if at_ms > wall_ms + self._offset_ms:
             return
-        began_ms = at_ms - self._offset_ms  # by any clock
+        began_ms = at_ms - self._offset_ms  # a lower bound on any node's clock
         position = JournalPosition(boot, flushes)
-        is_proof = began_ms >= self._since_ms  # else they compared under another ring
+        is_proof = began_ms >= self._since_ms  # otherwise it may predate the current ring
         if is_proof and lacking_leaves is not None:
             leaves = (*except_leaves, *lacking_leaves)
             self._retired_gc.compared(node_id, position, began_ms, wall_ms, partitions, leaves)
@@ -308,15 +308,15 @@ class TombstoneGc:
                 )
 
     def work(self, wall_ms: int, limit: int) -> bool:
-        """Purge what is proven to be safe, one slice at a time. Call `note_new_markers` before.
+        """Run one slice of purging. Call `note_new_markers` first.
 
         Args:
             wall_ms: this node's wall clock.
-            limit: number of records to look at, 0.2 us each; purging one counts as `PURGE_COST`.
-                The rest of a partition follows in the next slice, if it is still proven then.
+            limit: the number of records to scan, at 0.2 us each. Purging one costs `PURGE_COST`.
+                An unfinished partition continues in the next slice, if its proof still holds.
 
         Returns:
-            Whether there is more to do at once. If not, a pass over all partitions is complete.
+            Whether more work is ready. If not, a pass over all partitions is complete.
         """
         if self._view is None:
             return False
@@ -334,9 +334,9 @@ class TombstoneGc:
         return bool(self._rest or self._given_up_rest)
 
     def _note(self, overs: Iterable[tuple[int, int]]) -> None:
-        """Schedule purges for new records: pairs of partition and time of the age limit.
+        """Schedule purges for new records, given as (partition, time of the age limit) pairs.
 
-        A record that is past its age limit already voids the comparisons of its partition.
+        A record that is already past its age limit invalidates its partition's comparisons.
         """
         for partition, over_ms in overs:
             due_ms = self._end_of_batch_ms(partition, over_ms)
@@ -351,7 +351,7 @@ class TombstoneGc:
         return at_ms + -at_ms % BATCH_MS if partition in self._busy else at_ms
 
     def _try(self, partition: int, wall_ms: int, limit: int) -> int:
-        """Purge a partition if that is proven to be safe; return the work, in records looked at."""
+        """Purge a partition if that is proven to be safe. Return the cost in records scanned."""
         due_ms, others = self._due_ms.get(partition), self._others(partition)
         if due_ms is None or others is None or self._is_disk_behind():
             return 0
@@ -385,13 +385,13 @@ class TombstoneGc:
         limit: int,
         floors: Mapping[NodeId, JournalPosition],
     ) -> int:
-        """Purge the records of a partition that were past their age limit at `began_ms`.
+        """Purge a partition's records that were past their age limit at `began_ms`.
 
-        The leaves in `but` have differed in a comparison, and are left alone. The `floors` are
-        recorded if anything is purged.
+        The leaves in `but` differed in a comparison, and are skipped. The `floors` are recorded if
+        anything is purged.
 
         Returns:
-            The work, in records looked at; it stays near `limit`.
+            The cost in records scanned, which stays close to `limit`.
         """
         if partition in self._busy:
             began_ms -= began_ms % BATCH_MS
@@ -444,10 +444,10 @@ class TombstoneGc:
     def _purge_watermarks(
         self, partition: int, reading_cutoff: bytes, unequal_leaves: frozenset[int]
     ) -> list[bytes]:
-        """Purge the watermarks of a node that no longer evicts, as one tombstone in every leaf.
+        """Purge the watermarks of a node that no longer evicts, like a tombstone in every leaf.
 
         Returns:
-            That tombstone, if it has to be kept.
+            A list with that tombstone if it must be kept, otherwise an empty list.
         """
         table = self._table
         if not isinstance(table, FormerlyEvictingTable):
@@ -459,9 +459,9 @@ class TombstoneGc:
         return []
 
     def _on_scanned(self, partition: int, kept: list[bytes]) -> None:
-        """Note when the remaining records of a partition are due.
+        """Schedule the next purge of a partition's remaining records.
 
-        The last comparisons serve as the first ones for these records.
+        The most recent comparisons serve as the first ones for those records.
         """
         proofs = self._proofs.pop(partition, {})
         self._busy.discard(partition)
@@ -482,7 +482,7 @@ class TombstoneGc:
             self._proofs[partition] = next_proofs
 
     def _purge(self, partition: int, purgeable: Sequence[tuple[bytes, bytes]]) -> None:
-        """Remove records of a partition; registers that have other owners are retired instead."""
+        """Remove records from a partition. Registers with other owners are retired instead."""
         others = self._others(partition) or []
         retired: list[bytes] = []
         for key, record in purgeable:
@@ -499,9 +499,9 @@ class TombstoneGc:
             self._retired_gc.note_retired(partition, retired, others, self._wall_ms)
 
     def _others(self, partition: int) -> list[NodeId] | None:
-        """Return the other owners of a partition, without the placeholders of void members.
+        """Return a partition's other owners, excluding the placeholders of void members.
 
-        None if this node is no owner, or if the partition is about to get other owners.
+        Return None if this node is not an owner, or if the partition's owners are about to change.
         """
         assert self._view is not None, "no work is done without a ring"
         owners = self._view.holders[partition]
@@ -510,7 +510,7 @@ class TombstoneGc:
         return [owner for owner in owners if owner != self._node_id]
 
     def _purgeable_at_ms(self, record: bytes) -> int:
-        """Return when a tombstone or expiring record passes its age limit, at the earliest."""
+        """Return the earliest time at which a tombstone or expiring record passes its age limit."""
         if record[FLAGS_AT] >= TOMBSTONE:
             return (_number(reading_of(record)) >> COUNTER_BITS) + self._least_age_ms
         return aging_from_ms(record) + self._offset_ms

@@ -1,13 +1,12 @@
-"""Clears abandoned promises: those for which no record was ever accepted.
+"""Clears abandoned promises, for which no record was ever accepted.
 
 A proposer may fail after its prepare and before any accept. The open promise would keep blocking
-ordinary writes, which then take more rounds, and would keep the replica from voting. So when an
-owner has received no record for longer than any message is valid, it proposes the newest record
-again, unchanged. All owners of the key accept it, which ends their promises.
+ordinary writes, which then need more rounds, and would keep the replica from voting. So once the
+promise is older than any valid message, its owner proposes the newest record again, unchanged. All
+owners of the key accept it, which clears their promises.
 
-All owners notice at about the same time, so each one waits `TURN_MS` for every reachable owner with
-a lower id. A failed attempt renews the promise. The owner tries again when the renewed promise is
-as old.
+All owners notice at about the same time, so each waits `TURN_MS` per reachable owner with a lower
+id. A failed attempt renews the promise, and the owner retries once the new promise is equally old.
 """
 
 from itertools import islice
@@ -22,16 +21,16 @@ from cluster.core.storage.clock import ballot, hlc_of
 from cluster.core.types import COUNTER_BITS, NO_BOOT
 
 MESSAGE_LIFETIME_MS: Final = 65_000
-"""Age of an abandoned promise: longer than any message between nodes is valid, 60 s at most."""
+"""The age at which a promise is abandoned. Messages between nodes are valid for at most 60 s."""
 
 TURN_MS: Final = 5_000
 
 LOOK_S: Final = 5.0
-"""Pause between two checks of the open promises."""
+"""Interval between checks of the open promises."""
 
 AT_ONCE: Final = 32
 PAUSE_S: Final = 0.1
-"""Promises that are cleared at a time, and the pause before the next ones."""
+"""The number of promises cleared per batch, and the pause between batches."""
 
 
 class PromiseCleaner:
@@ -69,11 +68,11 @@ class PromiseCleaner:
                 continue
             if self._has_its_turn(key) and self._upkeep.clear_promise(key):
                 self._counters.register_promises_settled += 1
-            promises.recover(key, promises.open[key])  # moves it to the end, behind the others
+            promises.recover(key, promises.open[key])  # move it to the back of the queue
         self.look_at = self._time.now + (PAUSE_S if len(abandoned) > AT_ONCE else LOOK_S)
 
     def _has_its_turn(self, key: bytes) -> bool:
-        """Whether the owners with lower ids have had their time to clear a promise."""
+        """Return whether this replica votes, and owners with lower ids have had their turn."""
         promised_ms = hlc_of(self._replicas.promises.open[key]) >> COUNTER_BITS
         abandoned_for_ms = self._time.wall_ms - MESSAGE_LIFETIME_MS - promised_ms
         route = self._routes.of_key(key)

@@ -1,8 +1,8 @@
-"""Queues the steps on registers that no client waits for.
+"""Queues background steps on registers, which no client waits for.
 
-A write at level ONE may meet a register only after its client has the answer. Then the write is
-added to the register, unless the register holds a newer record (`propose_late_write`). Other steps
-clear abandoned promises, and evict registers.
+A write at ONE may find that its key is a register only after the client has been answered. The
+write is then applied to the register, unless that has a newer record (`propose_late_write`). Other
+steps clear abandoned promises and evict registers.
 """
 
 from collections.abc import Callable, Sequence
@@ -26,11 +26,11 @@ from cluster.core.storage.record import NO_EXPIRY
 from cluster.core.types import COUNTER_BITS, SUCCESSOR_MAX_MS, Level, Stamp
 
 UPKEEP_S: Final = 5.0
-"""The deadline of steps that no client waits for."""
+"""Timeout of background steps."""
 
 
 class RegisterUpkeep:
-    """The steps that one node makes by itself."""
+    """Queues one node's background register steps."""
 
     def __init__(
         self,
@@ -51,11 +51,11 @@ class RegisterUpkeep:
     # ------------------------------------------------------------------ late writes
 
     def propose_late_write(self, key: bytes, record: bytes, op: str = SET) -> None:
-        """Add a write of level ONE to the register that it met after it was answered.
+        """Apply an already acknowledged write at ONE to the register that it ran into.
 
-        The write changes nothing if the register holds a newer record, or one that is not much
-        older: a successor's stamp may be that far behind the clock. A new expiry applies only to
-        the value that it was meant for.
+        The write has no effect if the register's record is newer, or only slightly older, because a
+        successor ballot can lag behind the clock. A new expiry applies only to the value that it
+        was meant for.
         """
         stamp = rec.stamp_of(record)
         expiry_ms = rec.expiry_of(record)
@@ -75,23 +75,23 @@ class RegisterUpkeep:
             self._counters.register_adoptions += 1
 
     def keep_replaced(self, key: bytes, held: bytes, record: bytes) -> None:
-        """Adopt the ordinary record that a register is about to replace here, if it may get lost.
+        """Adopt an ordinary record that a register is about to replace, if it could be lost.
 
-        It may get lost if its coordinator has not reached the other owners in time. That includes
-        writes that were not acknowledged: their outcome is unknown.
+        That can happen if its coordinator did not reach the other owners in time. Unacknowledged
+        writes are adopted too, because their outcome is unknown.
         """
         is_late = hlc_of(held) - rec.reading_since(record) > self._behind_max()
         if is_late and (rec.is_tombstone(held) or rec.is_visible(held, self._time.wall_ms)):
             self.propose_late_write(key, held)
 
     def _behind_max(self) -> int:
-        """By how many clock readings a register's stamp may be behind the time of its write."""
+        """Return how many clock readings a register's stamp may lag behind its write."""
         return (SUCCESSOR_MAX_MS + self._clock.offset_max_ms) << COUNTER_BITS
 
     # ------------------------------------------------------------------ promises and eviction
 
     def clear_promise(self, key: bytes) -> bool:
-        """Have a register written again, to clear an abandoned promise; False: not now."""
+        """Rewrite a register to clear an abandoned promise. Return False if too busy."""
         return self._queue(key, Act.SETTLE)
 
     def evict(self, key: bytes, looked_at: Stamp, on_written: OnWritten) -> bool:
@@ -109,10 +109,10 @@ class RegisterUpkeep:
         tried: Sequence[Stamp] = (),
         on_written: OnWritten | None = None,
     ) -> bool:
-        """Queue a step that no client waits for; `AtomicStep` explains the arguments.
+        """Queue a background step. `AtomicStep` explains the arguments.
 
         Returns:
-            False if too many such steps are open; then nothing is done.
+            False if the step was dropped because too many background steps are open.
         """
         if not self._open_steps.has_room_for_upkeep:
             self._counters.register_upkeep_dropped += 1
