@@ -1,1 +1,1 @@
-"""The ring that actors and clients share: its members, their partitions, and plans for changes."""
+"""The ring model shared by actors and clients: members, partition owners and change plans."""

@@ -1,7 +1,7 @@
-"""Turns a requested ring change into its target: the members after the change.
+"""Computes the target of a requested ring change: the members after the change.
 
-A request names nodes. The members follow from it, the ring, and the reports about the nodes.
-Whether the change may begin is decided afterwards, see `plan`.
+A request lists only node ids. The members are derived from it, the current ring and the node
+reports. `plan` then decides whether the change may begin.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -19,15 +19,15 @@ class ChangeRefusedError(CoreError):
 
 
 class NotNowError(ChangeRefusedError):
-    """Raised for a change that cannot begin now, but may later."""
+    """Raised for a change that cannot begin now, but may be possible later."""
 
 
 @attrs.frozen(kw_only=True)
 class ChangeRequest:
-    """The parts of a requested change, which happen together. Each node is named once.
+    """The parts of a requested change, which are applied together. Each node may appear once.
 
     Raises:
-        ChangeRefusedError: no node is named, or one is named twice.
+        ChangeRefusedError: the request lists no node, or lists one twice.
     """
 
     join: Collection[NodeId] = ()
@@ -37,13 +37,13 @@ class ChangeRequest:
     """Members that leave the ring and hand over their replicas."""
 
     remove: Collection[NodeId] = ()
-    """Members that are dead for good."""
+    """Members that are permanently dead."""
 
     replace: Mapping[NodeId, NodeId] = attrs.field(factory=dict)
-    """By member, the node that takes over its replicas."""
+    """Maps each replaced member to the node that takes over its replicas."""
 
     weights: Mapping[NodeId, float | None] = attrs.field(factory=dict)
-    """By member, its new weight. None stands for the weight and zone that it is configured with."""
+    """Maps members to their new weights. None means the member's configured weight and zone."""
 
     def __attrs_post_init__(self) -> None:
         named = [*self.join, *self.leave, *self.remove, *self.weights]
@@ -61,48 +61,48 @@ class NodeReport:
     """The state of a node that may take part in a change."""
 
     running: RingMember
-    """Its address, and the weight and zone that it is configured with."""
+    """The node's address, and its configured weight and zone."""
 
     silent: str = ""
-    """Why it is unreachable; empty if it is reachable."""
+    """Why the node is unreachable; empty if it is reachable."""
 
     unfit: str = ""
-    """Why it cannot own a part of this ring; empty if it can."""
+    """Why the node cannot own partitions in this ring; empty if it can."""
 
     held_bytes: int = 0
-    """Bytes of the keys and records that it holds."""
+    """Total size of the node's keys and records."""
 
     memory_bytes: int = 0
-    """Bytes that these take in memory."""
+    """Memory used by those keys and records."""
 
     memory_max_bytes: int = 0
-    """Most bytes that they may take in memory; 0 for no limit."""
+    """The node's memory limit; 0 if it has none."""
 
     is_too_small: bool = False
-    """Whether it is undersized, and has lately refused records."""
+    """Whether the node is undersized and has recently refused records."""
 
     is_recovering: bool = False
-    """Whether some of its replicas have no vote."""
+    """Whether any of the node's replicas cannot vote."""
 
 
 Reports: TypeAlias = Mapping[NodeId, NodeReport]
-"""The report about each known node, including those that own nothing."""
+"""A report for each known node, including nodes that own nothing."""
 
 
 @attrs.frozen
 class RingTarget:
-    """The members after a change, and those that join or leave by it; ids are sorted."""
+    """The members after a change, and the nodes that join or leave. All are sorted by id."""
 
     members: tuple[RingMember, ...]
     joining: tuple[NodeId, ...]
     leaving: tuple[NodeId, ...]
-    """Members that leave; they serve requests until the change is finished."""
+    """Members that are leaving. They serve requests until the change finishes."""
     removed: tuple[NodeId, ...]
     """Dead members, for which the change does not wait."""
 
 
 def listed(nodes: Iterable[NodeId]) -> str:
-    """Join the names of nodes for people, sorted."""
+    """Format node ids as a sorted, comma-separated list."""
     return ", ".join(sorted(nodes))
 
 
@@ -110,8 +110,8 @@ def target_of(ring: RingSpec, request: ChangeRequest, reports: Reports) -> RingT
     """Compute the members after a change.
 
     Raises:
-        ChangeRefusedError: this is not possible with one of the nodes.
-        NotNowError: a node that is needed is unreachable or unknown.
+        ChangeRefusedError: the request is invalid for one of the nodes.
+        NotNowError: a required node is unreachable or unknown.
     """
     members = {each.id: each for each in ring.members}
     for each in (*request.leave, *request.remove, *request.replace, *request.weights):
@@ -151,7 +151,7 @@ def target_of(ring: RingSpec, request: ChangeRequest, reports: Reports) -> RingT
 
 
 def _joiner(node: NodeId, members: Collection[NodeId], reports: Reports) -> RingMember:
-    """Make a member of a joining node, with its configured address, weight and zone."""
+    """Return the member for a joining node, with its configured address, weight and zone."""
     report = reports.get(node)
     if node in members:
         raise ChangeRefusedError(
@@ -167,7 +167,7 @@ def _joiner(node: NodeId, members: Collection[NodeId], reports: Reports) -> Ring
 
 
 def _weighed(member: RingMember, weight: float | None, reports: Reports) -> RingMember:
-    """Give a member a new weight; with None, the weight and zone that it is configured with."""
+    """Return the member with a new weight, or with its configured weight and zone for None."""
     if weight is not None:
         return attrs.evolve(member, weight=weight)
     report = reports.get(member.id)
@@ -177,7 +177,7 @@ def _weighed(member: RingMember, weight: float | None, reports: Reports) -> Ring
 
 
 def _free_placement_id(node: NodeId, members: Iterable[RingMember]) -> NodeId:
-    """The placement id of a joining node: its id, unless another member has that one."""
+    """Return a joining node's placement id: its own id, with a suffix if that is taken."""
     taken = {each.placement_id for each in members}
     if node not in taken:
         return node

@@ -1,12 +1,12 @@
-"""Tells the nodes of one cluster from strangers, even if names, node ids and rings are equal.
+"""Distinguishes a cluster's nodes from strangers, even if names, node ids and rings are equal.
 
-The *cluster ids* of a node are the earliest boots that it knows of in its cluster. It begins with
-its own boot, and nodes that accept each other merge their cluster ids. So all nodes of a cluster
-soon have the same ones, without a vote, and these outlast the nodes that they came from.
+A node's *cluster ids* are the earliest boots that it knows of in its cluster. It starts with its
+own boot, and nodes that accept each other merge their ids. All nodes of a cluster thus converge on
+the same ids without a vote, and the ids outlive the nodes that they came from.
 
-1. Nodes and clients without a common id are strangers. Only a seed introduces strangers.
-2. Cluster ids and addresses on a disk count only at the place where they were saved. Elsewhere the
-   disk may be a replica, whose original still runs.
+1. Nodes and clients without a common id are strangers. Strangers can meet only through a seed.
+2. Cluster ids and addresses on a disk are valid only at the location where they were saved.
+   Anywhere else, the disk may be a copy whose original is still running.
 
 See docs/protocol/membership.md.
 """
@@ -19,25 +19,29 @@ import attrs
 from cluster.core.types import BootId
 
 CLUSTER_IDS_MAX: Final = 8
-"""Cluster ids that a node keeps. With several, a cluster is still recognised after a node with an
-earlier boot has joined it."""
+"""Maximum number of cluster ids per node. Keeping several lets a cluster still be recognised after
+a node with an earlier boot has joined it.
+"""
 
 ClusterIds: TypeAlias = tuple[BootId, ...]
 
 
 def merged(cluster_ids: Iterable[BootId], others: Iterable[BootId]) -> ClusterIds:
-    """Return the cluster ids of a node that has learned of other boots in its cluster."""
+    """Merge two sets of cluster ids, keeping the earliest ones."""
     return tuple(sorted({*cluster_ids, *others})[:CLUSTER_IDS_MAX])
 
 
 def are_strangers(cluster_ids: Sequence[BootId], others: Sequence[BootId]) -> bool:
-    """Whether two sides are known to be of different clusters. Up to 0.3.0, nodes name no ids."""
+    """Return whether two sides provably belong to different clusters. Empty ids prove nothing.
+
+    Nodes up to release 0.3.0 send no cluster ids.
+    """
     return bool(cluster_ids) and bool(others) and set(cluster_ids).isdisjoint(others)
 
 
 @attrs.frozen
 class Introduction:
-    """What a node says in order to be accepted at an address; `Hello` describes the fields."""
+    """What a node sends in order to be accepted at an address. See `Hello` for the fields."""
 
     cluster_ids: ClusterIds = ()
     sought: str = ""
@@ -46,35 +50,35 @@ class Introduction:
 
 @attrs.frozen
 class NodePlace:
-    """Where a node runs.
+    """The network location of a node.
 
     Attributes:
-        address: the address that it advertises.
-        seeds: its sorted seeds, if all are IP addresses. A host name may lead to other machines in
-            another network, and so may a loopback address.
+        address: the node's advertised address.
+        seeds: its sorted seeds, if they are all IP addresses. In another network, a host name or a
+            loopback address may refer to different machines.
     """
 
     address: str = ""
     seeds: tuple[str, ...] = ()
 
     def continues(self, saved: "NodePlace") -> bool:
-        """Whether a node here is the one that wrote a disk there: it kept its address or seeds."""
+        """Return whether this counts as the `saved` location: the address or the seeds match."""
         return self.address == saved.address or (bool(self.seeds) and self.seeds == saved.seeds)
 
 
 @attrs.frozen
 class SavedClusterIds:
-    """The cluster ids of a node in its journal, with the place at which they count."""
+    """A node's cluster ids as saved in its journal, with the location where they are valid."""
 
     place: NodePlace = NodePlace()
     cluster_ids: ClusterIds = ()
 
     def as_row(self) -> list[Any]:
-        """Return the fields as lists, texts and numbers."""
+        """Serialize the fields as lists, strings and numbers."""
         return [self.place.address, list(self.place.seeds), list(self.cluster_ids)]
 
     @classmethod
     def from_row(cls, row: Sequence[Any]) -> "SavedClusterIds":
-        """Read the result of `as_row`; further fields are ignored."""
+        """Parse the result of `as_row`, ignoring any extra fields."""
         address, seeds, cluster_ids, *_ = row
         return cls(NodePlace(address, tuple(seeds)), tuple(cluster_ids))

@@ -1,11 +1,11 @@
-"""The decisions about the next ring: begin a change, finish it, cancel it; let a member return.
+"""The four ring transitions: begin, finish or cancel a change, and reinstate a void member.
 
-Each raises the epoch by one. Between begin and finish there are two tables of owners, the current
-one and the target. An operation that needs a majority then needs one in both. A table is numbered
-by the epoch that began it, and keeps its number if a change is cancelled. So a node that was
-suspended can tell by the number alone whether its replicas are still valid.
+Each raises the epoch by one. Between begin and finish there are two owner tables, the current one
+and the target, and a majority operation needs a majority in both. A table is numbered by the epoch
+that introduced it, and keeps its number if a change is cancelled. A node that was suspended can
+therefore tell from the number alone whether its replicas are still valid.
 
-`ring_consensus` explains which nodes may decide, and why two sides never both do.
+`ring_consensus` explains which nodes may decide, and why two decisions never conflict.
 """
 
 from collections.abc import Iterable
@@ -23,17 +23,17 @@ def begin(
     removed: Iterable[NodeId] = (),
     loss: bool = False,
 ) -> RingSpec:
-    """Begin a change: the ring with these members as its target.
+    """Return the ring that begins a change to the `target` members.
 
     Args:
         ring: a stable ring.
         target: all members after the change.
-        removed: members that are considered dead; the change does not wait for their replicas, nor
+        removed: members that are considered dead. The change does not wait for their replicas, or
             for those of void members.
-        loss: whether the loss of records that only they hold is accepted.
+        loss: whether it is acceptable to lose records that only those members hold.
 
     Raises:
-        InvalidRingError: a change is under way, or the result is no valid ring.
+        InvalidRingError: a change is in progress, or the resulting ring is invalid.
     """
     if ring.is_changing:
         raise InvalidRingError(f"the ring of epoch {ring.epoch} is changing already")
@@ -51,10 +51,10 @@ def begin(
 
 
 def finish(ring: RingSpec) -> RingSpec:
-    """Finish a change: the ring in which the target members own the partitions.
+    """Return the ring that finishes a change, in which the target members own the partitions.
 
     Raises:
-        InvalidRingError: no change is under way.
+        InvalidRingError: no change is in progress.
     """
     _check_changing(ring)
     return attrs.evolve(
@@ -69,23 +69,23 @@ def finish(ring: RingSpec) -> RingSpec:
 
 
 def cancel(ring: RingSpec) -> RingSpec:
-    """Cancel a change: the ring with the members from before it.
+    """Return the ring that cancels a change, keeping the current members.
 
     Raises:
-        InvalidRingError: no change is under way.
+        InvalidRingError: no change is in progress.
     """
     _check_changing(ring)
     return attrs.evolve(ring, epoch=ring.epoch + 1, target=(), removed=(), loss=False)
 
 
 def reinstate(ring: RingSpec, node: NodeId, wall_ms: int) -> RingSpec:
-    """Let a void member return: the ring in which it has the place of its placeholder.
+    """Return the ring in which a void member replaces its placeholder.
 
-    The table keeps its number, so the other owners keep their replicas and their votes. The member
-    has none of that table, and recovers them.
+    The table keeps its number, so the other owners keep their replicas and votes. The member has no
+    replicas for that table, and recovers them.
 
     Raises:
-        InvalidRingError: the member is not void, or a change is under way.
+        InvalidRingError: the member is not void, or a change is in progress.
     """
     if ring.is_changing or node not in ring.void:
         raise InvalidRingError(f"{node} cannot return to the ring of epoch {ring.epoch}")

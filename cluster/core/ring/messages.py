@@ -1,8 +1,8 @@
-"""The messages by which nodes agree on the next ring, see `ring_consensus`.
+"""Paxos messages with which nodes agree on the next ring; see `ring_consensus`.
 
-Every message names its ring by epoch and digest. Otherwise a vote could reach a node that has
-already adopted the next ring, and count there for another decision. A ring travels as `RingWire`;
-an empty list stands for no ring.
+Every message identifies its ring by epoch and digest. Otherwise a vote could reach a node that has
+already adopted the next ring, and be counted for the wrong decision. Rings are encoded as
+`RingWire`, and an empty list means no ring.
 """
 
 from typing import Any
@@ -14,7 +14,7 @@ from cluster.core.types import BootId, NodeId
 
 @attrs.frozen
 class RingPrepare:
-    """Asks to promise this ballot and to report the vote; if it is empty, only to report it."""
+    """Requests a promise and the receiver's vote. An empty ballot requests only the vote."""
 
     epoch: int
     digest: int
@@ -28,24 +28,25 @@ class RingPromise:
     epoch: int
     digest: int
     asker: BootId
-    """The boot of the receiver that asked. A later boot ignores the answer, since the sender did
-    not know of it yet."""
+    """The boot of the node that asked. A later boot ignores this answer, because the sender did not
+    know about that boot yet.
+    """
     boot: BootId
     votes: bool
-    """Whether the sender is a member and knows its votes from earlier boots."""
+    """Whether the sender is a member and remembers its votes from earlier boots."""
     promised: bytes
     """The highest ballot that the sender has promised."""
     ballot: bytes
     """The ballot of the ring that the sender accepted last."""
     ring: list[Any]
-    """That ring."""
+    """The ring that the sender accepted last."""
     boots: list[tuple[NodeId, BootId]] = attrs.field(factory=list)
-    """Latest boots of members: the votes of earlier boots no longer count."""
+    """The members' latest boots. Votes from earlier boots no longer count."""
 
 
 @attrs.frozen
 class RingAccept:
-    """Asks to accept this ring as the next one, unless a higher ballot was promised."""
+    """Proposes the next ring. The receiver accepts unless it promised a higher ballot."""
 
     epoch: int
     digest: int
@@ -63,6 +64,6 @@ class RingAccepted:
     ballot: bytes
     """The ballot of the `RingAccept`."""
     against: bytes
-    """The higher ballot that was promised; empty if the ring is accepted."""
+    """The higher ballot that the sender has promised; empty if it accepted the ring."""
     boots: list[tuple[NodeId, BootId]] = attrs.field(factory=list)
-    """Latest boots of members: the votes of earlier boots no longer count."""
+    """The members' latest boots. Votes from earlier boots no longer count."""

@@ -1,12 +1,12 @@
-"""Plans a ring change before it begins, and decides whether it may begin.
+"""Plans a ring change, and decides whether it may begin.
 
-A change that cannot finish, or that would lose acknowledged writes, is refused here. The error is
-one line that says what to do, and nothing has changed. Two of these refusals only say that the
-change has a price, and can be overruled.
+A change that cannot finish, or that would lose acknowledged writes, is refused before anything
+happens, with a one-line error that says what to do. Two of these refusals only warn about a cost,
+and can be overridden.
 
-Numbers of replicas are exact, since they follow from the two tables. Numbers of bytes are
-estimates, since bytes are not counted by partition. But partitions are random samples of the keys,
-so all have about the same size.
+Replica counts are exact, because they follow from the two tables. Byte counts are estimates,
+because sizes are not tracked per partition. However, partitions are random samples of the keys, so
+they all have about the same size.
 """
 
 from collections import Counter
@@ -44,11 +44,11 @@ class NodeLoad:
     primaries: int
     primaries_after: int
     receives: int
-    """Replicas that it has to pull."""
+    """Number of replicas that the node has to pull."""
     held_bytes: int
-    """Bytes of the keys and records that it holds now."""
+    """Current size of the node's keys and records."""
     held_bytes_after: int
-    """About how many bytes it will hold."""
+    """Estimated size after the change."""
 
 
 @attrs.frozen(kw_only=True)
@@ -57,31 +57,31 @@ class RingPlan:
 
     epoch: int
     text: str
-    """A description of the change, for people."""
+    """A human-readable description of the change."""
     target: RingTarget
     loss: bool
-    """Whether writes may be lost in `lost_partitions`, which was accepted."""
+    """Whether the caller has accepted that writes may be lost in `lost_partitions`."""
     lost_partitions: int
-    """Number of partitions with too few remaining owners to know all acknowledged writes."""
+    """Number of partitions whose remaining owners may not have all acknowledged writes."""
     moves: int
-    """Number of replicas that have to be pulled by another node."""
+    """Number of replicas that new owners have to pull."""
     moves_least: int
-    """Fewest replicas that would have to move for these loads, with any placement."""
+    """Minimum number of moves with which any placement could reach these loads."""
     moved_bytes: int
-    """About how many bytes these replicas have."""
+    """Estimated total size of the moved replicas."""
     loads: tuple[NodeLoad, ...]
     """The load of each current or target member, sorted by id."""
     costs: tuple[str, ...]
-    """The disadvantages that were accepted with `force`."""
+    """The warnings that were overridden with `force`."""
 
 
 def check_ready(ring: RingSpec, epoch: int | None = None, waits_for: Sequence[NodeId] = ()) -> None:
-    """Refuse a plan for another ring, and any change while one is under way.
+    """Refuse a plan made for another ring, or any change while one is in progress.
 
     Args:
         ring: the current ring.
-        epoch: epoch of the ring that the plan was made for; None if it is being made now.
-        waits_for: unreachable nodes that the change under way waits for.
+        epoch: the epoch that the plan was made for; None if it is being made now.
+        waits_for: the unreachable nodes that the change in progress is waiting for.
 
     Raises:
         NotNowError: the change is refused.
@@ -104,7 +104,7 @@ def check_ready(ring: RingSpec, epoch: int | None = None, waits_for: Sequence[No
 
 
 def change_text(ring: RingSpec) -> str:
-    """Describe for people what a changing ring changes: `n4 joins, n2 leaves`."""
+    """Describe a ring's change in progress, such as `n4 joins, n2 leaves`."""
     before = {node.id: node for node in ring.members}
     after = {node.id: node for node in ring.target}
     gone = sorted(before.keys() - after.keys())
@@ -132,10 +132,10 @@ def change_text(ring: RingSpec) -> str:
 def ring_spec_of(
     ring: RingSpec, request: ChangeRequest, reports: Reports
 ) -> tuple[RingSpec, RingTarget]:
-    """The ring that this request would begin, and its target. `RingView` computes its tables.
+    """Return the ring that would begin this change, and its target, without computing tables.
 
     Raises:
-        ChangeRefusedError: the request makes no sense; `NotNowError` if it is only too early.
+        ChangeRefusedError: the request is invalid, or merely too early (`NotNowError`).
     """
     check_ready(ring)
     try:
@@ -154,18 +154,18 @@ def planning(
     accept_data_loss: bool = False,
     force: bool = False,
 ) -> Steps[RingPlan]:
-    """Compute in slices what a change would do; refuse one whose price was not accepted.
+    """Compute a change's effects in slices, and refuse it unless its costs were accepted.
 
     Args:
-        changing: the ring that the change would begin, from `ring_spec_of`.
+        changing: the ring that would begin the change, from `ring_spec_of`.
         target: the target that `ring_spec_of` returned.
-        reports: reports about the nodes.
+        reports: the node reports.
         accept_data_loss: whether acknowledged writes may be lost.
         force: whether fewer replicas, and evictions for lack of memory, are acceptable.
 
     Raises:
-        ChangeRefusedError: the change has a price that was not accepted.
-        NotNowError: it needs replicas for which a member has no room.
+        ChangeRefusedError: the change has a cost that was not accepted.
+        NotNowError: a member has no room for replicas that the change needs.
     """
     _check_room(changing, target, reports)
     lost = _lost_partitions(changing)
@@ -233,7 +233,7 @@ def _check_target(
 
 
 def _check_room(changing: RingView, target: RingTarget, reports: Reports) -> None:
-    """Refuse a change for which a full undersized member would have to complete replicas."""
+    """Refuse a change that needs a full, undersized member to pull replicas."""
     for each in changing.members:
         report = reports.get(each.id)
         if report is None or not report.is_too_small or each.is_void:
@@ -249,14 +249,14 @@ def _check_room(changing: RingView, target: RingTarget, reports: Reports) -> Non
 
 
 def _has_to_pull(changing: RingView, node: NodeId) -> bool:
-    """Whether a node is a target owner of a partition whose owners change."""
+    """Return whether a node is a target owner of any partition whose owners change."""
     assert changing.target_table is not None, "a change has a target"
     rows = zip(changing.table.rows, changing.target_table.rows, strict=True)
     return any(node in after and set(before) != set(after) for before, after in rows)
 
 
 def _giving_up(away: Collection[NodeId], request: ChangeRequest) -> str:
-    """Name the command that gives up all absent members, since no change can keep one of them."""
+    """Suggest a command to remove or replace all unreachable members, as none of them can stay."""
     lost = sorted(away)
     subject, them = (f"{listed(away)} are", "them") if len(away) > 1 else ("it is", "it")
     if len(request.join) < len(away) and request.replace.keys().isdisjoint(away):
@@ -269,13 +269,13 @@ def _giving_up(away: Collection[NodeId], request: ChangeRequest) -> str:
 
 
 def _silence(member: RingMember, reports: Reports) -> str:
-    """Why a member is unreachable; empty if it is reachable."""
+    """Return why a member is unreachable, or "" if it is reachable."""
     report = reports.get(member.id)
     return "it is not known here" if report is None else report.silent
 
 
 def _lost_partitions(changing: RingView) -> int:
-    """Number of partitions whose remaining owners may lack writes that a majority has stored."""
+    """Count the partitions whose remaining owners may lack writes that a majority stored."""
     removed = set(changing.removed)
     if not removed:
         return 0
@@ -289,7 +289,7 @@ def _lost_partitions(changing: RingView) -> int:
 def _per_replica(
     changing: RingView, reports: Reports, amount_of: Callable[[NodeReport], int]
 ) -> float:
-    """The amount for one replica, on average over the replicas of all reachable nodes."""
+    """Return the average of `amount_of` per replica, across all reachable nodes."""
     replicas = changing.table.replicas()
     known = [each for each in replicas if each in reports and not reports[each].silent]
     amount = sum(amount_of(reports[each]) for each in known)
@@ -333,7 +333,7 @@ def _loads(changing: RingView, reports: Reports) -> Steps[tuple[NodeLoad, ...]]:
 
 
 def _costs(changing: RingView, loads: tuple[NodeLoad, ...], reports: Reports) -> tuple[str, ...]:
-    """The disadvantages of a change that is possible."""
+    """Return warnings about a change that is possible but has drawbacks."""
     warnings = []
     replicas = min(changing.replication_factor, len(changing.members))
     replicas_after = min(changing.replication_factor, len(changing.target))

@@ -1,15 +1,15 @@
-"""The ring with its tables of owners, which follow from a `RingSpec`.
+"""The ring together with its owner tables, which are computed from a `RingSpec`.
 
-A `RingView` is an immutable snapshot of the ring. Every node that has the same ring computes the
-same owners, so a view is sent as a short list of members and never as a table. By its digest, eight
-bytes, two nodes see whether they agree.
+A `RingView` is an immutable snapshot of the ring. All nodes compute the same owners from the same
+ring, so a view is sent as a short member list and never as a table. Two nodes check whether they
+agree by comparing its eight-byte digest.
 
-While the ring is changing there are two tables: `table` has the current owners, `target_table` the
-target owners. A replica may be held for either of them, so `rows` lists the owners of both.
-Partitions with the same owners in both tables form a group.
+During a ring change there are two tables: `table` has the current owners, and `target_table` has
+the target owners. A replica may be held for either, so `rows` lists the owners from both.
+Partitions with the same current owners and the same target owners form a group.
 
-A view does not tell which nodes are alive: liveness never changes ownership. How a node gets its
-view is decided by `ring_tracker`.
+A view does not say which nodes are alive, because liveness alone never changes ownership.
+`ring_tracker` decides which view a node uses.
 """
 
 from collections import deque
@@ -25,23 +25,23 @@ from cluster.core.types import NodeId, hash_of, partition_of, partition_shift
 from cluster.core.values import quorum
 
 OwnerSets: TypeAlias = tuple[tuple[NodeId, ...], tuple[NodeId, ...]]
-"""Current and target owners, each sorted by id; the same ones twice if they do not change."""
+"""The current and target owners, each sorted by id. They are equal if the owners do not change."""
 
 _Joined: TypeAlias = tuple[tuple[tuple[NodeId, ...], ...], tuple[int, ...], tuple[OwnerSets, ...]]
 """Rows, groups and owner sets of a changing ring."""
 
 _JOINED: Final[deque[tuple[Table, Table, _Joined]]] = deque(maxlen=4)
-"""The most recently used ones: nodes that plan a ring or learn of it need the same."""
+"""A cache of recent results, since planning a ring and then adopting it need the same tables."""
 
 _PARTITIONS_PER_STEP: Final = 512
 
 
 @attrs.frozen
 class RingView(RingSpec):
-    """The ring at one epoch. Creating one takes milliseconds, a lookup a fraction of a microsecond.
+    """The ring at one epoch. Creating one takes milliseconds; lookups take under a microsecond.
 
     Raises:
-        InvalidRingError: A field is malformed or exceeds its limit.
+        InvalidRingError: a field is malformed or exceeds its limit.
     """
 
     table: Table = attrs.field(init=False, eq=False, repr=False)
@@ -51,27 +51,27 @@ class RingView(RingSpec):
     """The target owners; None if the ring is stable."""
 
     rows: Sequence[tuple[NodeId, ...]] = attrs.field(init=False, eq=False, repr=False)
-    """Per partition, its owners in either table: those of `table` in their order, then the
-    others."""
+    """Each partition's owners in either table: the current owners in order, then the new ones."""
 
     placeholders: frozenset[NodeId] = attrs.field(init=False, eq=False, repr=False)
-    """The owners in either table that stand for void members. Quorums count them as unreachable."""
+    """The placeholders for void members in either table. Quorums treat them as unreachable."""
 
     holders: Sequence[tuple[NodeId, ...]] = attrs.field(init=False, eq=False, repr=False)
-    """Per partition, its current owners without placeholders. Recovery and purging need no other
-    replicas: a placeholder has no records, and has acknowledged none."""
+    """Each partition's current owners, excluding placeholders. Recovery and purging need only
+    these, because a placeholder holds no records and has acknowledged none.
+    """
 
     groups: tuple[int, ...] = attrs.field(init=False, eq=False, repr=False)
-    """Per partition, its group."""
+    """The group number of each partition."""
 
     owner_sets: tuple[OwnerSets, ...] = attrs.field(init=False, eq=False, repr=False)
-    """Per group, the owners of its partitions."""
+    """The current and target owners of each group."""
 
     shift: int = attrs.field(init=False, eq=False, repr=False)
-    """A key's hash shifted right by this is its partition."""
+    """Shifting a key's hash right by this many bits gives its partition."""
 
     quorum_size: int = attrs.field(init=False, eq=False, repr=False)
-    """Number of current owners of a partition that make a quorum, alive or not."""
+    """The size of a majority of a partition's current owners, whether they are alive or not."""
 
     def __attrs_post_init__(self) -> None:
         super().__attrs_post_init__()
@@ -103,37 +103,37 @@ class RingView(RingSpec):
         return place(map(_placed, members), self.virtual_nodes, self.replication_factor)
 
     def partition_of(self, key: bytes) -> int:
-        """The partition that a key belongs to."""
+        """Return the partition that a key belongs to."""
         return partition_of(key, self.shift)
 
     def owners_of(self, key: bytes) -> tuple[NodeId, ...]:
-        """The current owners of a key, the primary first."""
+        """Return a key's current owners, with the primary first."""
         return self.table.rows[partition_of(key, self.shift)]
 
     def owner_sets_of(self, keys: Iterable[bytes]) -> list[tuple[NodeId, ...]]:
-        """The current owners of each key, sorted by id."""
+        """Return the current owners of each key, sorted by id."""
         sets = self.table.group_sets
         groups = self.table.groups
         shift = self.shift
         return [sets[groups[hash_of(key) >> shift]] for key in keys]
 
     def group_of(self, partition: int) -> int:
-        """The group of a partition; all partitions of a group have the same owners."""
+        """Return a partition's group. All partitions in a group have the same owners."""
         return self.groups[partition]
 
     def moves(self, partition: int) -> bool:
-        """Whether the target owners of a partition differ from the current ones."""
+        """Return whether a partition's target owners differ from its current owners."""
         current, target = self.owner_sets[self.groups[partition]]
         return current != target
 
     @classmethod
     def of(cls, spec: RingSpec) -> "RingView":
-        """Compute the owners in this ring."""
+        """Compute the owner tables for a ring."""
         return cls(**_given_fields(spec))
 
     @classmethod
     def making(cls, spec: RingSpec) -> Steps["RingView"]:
-        """Compute the owners in slices: the tables of a large ring take up to a second."""
+        """Like `of`, but in slices, because the tables of a large ring take up to a second."""
         tables: list[Table] = []
         for members in filter(None, (spec.members, spec.target)):
             placed = map(_placed, members)
@@ -142,16 +142,16 @@ class RingView(RingSpec):
             yield
         if spec.is_changing:
             yield from _joining(*tables)
-        return cls.of(spec)  # quick, since the steps above have cached their results
+        return cls.of(spec)  # fast, because the steps above have cached their results
 
     @property
     def spec(self) -> RingSpec:
-        """This ring without its tables, so that deriving a ring from it computes none."""
+        """This ring without its tables, so that deriving another ring from it is cheap."""
         return RingSpec(**_given_fields(self))
 
 
 def _given_fields(spec: RingSpec) -> dict[str, Any]:
-    """The fields that are not computed."""
+    """Return the constructor arguments of a ring."""
     given = [each for each in attrs.fields(RingSpec) if each.init]
     return {each.name: getattr(spec, each.name) for each in given}
 
@@ -163,7 +163,7 @@ def _placed(member: RingMember) -> Member:
 def _without(
     owners: frozenset[NodeId], rows: Sequence[tuple[NodeId, ...]]
 ) -> Sequence[tuple[NodeId, ...]]:
-    """Leave these owners out of the rows of a table."""
+    """Return the rows of a table with these owners removed."""
     if not owners:
         return rows
     shorter = {row: tuple(each for each in row if each not in owners) for row in set(rows)}
@@ -171,7 +171,7 @@ def _without(
 
 
 def _joining(table: Table, target: Table) -> Steps[_Joined]:
-    """Join the current and the target table of a ring, in slices."""
+    """Combine a ring's current and target tables, in slices."""
     for known, known_target, made in _JOINED:
         if known is table and known_target is target:
             return made

@@ -1,14 +1,14 @@
-"""The ring without its tables of owners: epoch, members, and the target of a ring change.
+"""The ring without its owner tables: the epoch, the members and the target of any change.
 
-Only this is sent to other nodes, and it suffices to judge a ring from another node. The owners
-follow from it, see `ring`.
+Only this is sent between nodes, and it is enough to validate and compare rings. The owners are
+computed from it; see `ring`.
 
-A ring is *stable*, or it is *changing*: then it has a target, the members that take over once every
-replica is where it belongs. Four decisions lead from one epoch to the next, see `decisions`.
+A ring is either *stable* or *changing*. A changing ring has a target: the members that take over
+once all replicas have been moved. `decisions` defines the four transitions between epochs.
 
-A member is *void* while the others go on without its replicas, see `absence`. The tables then name
-a placeholder where they named the member. On the wire the placeholder is a member that has replaced
-it, so that earlier releases compute the same owners and the same digest.
+A member is *void* while the cluster runs without its replicas; see `absence`. The tables then list
+a placeholder in its place. On the wire, the placeholder looks like an ordinary replacement member,
+so that earlier releases compute the same owners and the same digest.
 """
 
 import re
@@ -34,13 +34,14 @@ PORT_MAX: Final = 65_535
 ZONE_CHARS_MAX: Final = 64
 
 UNKNOWN_ADDRESS: Final = "unknown.invalid:1"
-"""The address of a member that a node has not found since it has moved. It is never dialled. For
-earlier releases it is well-formed, and leads nowhere (RFC 6761)."""
+"""Stands in for a member's address that a node does not know, as after the node has moved. It is
+never dialled. Earlier releases accept it as well-formed, and it never resolves (RFC 6761).
+"""
 
 VOID_PREFIX: Final = "void:"
-"""Begins the id of the placeholder of a void member; the member's id follows."""
+"""Prepended to a void member's id to form the id of its placeholder."""
 VOID_ID_CHARS_MAX: Final = NODE_ID_CHARS_MAX - len(VOID_PREFIX)
-"""Longest id of a member that can be void."""
+"""A member with a longer id than this cannot become void."""
 
 _ADDRESS: Final = re.compile(
     r"(\[[0-9A-Fa-f:.]+(?:%[A-Za-z0-9_.-]+)?\]|[A-Za-z0-9._-]+):([0-9]{1,5})"
@@ -50,14 +51,15 @@ _ZONE: Final = re.compile(rf"[A-Za-z0-9._:-]{{0,{ZONE_CHARS_MAX}}}")
 Phase: TypeAlias = Literal["stable"]
 
 MemberWire: TypeAlias = tuple[Any, ...]
-"""Id, address, weight, zone; and the placement id, if it differs from the id. A void member has the
-id of its placeholder and `UNKNOWN_ADDRESS` there, and its own address as a sixth field. A seventh
-one has `pause_from_ms`, unless that is 0."""
+"""(id, address, weight, zone), followed by the placement id if it differs from the id. A void
+member uses its placeholder's id and `UNKNOWN_ADDRESS`, and has its real address in a sixth field. A
+seventh field holds `pause_from_ms` if that is nonzero.
+"""
 
 RingWire: TypeAlias = tuple[Any, ...]
-"""Epoch, phase, virtual nodes, replication factor, members. A ring that came from another one by
-decisions also has: digest of the bootstrapped ring, number of the table, target, removed members,
-loss."""
+"""(epoch, phase, virtual nodes, replication factor, members). Every ring after the first also has
+(digest of the first ring, table number, target, removed members, loss).
+"""
 
 
 class InvalidRingError(CoreError):
@@ -65,10 +67,10 @@ class InvalidRingError(CoreError):
 
 
 def check_address(address: Any) -> str:
-    """Returns `address` if it is a valid `host:port` or `[ipv6]:port`, no longer than a DNS name.
+    """Validate and return a `host:port` or `[ipv6]:port` address.
 
     Raises:
-        InvalidRingError: it is anything else.
+        InvalidRingError: the address is malformed, or its host is longer than a DNS name.
     """
     match = _ADDRESS.fullmatch(address) if type(address) is str else None
     if match is not None:
@@ -80,13 +82,13 @@ def check_address(address: Any) -> str:
 
 @attrs.frozen
 class RingMember:
-    """A node that owns a part of the ring.
+    """A node that owns part of the ring.
 
-    It has no boot id: after a restart it is the same member, and ownership does not change.
+    It has no boot id, because a restart changes neither the member nor what it owns.
 
     Raises:
-        InvalidRingError: A field is malformed.
-        InvalidNodeIdError: The id is malformed.
+        InvalidRingError: a field is malformed.
+        InvalidNodeIdError: the id is malformed.
     """
 
     id: NodeId
@@ -94,22 +96,26 @@ class RingMember:
     """`host:port` for nodes and clients to dial; an IPv6 host is in brackets."""
 
     weight: float = 1.0
-    """Its share of the load relative to others."""
+    """The member's relative share of the load."""
 
     zone: str = ""
-    """Its location; the replicas of a partition are spread over zones."""
+    """The member's failure zone. A partition's replicas are spread across zones."""
 
     placement_id: NodeId = ""
-    """The name that placement uses for it: its id, unless it has replaced another member, whose
-    placement id it keeps, or another member has that placement id."""
+    """The name used for placement. It is the member's id, unless the member inherited the placement
+    id of one that it replaced, or another member already uses that name.
+    """
 
     is_void: bool = attrs.field(default=False, kw_only=True)
-    """Whether it holds no replicas for now. It still votes on the ring, and nodes dial it."""
+    """Whether the member is excluded and holds no replicas. It is still dialled, and votes on
+    rings.
+    """
 
     pause_from_ms: int = attrs.field(default=0, kw_only=True, eq=False)
-    """The wall clock when it last returned from being void, or became void again soon after that;
-    0: never. That only delays its next return, so it is no part of the digest, and earlier releases
-    may drop it."""
+    """The wall clock when the member last returned from being void, or became void again soon
+    afterwards; 0 if never. This only delays its next return, so it is not part of the digest, and
+    earlier releases may drop it.
+    """
 
     def __attrs_post_init__(self) -> None:
         check_node_id(self.id)
@@ -137,11 +143,11 @@ class RingMember:
 
     @property
     def owner_id(self) -> NodeId:
-        """Its name in the tables of owners: its id, or that of its placeholder while it is void."""
+        """The id in the owner tables: the member's own, or its placeholder's while it is void."""
         return VOID_PREFIX + self.id if self.is_void else self.id
 
     def as_wire(self) -> MemberWire:
-        """Describe the member by a tuple of strings and numbers."""
+        """Serialize the member as a tuple of strings and numbers."""
         address = UNKNOWN_ADDRESS if self.is_void else self.address
         required = (self.owner_id, address, self.weight, self.zone)
         row = (*required, self.placement_id, self.address)
@@ -153,7 +159,7 @@ class RingMember:
 
     @classmethod
     def from_wire(cls, wire: Any) -> "RingMember":
-        """Read the result of `as_wire`; further fields are ignored."""
+        """Parse the result of `as_wire`, ignoring any extra fields."""
         name, address, weight, zone, *more = _fields(
             wire, required=4, known=7, subject="a ring member"
         )
@@ -162,7 +168,7 @@ class RingMember:
         is_placeholder = type(name) is str and name.startswith(VOID_PREFIX)
         if not (is_placeholder and address == UNKNOWN_ADDRESS and more):
             return cls(name, address, weight, zone, *more[:1], pause_from_ms=pause_from_ms)
-        # A node of an earlier release passes the ring on without the sixth field.
+        # Nodes of earlier releases drop the sixth field when they forward the ring.
         placement_id, address = (*more, UNKNOWN_ADDRESS)[:2]
         name = name.removeprefix(VOID_PREFIX)
         return cls(
@@ -180,50 +186,51 @@ def _sorted(nodes: Iterable[NodeId]) -> tuple[NodeId, ...]:
 
 @attrs.frozen
 class RingSpec:
-    """A valid ring without its tables of owners, so that it is cheap to create.
+    """A validated ring without its owner tables, which makes it cheap to create.
 
-    A ring from another node is judged by this first, since placing the owners of a large ring takes
-    long.
+    A ring from another node is checked in this form first, because computing the owners of a large
+    ring is slow.
 
     Raises:
-        InvalidRingError: A field is malformed or exceeds its limit.
+        InvalidRingError: a field is malformed or exceeds its limit.
     """
 
     epoch: int
-    """The number of the ring, from 1; each decision about the ring raises it by one."""
+    """The ring's sequence number, starting at 1. Each ring decision increments it."""
 
     members: tuple[RingMember, ...] = attrs.field(converter=_by_id)
-    """Sorted by id."""
+    """The current members, sorted by id."""
 
     virtual_nodes: int
-    """Partitions of the hash ring; a power of two."""
+    """Number of partitions, which must be a power of two."""
 
     replication_factor: int
     """Owners per partition; fewer if there are not enough members."""
 
     phase: Phase = "stable"
-    """Carries no information: a ring is changing if it has a `target`."""
+    """Always "stable". Use `is_changing` to find out whether a change is in progress."""
 
     founded: int = attrs.field(default=0, kw_only=True)
-    """Digest of the bootstrapped ring that this one came from by decisions; 0 if it is that
-    ring."""
+    """The digest of the bootstrapped ring from which this ring descends; 0 in that ring itself."""
 
     table_number: int = attrs.field(default=FIRST_EPOCH, kw_only=True)
-    """The epoch that began the table of these members: a replica belongs to a table, not to a
-    node."""
+    """The epoch that introduced the current table. Replicas belong to a table, not to a node."""
 
     target: tuple[RingMember, ...] = attrs.field(default=(), converter=_by_id, kw_only=True)
-    """The members after the change under way, sorted by id; none if the ring is stable. The number
-    of their table is `epoch`."""
+    """The members after the change in progress, sorted by id; empty if the ring is stable. Their
+    table's number is `epoch`.
+    """
 
     removed: tuple[NodeId, ...] = attrs.field(default=(), converter=_sorted, kw_only=True)
     """Owners whose replicas the change does not wait for: dead members, and placeholders."""
 
     loss: bool = attrs.field(default=False, kw_only=True)
-    """Whether the loss of records that only `removed` members hold was accepted."""
+    """Whether it is acceptable to lose records that only `removed` members hold."""
 
     digest: int = attrs.field(init=False, eq=False)
-    """64 bits over all fields that decide ownership. Addresses do not: a member may move."""
+    """A 64-bit hash of all fields that determine ownership. Addresses are excluded, as they may
+    change.
+    """
 
     _named: dict[NodeId, RingMember] = attrs.field(init=False, eq=False, repr=False)
 
@@ -235,12 +242,12 @@ class RingSpec:
 
     @property
     def is_changing(self) -> bool:
-        """Whether a ring change is under way."""
+        """Whether a ring change is in progress."""
         return bool(self.target)
 
     @property
     def lineage(self) -> int:
-        """Digest of the bootstrapped ring: rings of different lineages share no data."""
+        """The digest of the bootstrapped ring. Rings of different lineages share no data."""
         return self.founded or self.digest
 
     @property
@@ -249,11 +256,11 @@ class RingSpec:
         return frozenset(each.id for each in self.members if each.is_void)
 
     def member(self, node_id: NodeId) -> RingMember | None:
-        """Find a current or target member by its id; None if there is none."""
+        """Return the current or target member with this id, or None."""
         return self._named.get(node_id)
 
     def everyone(self) -> tuple[RingMember, ...]:
-        """Current and target members, sorted by id."""
+        """Return the current and target members, sorted by id."""
         if not self.target:
             return self.members
         return _by_id(self._named.values())
@@ -267,7 +274,7 @@ class RingSpec:
         )
 
     def as_wire(self) -> RingWire:
-        """Describe the ring by tuples, strings and numbers."""
+        """Serialize the ring as tuples, strings and numbers."""
         members = tuple(member.as_wire() for member in self.members)
         head = (self.epoch, self.phase, self.virtual_nodes, self.replication_factor, members)
         if not self.founded:
@@ -277,11 +284,11 @@ class RingSpec:
 
     @classmethod
     def from_wire(cls, wire: Any) -> "RingSpec":
-        """Read the result of `as_wire`. Lists may stand for tuples, further fields are ignored.
+        """Parse the result of `as_wire`. Lists may replace tuples, and extra fields are ignored.
 
         Raises:
-            InvalidRingError: It is anything else.
-            InvalidNodeIdError: The id of a member is malformed.
+            InvalidRingError: the input is not a valid ring.
+            InvalidNodeIdError: a member's id is malformed.
         """
         fields = _fields(wire, required=5, known=10, subject="a ring")
         epoch, phase, virtual_nodes, replication_factor, members, *optional = fields
@@ -313,7 +320,7 @@ def _list(wire: Any) -> tuple[Any, ...]:
 
 
 def _fields(wire: Any, required: int, known: int, subject: str) -> tuple[Any, ...]:
-    """Return the known fields of a decoded list, which must have the required ones."""
+    """Return the first `known` fields of a decoded list, which must have at least `required`."""
     if type(wire) not in {list, tuple} or len(wire) < required:
         raise InvalidRingError(f"{subject} is a list of {required} fields, not {wire!r:.80}")
     return tuple(wire[:known])
@@ -342,7 +349,7 @@ def _check(view: RingSpec) -> None:
 
 
 def _check_descent(view: RingSpec) -> None:
-    """Check the fields about the ring's origin and its change."""
+    """Validate the fields that describe the ring's origin and its change in progress."""
     numbers = (view.founded, view.table_number)
     if any(type(each) is not int for each in numbers) or type(view.loss) is not bool:
         raise InvalidRingError(f"not where a ring comes from: {(*numbers, view.loss)!r:.80}")
@@ -358,7 +365,7 @@ def _check_descent(view: RingSpec) -> None:
 
 
 def _digest_of(view: RingSpec) -> int:
-    """Hash a text that is the same on every machine and different for every ring."""
+    """Hash a canonical, machine-independent description of the ring."""
     head = (
         f"{PLACEMENT_VERSION} {view.epoch} {view.phase} "
         f"{view.virtual_nodes} {view.replication_factor}"

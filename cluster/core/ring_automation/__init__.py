@@ -1,1 +1,1 @@
-"""The logic of the ring tenders, which decide when to exclude (`void`) or remove absent members."""
+"""Automatic ring changes: decides when to exclude (`void`) or remove absent members."""

@@ -40,29 +40,33 @@ from cluster.core.types import BootId, NodeId
 from cluster.core.values import quorum
 
 LONG_AWAY_S: Final = 60.0
-"""How long markers press before a member becomes void. A purge takes longer than that anyway, and
-a restart is shorter."""
+"""How long markers must exceed their budget before a member becomes void. A purge takes longer than
+this anyway, and a restart takes less.
+"""
 
 SYNC_INTERVALS_MIN: Final = BURST_GAPS + 1
-"""The same in units of `--sync-interval`, if longer: a healthy member is compared by then."""
+"""The minimum for that wait in units of `--sync-interval`. A healthy member is compared by then."""
 
 COMPARED_MIN: Final = 0.5
-"""So much of a whole comparison shows that purging does not wait for a member."""
+"""The fraction of a full comparison that shows that a member is not blocking purges."""
 
 OTHERS_COMPARED_MIN: Final = 2.0
-"""Whole comparisons with each other member in that time. The margin keeps a member from being
-blamed when all comparisons are slow, or when the fault lies with this node."""
+"""Full comparisons required with every other member during that wait. The margin avoids blaming a
+member when all comparisons are slow, or when this node is at fault.
+"""
 
 LOOP_RESTARTS: Final = 3
-"""So many restarts without a steady boot are a crash loop. An operator may well need two."""
+"""This many restarts without a steady boot count as a crash loop. An operator may need two."""
 
 STEADY_S: Final = 120.0
-"""How long a boot has to run with all its replicas until retired registers can have been purged."""
+"""How long a boot must run with all its replicas to be steady, so that retired registers can be
+purged.
+"""
 
 
 @attrs.frozen
 class BeginChange:
-    """A request to begin a change to these members, without the replicas of the `removed` ones."""
+    """A request to begin a change to `target`, without waiting for the `removed` members."""
 
     target: tuple[RingMember, ...]
     removed: tuple[NodeId, ...]
@@ -70,14 +74,14 @@ class BeginChange:
 
 @attrs.frozen
 class EndChange:
-    """A request to cancel the change under way, and the reason for the log."""
+    """A request to cancel the change in progress, with a reason for the log."""
 
     reason: str
 
 
 @attrs.frozen
 class Return:
-    """A request to give this node, which is void, the place of its placeholder."""
+    """A request to reinstate this void node in place of its placeholder."""
 
 
 Due: TypeAlias = BeginChange | EndChange | Return | None
@@ -88,26 +92,26 @@ class Observation:
     """The state of the cluster as one node sees it now.
 
     Attributes:
-        now_s: the time on the node's clock.
-        wall_ms: its wall clock.
+        now_s: the time on this node's clock.
+        wall_ms: this node's wall clock.
         boots: the latest known boot of each node.
-        reachable: the nodes that it reaches, and itself.
-        suspected: the nodes that no other member reaches either, but that may yet refute this.
+        reachable: the reachable nodes, including this one.
+        suspected: the nodes that no member can reach, but that may still refute the suspicion.
         lost: the nodes that count as dead.
-        lacking: by node, how many replicas it has yet to pull; none if it is not named.
-        is_recovering: whether some of its own replicas have no vote.
-        compared: by node that shares partitions with it, the sum of their comparisons so far. Each
-            counts with the share of the leaves that it has found equal.
-        marker_bytes: memory of its tombstones, expiry markers and retired registers.
+        lacking: how many replicas each node still has to pull. Unlisted nodes lack none.
+        is_recovering: whether any local replica cannot vote.
+        compared: a running total of comparisons with each node that shares partitions with this
+            one. Each comparison adds the fraction of leaves that it found equal.
+        marker_bytes: memory used by local tombstones, expiry markers and retired registers.
         baseline_bytes: for each node in `compared`, `marker_bytes` as recorded at its latest
             comparison, or at the end of this node's recovery if that was later.
-        is_full: whether it has lately refused a write for lack of memory.
-        is_disk_behind: whether its journal lacks so much that comparisons with it would not count.
-        is_too_small: whether it is undersized, and has lately refused records.
+        is_full: whether this node has recently refused a write for lack of memory.
+        is_disk_behind: whether this node's journal lags so much that comparisons would not count.
+        is_too_small: whether this node is undersized and has recently refused records.
         needing_void: the nodes that ask the void members to skip their pause.
-        is_degraded: whether most peers answer it late or not at all, so that missing comparisons
-            are its own fault.
-        is_hasty: whether to exclude lost members at once; only simulations set it.
+        is_degraded: whether most peers answer this node late or not at all, in which case missing
+            comparisons are its own fault.
+        is_hasty: whether to exclude lost members immediately. Only simulations set this.
     """
 
     now_s: float
@@ -129,23 +133,23 @@ class Observation:
     is_hasty: bool = False
 
     def is_whole(self, node: NodeId) -> bool:
-        """Whether a node is reachable, and has all its replicas."""
+        """Return whether a node is reachable and has all its replicas."""
         return node in self.reachable and not self.lacking.get(node)
 
 
 @attrs.define
 class _Peer:
-    """Another owner, as far as purging waits for it.
+    """Tracks whether another owner is blocking purges.
 
     Attributes:
-        usual_bytes: the least memory of the markers since it was last compared; at most their
+        usual_bytes: the lowest marker memory since the peer was last compared, capped at the marker
             limit if this node has been full since.
-        compared: its `Observation.compared` then.
-        pressed: the observation since which the markers press; None if they do not.
-        boot: its last known boot; 0: none.
-        restarts: how often it has restarted since a boot was steady.
-        whole_since_s: since when that boot is reachable with all its replicas.
-        lacking: how many replicas it had yet to pull at the last observation.
+        compared: the peer's `Observation.compared` at that comparison.
+        pressed: the observation at which markers went over budget; None while they are within it.
+        boot: the peer's last known boot; 0 if unknown.
+        restarts: number of restarts since its last steady boot.
+        whole_since_s: when that boot became reachable with all its replicas.
+        lacking: how many replicas it still had to pull at the last observation.
     """
 
     usual_bytes: float
@@ -158,11 +162,11 @@ class _Peer:
 
     @property
     def is_looping(self) -> bool:
-        """Whether it restarts so often that its comparisons and pulls lead to nothing."""
+        """Whether the peer restarts too often for its comparisons and pulls to achieve anything."""
         return self.restarts >= LOOP_RESTARTS
 
     def follow(self, node: NodeId, seen: Observation) -> None:
-        """Take an observation: note a restart, and a comparison that counts."""
+        """Update the peer's restart count and comparison progress from an observation."""
         self._count_restarts(node, seen)
         self.lacking = seen.lacking.get(node, 0)
         compared = seen.compared[node]
@@ -171,7 +175,8 @@ class _Peer:
             self.compared = compared
             self.pressed = None
         self.usual_bytes = min(self.usual_bytes, seen.marker_bytes)
-        self.compared = min(self.compared, compared)  # the sum begins again after a return
+        # The total restarts after a void member returns.
+        self.compared = min(self.compared, compared)
 
     def _count_restarts(self, node: NodeId, seen: Observation) -> None:
         boot = seen.boots.get(node, 0)
@@ -185,7 +190,7 @@ class _Peer:
 
 
 class AbsenceWatch:
-    """Follows the comparisons of one node, and finds the request that is due."""
+    """Monitors one node's comparisons, and decides which ring request is due."""
 
     def __init__(
         self,
@@ -195,13 +200,13 @@ class AbsenceWatch:
         *,
         has_memory_limit: bool,
     ) -> None:
-        """Start without any observation.
+        """Set the limits.
 
         Args:
             own: this node.
-            marker_bytes_max: the option `--tombstone-bytes-max`; infinite: request no voiding.
-            sync_interval_s: the option `--sync-interval`.
-            has_memory_limit: whether markers beyond that size take the room of values.
+            marker_bytes_max: the value of `--tombstone-bytes-max`; infinity disables exclusion.
+            sync_interval_s: the value of `--sync-interval`.
+            has_memory_limit: whether markers beyond `marker_bytes_max` displace values.
         """
         self._own: Final = own
         self._marker_bytes_max: Final = marker_bytes_max
@@ -210,16 +215,16 @@ class AbsenceWatch:
         self._epoch = 0
         self._peers: dict[NodeId, _Peer] = {}
         self._needed_since_s: float | None = None
-        """While this node is void: since when an owner is lost; None if none is."""
+        """While this node is void, when it first saw that an owner is lost; None if none is."""
 
     def due(self, view: RingView, seen: Observation) -> Due:
-        """Take an observation, and return the request that follows from it, if any."""
+        """Process an observation, and return the request that is due, if any."""
         self._follow(view, seen)
         if self._own in view.void:
             return Return() if self._may_return(view, seen) else None
         self._needed_since_s = None
         if self._own in view.removed:
-            return None  # of the two ends of a broken link, the other one was quicker
+            return None  # the node at the other end of a broken link asked first
         if view.is_changing and seen.is_too_small and not seen.is_whole(self._own):
             return EndChange(too_small_text(self._own))
         awaited = self._awaited(view, seen).difference(view.removed)
@@ -234,25 +239,25 @@ class AbsenceWatch:
     # ------------------------------------------------------------------ becoming void
 
     def _follow(self, view: RingView, seen: Observation) -> None:
-        """Note for each other owner whether the markers press, and since when."""
-        # Each ring gets its time, and so do replicas that are being pulled.
+        """Track, for each other owner, whether and since when markers are over budget."""
+        # Restart the wait after a new ring, or when a peer's pulls make progress.
         starts_over = view.epoch != self._epoch or any(
             seen.lacking.get(node, 0) < peer.lacking and not peer.is_looping
             for node, peer in self._peers.items()
         )
         self._epoch = view.epoch
-        # Markers that this node loads or pulls are no growth.
+        # Markers that this node loads or pulls while recovering do not count as growth.
         nodes = (*seen.compared, *view.void) if not seen.is_recovering else ()
         self._peers = {
             node: self._peers.get(node) or _Peer(seen.baseline_bytes.get(node, seen.marker_bytes))
             for node in nodes
         }
         for node, peer in self._peers.items():
-            if node not in seen.compared:  # it is void, and may return before anything is purged
+            if node not in seen.compared:  # the node is void, and may return before any purge
                 self._peers[node] = _Peer(min(peer.usual_bytes, seen.marker_bytes))
                 continue
             peer.follow(node, seen)
-            if seen.is_full:  # markers cannot grow here, so all above their limit count as growth
+            if seen.is_full:  # markers cannot grow on a full node, so any excess counts as growth
                 peer.usual_bytes = min(peer.usual_bytes, self._marker_bytes_max)
             if not self._presses(peer.usual_bytes, seen.marker_bytes):
                 peer.pressed = None
@@ -260,15 +265,16 @@ class AbsenceWatch:
                 peer.pressed = seen
 
     def _presses(self, usual_bytes: float, marker_bytes: int) -> bool:
-        """Whether the markers have grown so much that purging has to go on.
+        """Return whether markers are over budget, so that purging must resume.
 
-        That is by more than half their limit, or by anything once they take the room of values.
+        They are if they have grown by more than half their limit, or at all once they displace
+        values.
         """
         takes_room = self._has_memory_limit and marker_bytes > self._marker_bytes_max
         return marker_bytes - usual_bytes > (0 if takes_room else self._marker_bytes_max / 2)
 
     def _awaited(self, view: RingView, seen: Observation) -> set[NodeId]:
-        """Return the owners for which purging waits; none unless all others are compared."""
+        """Return the owners that block purging, provided that all others are being compared."""
         if seen.is_hasty:
             return {each.id for each in view.members if each.id in seen.lost} - view.void
         pressed = {
@@ -284,10 +290,10 @@ class AbsenceWatch:
                 return set()
         return set(pressed) if len(pressed) < len(seen.compared) else set()
 
-    # ------------------------------------------------------------------ the return
+    # ------------------------------------------------------------------ ending the exclusion
 
     def _may_return(self, view: RingView, seen: Observation) -> bool:
-        """Whether quorums need this node, or it could be compared again and has had its pause."""
+        """Return whether quorums need this void node, or it is healthy and its pause is over."""
         own = view.member(self._own)
         assert own is not None, "it is a void member"
         holders = {each.id for each in view.members} - view.void
@@ -295,15 +301,15 @@ class AbsenceWatch:
         if view.is_changing or seen.is_disk_behind:
             return False
         has_broken_link = not holders <= seen.reachable | seen.suspected | seen.lost
-        # The pause lets the others purge, which they cannot do while one of them is impaired.
+        # The pause lets the other nodes purge. Skip it if one of them is impaired, as they cannot.
         must_pause = is_in_pause(own, seen.wall_ms) and holders.isdisjoint(seen.needing_void)
         has_waited = not (seen.is_degraded or must_pause)
         return is_needed or (has_waited and not has_broken_link)
 
     def _needed_for_s(self, view: RingView, seen: Observation) -> float:
-        """Note whether an owner is lost, and return for how long one has been."""
+        """Track and return how long an owner has been lost; 0 if none is."""
         members = {each.id for each in view.members}
-        # A node that is cut off takes all others for lost.
+        # An isolated node would consider all others lost, so require a majority.
         has_majority = len(members & seen.reachable) >= quorum(len(members))
         if not has_majority or seen.lost.isdisjoint(members - view.void):
             self._needed_since_s = None
@@ -314,7 +320,7 @@ class AbsenceWatch:
 
 
 def _with_renewed_pauses(change: BeginChange, failed: set[NodeId], wall_ms: int) -> BeginChange:
-    """Give the members a whole pause that have failed again within their last one."""
+    """Restart the pause of the members that failed again during their previous pause."""
     target = tuple(
         attrs.evolve(each, pause_from_ms=wall_ms)
         if each.id in failed and is_in_pause(each, wall_ms)
@@ -325,9 +331,10 @@ def _with_renewed_pauses(change: BeginChange, failed: set[NodeId], wall_ms: int)
 
 
 def change_without(view: RingView, away: Collection[NodeId]) -> BeginChange | None:
-    """Return the change after which exactly these members are void.
+    """Return the change after which exactly the `away` members are void.
 
-    None if the others are no majority of the ring, or of the owners of some partition.
+    Returns None if the others are not a majority of the ring and of each partition's owners, or if
+    an id is too long for a placeholder.
     """
     absent_owners = {each.owner_id for each in view.members if each.id in away}
     if len(view.members) - len(absent_owners) < quorum(len(view.members)):

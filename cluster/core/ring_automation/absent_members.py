@@ -1,7 +1,7 @@
 """Decides which ring members have been unreachable for so long that they should be removed.
 
-Only the reachable member with the lowest id asks for the removal, so that as a rule one node does.
-If several ask, all but one are refused.
+Only the reachable member with the lowest id requests the removal, so normally just one node does.
+If several do, all requests but one are refused.
 """
 
 from collections.abc import Mapping
@@ -14,7 +14,7 @@ class AbsentMembers:
     """How long each ring member has been unreachable, as one node sees it."""
 
     def __init__(self, own: NodeId, after_s: float) -> None:
-        """Start with no member missing.
+        """Set the timeout.
 
         Args:
             own: this node.
@@ -25,11 +25,11 @@ class AbsentMembers:
         self._since: dict[NodeId, float] = {}
 
     def given_up(self, now_s: float, members: Mapping[NodeId, bool]) -> list[NodeId]:
-        """List the members whose removal this node should ask for.
+        """Return the members whose removal this node should request.
 
         Args:
             now_s: the time in seconds.
-            members: the ring members, and whether each can be reached.
+            members: maps each ring member to whether it is reachable.
         """
         away = [each for each, is_there in members.items() if not is_there]
         self._since = {each: self._since.get(each, now_s) for each in away}

@@ -1,16 +1,15 @@
-"""Computes which members own which partition: a pure function of the set of members.
+"""Computes the owners of each partition, as a pure function of the set of members.
 
-The hash ring is cut into fixed partitions; each has an ordered list of distinct owners, its primary
-first. Three steps make the table:
+The hash ring is divided into fixed partitions. Each has an ordered list of distinct owners, with
+the primary first. The table is built in three steps:
 
-1. `rendezvous`: every partition takes the members for which it is cheapest, in distinct zones if
-there are enough of them.
-2. `bounded_load` on replicas: every member holds its fair share (`fair_shares`) within epsilon.
-3. `bounded_load` on primaries: the order within the lists gives every member its share of them.
+1. `rendezvous`: each partition takes its lowest-cost members, in distinct zones where possible.
+2. `bounded_load` on replicas: each member gets its fair share (`fair_shares`), within epsilon.
+3. `bounded_load` on primaries: the lists are reordered to give each member its share of primaries.
 
-The table depends on ids, placement ids, weights and zones alone. The order of the members,
-their liveness and earlier tables do not matter, so every node that knows the members knows the
-owners. This module does not decide who the members are (`ring`).
+The table depends only on ids, placement ids, weights and zones, and not on member order, liveness
+or earlier tables. Any node that knows the members can therefore compute the owners. This module
+does not decide who the members are (`ring`).
 """
 
 from collections import Counter
@@ -33,7 +32,7 @@ from cluster.core.slices import Steps, run_all
 from cluster.core.types import VIRTUAL_NODES_DEFAULT, NodeId
 
 PRIMARY_EPSILON: Final = 0.03
-"""`EPSILON` for primaries. It is smaller because choosing another primary moves no replica."""
+"""Like `EPSILON`, for primaries. It is smaller because changing a primary moves no data."""
 
 _PARTITIONS_PER_STEP: Final = 256
 _TABLES_MAX: Final = 16
@@ -47,7 +46,7 @@ class Member:
     weight: float = 1.0
     zone: str = ""
     placement_id: NodeId = ""
-    """The name that decides which partitions are cheap for the member; empty: its id."""
+    """The name that is hashed to compute the member's costs. If empty, the id is used."""
 
     @property
     def placed_as(self) -> NodeId:
@@ -60,13 +59,13 @@ class Table:
     """The owners of every partition. Create it with `place`."""
 
     rows: tuple[tuple[NodeId, ...], ...]
-    """Per partition, its owners, the primary first."""
+    """The owners of each partition, with the primary first."""
 
     group_sets: tuple[tuple[NodeId, ...], ...] = attrs.field(eq=False, repr=False)
-    """Per group, its owners, sorted by id."""
+    """The owners of each group, sorted by id."""
 
     groups: tuple[int, ...] = attrs.field(eq=False, repr=False)
-    """Per partition, its group: partitions with the same set of owners share one."""
+    """The group number of each partition. Partitions with the same set of owners share a group."""
 
     @property
     def partitions(self) -> int:
@@ -74,20 +73,20 @@ class Table:
         return len(self.rows)
 
     def group_owners(self, group: int) -> tuple[NodeId, ...]:
-        """The owners of all partitions of a group, sorted by id."""
+        """Return the owners of a group's partitions, sorted by id."""
         return self.group_sets[group]
 
     def replicas(self) -> dict[NodeId, int]:
-        """Number of replicas that each owner holds, sorted by id."""
+        """Return the number of replicas per owner, sorted by id."""
         return _count(chain.from_iterable(self.rows))
 
     def primaries(self) -> dict[NodeId, int]:
-        """Number of partitions of which each owner is the primary, sorted by id."""
+        """Return the number of primaries per owner, sorted by id."""
         return dict.fromkeys(self.replicas(), 0) | _count(row[0] for row in self.rows)
 
 
 _TABLES: Final[dict[tuple[tuple[Member, ...], int, int, float], Table]] = {}
-"""The most recently used tables: each node of a simulated cluster needs the same ones."""
+"""An LRU cache of tables. All nodes of a simulated cluster need the same ones."""
 
 
 @attrs.frozen
@@ -107,17 +106,17 @@ def place(
     """Assign owners to every partition.
 
     Args:
-        members: In any order; ids are distinct.
-        partitions: Number of partitions; a power of two.
-        replication_factor: Owners per partition; fewer if there are not enough members.
-        epsilon: How far a load may be from the fair share, as a fraction of it; rounded up to whole
-            replicas.
+        members: the members, with distinct ids, in any order.
+        partitions: number of partitions, which must be a power of two.
+        replication_factor: owners per partition; fewer if there are not enough members.
+        epsilon: how far a load may deviate from the fair share, as a fraction of that share. It is
+            rounded up to whole replicas.
 
     Returns:
-        The table. Repeated calls with equal arguments are cheap: recent tables are cached.
+        The table. Recent tables are cached, so repeated calls with equal arguments are cheap.
 
     Raises:
-        ValueError: There is no member, two have the same id, or a number exceeds its limits.
+        ValueError: there are no members, two have the same id, or a number is out of range.
     """
     return run_all(placing(members, partitions, replication_factor, epsilon))
 
@@ -128,7 +127,7 @@ def placing(
     replication_factor: int = REPLICATION_FACTOR_DEFAULT,
     epsilon: float = EPSILON,
 ) -> Steps[Table]:
-    """Compute the table of `place` in slices; afterwards `place` returns it from its cache."""
+    """Like `place`, but in slices. Afterwards, `place` finds the table in the cache."""
     key = (
         tuple(sorted(members, key=lambda each: each.id)),
         partitions,
@@ -143,12 +142,12 @@ def placing(
 
 
 def moves(old: Table, new: Table) -> list[Move]:
-    """List the replicas that have to move for the new table, by partition and owner.
+    """List the replicas that must move for the new table, sorted by partition and owner.
 
     An owner that only changes its position in the list of owners keeps its replica.
 
     Raises:
-        ValueError: The tables differ in their number of partitions.
+        ValueError: the tables have different numbers of partitions.
     """
     return [
         Move(partition, owner)
@@ -161,7 +160,7 @@ def moves(old: Table, new: Table) -> list[Move]:
 def _placing(
     members: tuple[Member, ...], partitions: int, replication_factor: int, epsilon: float
 ) -> Steps[Table]:
-    """Compute a table by the module's three steps. Members and zones are indices meanwhile."""
+    """Compute a table in the three steps above, with members and zones represented as indices."""
     check_place(members, partitions, replication_factor, epsilon)
     replicas = min(replication_factor, len(members))
     zone_names = sorted({member.zone for member in members})
@@ -198,7 +197,7 @@ def _placing(
 def _chosen(
     costs: PairCosts, zones: Sequence[int], replicas: int, limit: int
 ) -> Steps[list[list[int]]]:
-    """Per partition, the members for which it is cheapest, as far as zones allow."""
+    """Return the lowest-cost members for each partition, subject to the zone limit."""
     held: list[list[int]] = []
     while len(held) < len(costs.rows):
         row = costs.rows[len(held)]
@@ -215,7 +214,7 @@ def _chosen(
 def _table(
     members: Sequence[Member], held: Sequence[list[int]], primaries: Sequence[list[int]]
 ) -> Steps[Table]:
-    """Build the table, each primary first. Partitions with the same owners share one tuple."""
+    """Build the table, with each primary first. Identical rows share one tuple."""
     shared: dict[tuple[int, ...], tuple[tuple[NodeId, ...], int]] = {}
     group_numbers: dict[tuple[NodeId, ...], int] = {}
     rows: list[tuple[NodeId, ...]] = []
@@ -238,10 +237,10 @@ def _table(
 def _primaries(
     held: Sequence[list[int]], costs: PairCosts, fair: Sequence[float]
 ) -> Steps[list[list[int]]]:
-    """Choose one owner of each partition as its primary, so that every member gets a fair share.
+    """Choose a primary for each partition, so that every member gets a fair share.
 
-    If the replicas do not allow shares by weight, each member is the primary of an equal fraction
-    of its replicas, which is always possible.
+    If the replica placement does not allow shares by weight, each member becomes the primary for an
+    equal fraction of its replicas, which is always possible.
     """
     replicas = len(held[0])
     chosen = [owners[:1] for owners in held]

@@ -1,18 +1,17 @@
-"""Evens out an assignment until every member's load is between its floor and its cap.
+"""Rebalances an assignment until every member's load is between its floor and its cap.
 
-Rendezvous hashing leaves loads to chance. Here units (replicas of partitions, or their primaries)
-are shifted from member to member. The shifts that raise the cost least come first, so that the
-result stays close to the uneven one and a later join or leave moves little. The cap is that of
-Mirrokni, Thorup and Zadimoghaddam ("Consistent hashing with bounded loads", 2016); the floor is its
-mirror image.
+Rendezvous hashing produces randomly uneven loads. This module shifts *units* (replicas or
+primaries) between members. Shifts that add the least cost come first, so that the result stays
+close to the original and a later join or leave moves little data. The cap follows Mirrokni, Thorup
+and Zadimoghaddam ("Consistent hashing with bounded loads", 2016), and the floor mirrors it.
 
-Greedy shifting can get stuck: a member is over its cap, and none of its units may go to a member
-with room. The repair step then looks for a chain of shifts (an augmenting path; Ford and Fulkerson,
-1956). If any assignment keeps all bounds, chains are found until one is reached. The shortest chain
-can always be carried out: if two of its shifts within one partition were in each other's way, a
-shorter chain would have skipped the shifts between them.
+Greedy shifting can get stuck when a member is over its cap, but none of its units may move to a
+member with room. The repair step then searches for a chain of shifts (an augmenting path; Ford and
+Fulkerson, 1956). If any assignment satisfies all bounds, repeating this reaches one. The shortest
+chain can always be applied: if two of its shifts within one partition conflicted, a shorter chain
+would have skipped the shifts between them.
 
-All of it is done in slices (`slices`), since a large table takes a second.
+The work is done in slices (`slices`), because a large table takes a second.
 """
 
 from collections import deque
@@ -25,25 +24,25 @@ import attrs
 from cluster.core.ring.placement.pair_costs import PairCosts
 from cluster.core.slices import Steps
 
-_SLACK = 1e-6  # a fair share is a sum of rounded numbers: 5.000000000000001 means 5
+_SLACK = 1e-6  # absorbs rounding errors in fair shares: 5.000000000000001 means 5
 
 _PARTITIONS_PER_STEP: Final = 256
 _CHEAP_UNITS: Final = 2.0
 _BINS: Final = 100
 _BINS_PER_UNIT: Final = 10
-"""Shifts are sorted in bins of similar prices. Usually the loads are even after the first few."""
+"""Shifts are grouped into bins by price. The first few bins usually balance the loads."""
 
 
 @attrs.frozen
 class Bounds:
-    """The least and the most that one member may hold, in units."""
+    """The minimum and maximum number of units that one member may hold."""
 
     load_min: int
     load_max: int
 
 
 def bounds_around(fair: float, epsilon: float) -> Bounds:
-    """Make bounds at a relative distance from a fair share, rounded outwards to whole units."""
+    """Return the bounds within `epsilon` of a fair share, rounded outwards to whole units."""
     return Bounds(
         load_min=floor(fair * (1.0 - epsilon) + _SLACK),
         load_max=ceil(fair * (1.0 + epsilon) - _SLACK),
@@ -54,27 +53,27 @@ def bounds_around(fair: float, epsilon: float) -> Bounds:
 class Balancer:
     """Shifts units between members until all loads are within their bounds.
 
-    Members and partitions are indices.
+    Members and partitions are represented as indices.
     """
 
     held: list[list[int]]
-    """Per partition, the members that hold a unit of it. Changed in place."""
+    """The members that hold a unit of each partition. Modified in place."""
 
     takers: Sequence[Sequence[int]]
-    """Per partition, the members that may ever hold a unit of it."""
+    """The members that are eligible to hold a unit of each partition."""
 
     costs: PairCosts
-    """The costs of holding a unit, for these members only."""
+    """The cost of each partition for its eligible members."""
 
     bounds: Sequence[Bounds]
-    """The bounds of each member."""
 
     may_shift: Callable[[int, int, int], bool]
-    """Whether a unit may be shifted. The arguments are the partition, a member that holds a unit of
-    it, and a taker that does not."""
+    """Takes a partition, a member that holds a unit of it and a member that does not. Returns
+    whether the unit may be shifted between them.
+    """
 
     loads: list[int] = attrs.field(init=False)
-    """Per member, how often it occurs in `held`."""
+    """The number of units that each member holds."""
 
     def __attrs_post_init__(self) -> None:
         self.loads = [0] * len(self.bounds)
@@ -83,7 +82,7 @@ class Balancer:
                 self.loads[member] += 1
 
     def balance(self) -> Steps[bool]:
-        """Bring every load within its bounds. Returns whether that was possible."""
+        """Bring every load within its bounds, and return whether that was possible."""
         yield from self._shift_cheapest(self._is_above_floor, self._is_below_floor)
         yield from self._shift_cheapest(self._is_above_cap, self._is_below_cap)
         members = range(len(self.bounds))
@@ -121,7 +120,7 @@ class Balancer:
         held = [tuple(holders) for holders in self.held]
         tried_up_to = -inf
         while givers and takers:
-            # Shifts at higher prices are not all known, and usually not needed.
+            # Shifts above this price may not be known yet, and are usually not needed.
             known_up_to = self.costs.limit - (yield from self._dearest(held))
             up_to = (
                 min(known_up_to, _CHEAP_UNITS * self.costs.unit)
@@ -145,11 +144,11 @@ class Balancer:
                 yield from self.costs.extend()
 
     def _dearest(self, held: Sequence[tuple[int, ...]]) -> Steps[float]:
-        """The highest cost of any unit at its present holder; 0 if all costs are known."""
+        """Return the highest cost of any unit at its current holder; 0 if all costs are known."""
         dearest = 0.0
         cost_of = self.costs.of
         if self.costs.limit == inf:
-            return dearest  # all costs are known
+            return dearest
         for partition, holders in enumerate(held):
             if not partition % _PARTITIONS_PER_STEP:
                 yield
@@ -164,9 +163,9 @@ class Balancer:
         above: float,
         up_to: float,
     ) -> Steps[list[list[tuple[float, int, int, int]]]]:
-        """The shifts with a price in this range, in bins of increasing price.
+        """Return the shifts with a price in this range, in bins of increasing price.
 
-        A shift is (price, partition, giver, taker). Its price is by how much it raises the cost.
+        A shift is (price, partition, giver, taker). Its price is the cost that it adds.
         """
         bins: list[list[tuple[float, int, int, int]]] = [[] for _ in range(_BINS)]
         start = max(0.0, above)
@@ -227,7 +226,7 @@ class Balancer:
                         yield partition, taker
 
     def _carry_out(self, came_by: dict[int, tuple[int, int]], target: int) -> None:
-        """Carry out a chain of shifts, from its end back to the source."""
+        """Apply a chain of shifts, from the target back to the source."""
         taker = target
         while taker in came_by:
             giver, partition = came_by[taker]

@@ -1,26 +1,26 @@
-"""Computes how many replicas a member should hold: by weight, as far as replicas and zones allow.
+"""Computes each member's fair share of replicas: by weight, subject to replica and zone limits.
 
-A member holds at most one replica of a partition, and a zone at most `zone_limit` of them. Members
-and zones that are too heavy for that get their maximum, and the others share the rest by their
-weights ("water-filling"). The result is a fractional placement that keeps every rule. Its existence
-guarantees a placement of whole replicas within the bounds around it.
+A member holds at most one replica of a partition, and a zone at most `zone_limit`. Members and
+zones whose weight would exceed that get their maximum, and the others share the rest by weight
+("water-filling"). The result is a fractional placement that satisfies every rule. Its existence
+guarantees that a placement of whole replicas exists within the bounds around it.
 """
 
 from collections.abc import Sequence
 
-_BRIM = 1.0 + 1e-12  # rounding must not decide whether a share is full
+_BRIM = 1.0 + 1e-12  # tolerance, so that rounding errors cannot make a share count as full
 
 
 def zone_limit(zones: Sequence[int], replicas: int) -> int:
-    """Compute how many replicas of one partition a zone has to take, if they are spread widely.
+    """Return the lowest limit on a partition's replicas per zone that can be satisfied.
 
     Args:
-        zones: The zone of each member, as an index.
-        replicas: Replicas of one partition; at most the number of members.
+        zones: each member's zone, as an index.
+        replicas: replicas per partition; at most the number of members.
 
     Returns:
-        1 if there are at least as many zones as replicas. Otherwise more, and even more if some
-        zones have too few members.
+        1 if there are at least as many zones as replicas. Otherwise a higher limit, especially if
+        some zones have few members.
     """
     sizes = _sizes(zones)
     limit = 1
@@ -32,16 +32,16 @@ def zone_limit(zones: Sequence[int], replicas: int) -> int:
 def fair_shares(
     weights: Sequence[float], zones: Sequence[int], replicas: int, limit: int
 ) -> list[float]:
-    """Share out the replicas of one partition.
+    """Divide the replicas of one partition among the members.
 
     Args:
-        weights: The weight of each member; above 0.
-        zones: The zone of each member, as an index.
-        replicas: Number of replicas to share.
-        limit: Most replicas in one zone, from `zone_limit`.
+        weights: each member's weight, which must be positive.
+        zones: each member's zone, as an index.
+        replicas: number of replicas to divide.
+        limit: maximum number of replicas per zone, from `zone_limit`.
 
     Returns:
-        The share of each member, from 0 to 1; their sum is `replicas`.
+        Each member's share, between 0 and 1. The shares add up to `replicas`.
     """
     sizes = _sizes(zones)
     members: list[list[int]] = [[] for _ in sizes]
@@ -70,7 +70,7 @@ def fair_shares(
 
 
 def _fill(weights: Sequence[float], amount: float) -> list[float]:
-    """Divide an amount by weight, at most 1 for each; it must not exceed the number of weights."""
+    """Divide `amount` by weight, capping each share at 1. Requires `amount <= len(weights)`."""
     shares = [0.0] * len(weights)
     open_ = list(range(len(weights)))
     while open_:
@@ -88,5 +88,5 @@ def _fill(weights: Sequence[float], amount: float) -> list[float]:
 
 
 def _sizes(zones: Sequence[int]) -> list[int]:
-    """The number of members in each zone."""
+    """Return the number of members in each zone."""
     return [zones.count(zone) for zone in range(max(zones) + 1)]

@@ -1,4 +1,4 @@
-"""Limits of the arguments of placement, and a cheap check of them. See `assign`."""
+"""Limits for the placement arguments, and a cheap way to validate them. See `assign`."""
 
 import math
 from collections.abc import Sequence
@@ -15,8 +15,9 @@ WEIGHT_MIN: Final = 0.01
 WEIGHT_MAX: Final = 100.0
 
 PLACEMENT_VERSION: Final = 1
-"""Raised when a release gives the same members other partitions: nodes with different versions must
-not share a ring."""
+"""Increment this when a release places the same members differently. Nodes with different versions
+must not share a ring.
+"""
 
 
 class _Weighed(Protocol):

@@ -1,9 +1,8 @@
-"""The costs of partitions for members. In a large cluster only few of all pairs are computed.
+"""The cost of each (partition, member) pair. In a large cluster, most are never computed.
 
-A partition goes to the members for which it is cheapest (`rendezvous`), and units that are shifted
-for balance go to the next cheapest (`bounded_load`). So with 256 members only one pair in ten is
-ever looked at. Low costs are computed first, and others when they are needed. The result is the
-same as if all were known.
+A partition goes to its lowest-cost members (`rendezvous`), and balancing shifts units to the next
+lowest (`bounded_load`). With 256 members, only one pair in ten is ever examined. Low costs are
+therefore computed first, and others on demand. The result is the same as if all were known.
 """
 
 from collections.abc import Mapping, Sequence
@@ -14,9 +13,9 @@ from cluster.core.ring.placement.rendezvous import cheap_pairs, pair_costs
 from cluster.core.slices import Steps
 
 _CANDIDATES: Final = 16.0
-"""Members per partition, on average, whose costs are computed at first."""
+"""Average number of members per partition whose costs are computed initially."""
 _CANDIDATES_MAX: Final = 4 * _CANDIDATES
-"""Above this number, the costs of all members are computed."""
+"""If more candidates than this are needed, all costs are computed."""
 
 
 class Weighed(Protocol):
@@ -24,20 +23,20 @@ class Weighed(Protocol):
 
     @property
     def weight(self) -> float:
-        """Its share of the load relative to others."""
+        """The member's relative share of the load."""
 
     @property
     def placed_as(self) -> str:
-        """The name that decides which partitions are cheap for the member."""
+        """The name that is hashed to compute the member's costs."""
 
 
 class PairCosts:
-    """Costs of pairs that are all known.
+    """A fully computed table of costs.
 
     Attributes:
-        rows: per partition, its costs by index of the member.
-        limit: every pair that costs less is in `rows`.
-        unit: approximate distance between neighbouring costs of one partition.
+        rows: the costs of each partition, by member index.
+        limit: every pair that costs less than this is in `rows`.
+        unit: the approximate gap between consecutive costs of one partition.
     """
 
     def __init__(self, rows: Sequence[Mapping[int, float]], unit: float = 1.0) -> None:
@@ -46,16 +45,16 @@ class PairCosts:
         self.unit: Final = unit
 
     def of(self, partition: int, member: int) -> float:
-        """The cost of a partition for a member."""
+        """Return the cost of a partition for a member."""
         return self.rows[partition][member]
 
     def extend(self) -> Steps[None]:
-        """Raise the limit; after enough calls it is infinite."""
+        """Compute more costs and raise `limit`, which eventually becomes infinite."""
         yield from ()
 
 
 class CheapPairCosts(PairCosts):
-    """Costs of which only low ones are known until others are needed."""
+    """A table of costs that computes the low ones first, and the rest on demand."""
 
     def __init__(self, members: Sequence[Weighed], partitions: int) -> None:
         self._rows: Final[list[dict[int, float]]] = [{} for _ in range(partitions)]
@@ -66,9 +65,10 @@ class CheapPairCosts(PairCosts):
         self._columns: Final[dict[int, list[float]]] = {}
 
     def of(self, partition: int, member: int) -> float:
-        """The cost of a partition for a member.
+        """Return the cost of a partition for a member.
 
-        The first high cost of each member takes milliseconds.
+        The first lookup above `limit` for a member takes milliseconds, as it computes all its
+        costs.
         """
         cost = self._rows[partition].get(member)
         if cost is None:
@@ -80,11 +80,11 @@ class CheapPairCosts(PairCosts):
         return cost
 
     def forget(self, partition: int) -> None:
-        """Drop the costs of a partition that is done: freeing all at once would take long."""
+        """Free a finished partition's costs. Freeing all partitions at once would take too long."""
         self._rows[partition].clear()
 
     def extend(self) -> Steps[None]:
-        """Raise the limit; after enough calls it is infinite."""
+        """Compute more costs and raise `limit`, which eventually becomes infinite."""
         if self._candidates < _CANDIDATES_MAX:
             self._candidates *= 2.0
         else:
@@ -98,9 +98,9 @@ class CheapPairCosts(PairCosts):
         self.limit = limit
 
     def _limit_for(self, candidates: float) -> float:
-        """The cost below which a partition finds this many members, on average.
+        """Return the cost limit below which a partition has `candidates` members on average.
 
-        Infinite if that is nearly all members.
+        The limit is infinite if that would be nearly all members.
         """
         weights = [each.weight for each in self._members]
         limit = candidates * self.unit

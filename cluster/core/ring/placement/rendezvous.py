@@ -1,22 +1,22 @@
 """Weighted rendezvous hashing: ranks the members for each partition.
 
-Every pair of member and partition gets a cost that depends on nothing else, and a partition goes to
-the members for which it is cheapest (Thaler and Ravishankar, "Using name-based mappings to increase
-hit rates", 1998). A member that joins or leaves changes no other pair's cost: only replicas that it
-wins or held have to move. Weights follow Schindler and Schomaker ("Weighted distributed hash
-tables", 2005): with u uniform in (0, 1), -ln(u) / weight is exponential, so that a member wins a
-partition with the probability weight / (sum of weights).
+Each (member, partition) pair gets a cost that depends on nothing else, and a partition goes to its
+lowest-cost members (Thaler and Ravishankar, "Using name-based mappings to increase hit rates",
+1998). A member that joins or leaves changes no other pair's cost, so only the replicas that it
+gains or held have to move. Weights follow Schindler and Schomaker ("Weighted distributed hash
+tables", 2005): for u uniform in (0, 1), -ln(u) / weight is exponentially distributed, so a member
+wins a partition with probability weight / (sum of weights).
 
-The costs of one member are not drawn one by one but stratified (a Latin hypercube): its hashes rank
-the partitions, and the cost follows from the rank. All members then have the same set of costs, in
-different orders, so that their loads differ far less by chance: at 32 members and 3 replicas the
-deviation is 5.5 % of the mean instead of 10 %, and `bounded_load` has less to move.
+A member's costs are stratified (a Latin hypercube) rather than drawn independently: its hashes rank
+the partitions, and each cost is derived from the rank. All members then have the same costs in
+different orders, so their loads vary far less. With 32 members and 3 replicas, the deviation is 5.5
+% of the mean instead of 10 %, and `bounded_load` has less to move.
 
-Two nodes with the same member set must compute the same table to the last bit, on any machine. The
-logarithm is therefore computed with the four basic operations, which IEEE 754 rounds alike
-everywhere, and not with `math.log`, which libraries round differently.
+Nodes with the same members must compute bit-identical tables on any machine. The logarithm is
+therefore computed with the four basic operations, which IEEE 754 rounds identically everywhere,
+instead of `math.log`, whose rounding differs between libraries.
 
-This module does not know loads: `bounded_load` evens them out.
+This module ignores loads, which `bounded_load` balances afterwards.
 """
 
 from collections.abc import Sequence
@@ -33,20 +33,21 @@ _JITTER_MASK = (1 << 32) - 1
 _JITTER_SCALE = 2.0**-32
 _HASHES: Final = 2.0**64
 _SPREAD: Final = 3.0
-"""Standard deviations by which the number of hashes above a limit may be off before all hashes have
-to be ranked."""
+"""Safety margin, in standard deviations, for the number of hashes above the cutoff. If there are
+still too few, all hashes must be ranked.
+"""
 
 
 def pair_costs(member_id: str, weight: float, partitions: int) -> list[float]:
     """Compute the cost of each partition for one member.
 
     Args:
-        member_id: The member's stable id.
-        weight: Its share of the load relative to others; above 0.
-        partitions: Number of partitions.
+        member_id: the member's stable id.
+        weight: its relative share of the load, which must be positive.
+        partitions: number of partitions.
 
     Returns:
-        A positive cost for each partition, exponentially distributed with the mean 1 / weight. The
+        A positive cost for each partition, exponentially distributed with mean 1 / weight. The
         partition with the lowest cost is the member's first choice.
     """
     costs = [0.0] * partitions
@@ -58,21 +59,21 @@ def pair_costs(member_id: str, weight: float, partitions: int) -> list[float]:
 def cheap_pairs(
     member_id: str, weight: float, partitions: int, limit: float
 ) -> list[tuple[int, float]]:
-    """List all partitions that cost one member less than a limit, and perhaps others, with costs.
+    """Return a member's (partition, cost) pairs below `limit`, and possibly a few more.
 
-    Costs fall with the rank of the hash, so that only the highest hashes have to be ranked.
+    A higher hash means a lower cost, so only the highest hashes have to be ranked.
     """
     digest = xxhash.xxh3_64_intdigest
     names = _names(partitions)
     seed = digest(member_id.encode())
-    # All below these ranks cost more; one rank more than needed makes up for rounding.
+    # Only the top `wanted` ranks can be below the limit. One extra rank allows for rounding.
     wanted = partitions - max(0, floor(exp(-limit * weight) * partitions) - 1)
     with_margin = wanted + _SPREAD * (1.0 + sqrt(wanted))
     hash_min = max(0, int((1.0 - with_margin / partitions) * _HASHES))
-    # By hash: no two are equal, since xxh3 maps names of four bytes one to one.
+    # Hashes are unique dict keys, because xxh3 is one-to-one on four-byte inputs.
     hashes = enumerate(map(digest, names, repeat(seed)))
     found = {hashed: partition for partition, hashed in hashes if hashed >= hash_min}
-    if len(found) < wanted:  # by chance, fewer hashes are so high
+    if len(found) < wanted:  # by chance, too few hashes are above the cutoff
         found = dict(zip(map(digest, names, repeat(seed)), range(partitions), strict=True))
     pairs = []
     for rank, hashed in enumerate(sorted(found)[-wanted:], partitions - wanted):
@@ -90,21 +91,21 @@ def cheap_pairs(
 
 @lru_cache(maxsize=4)
 def _names(partitions: int) -> list[bytes]:
-    """The bytes that are hashed for each partition."""
+    """Return the bytes that are hashed for each partition."""
     return [partition.to_bytes(4, "big") for partition in range(partitions)]
 
 
 def choose(order: Sequence[int], zones: Sequence[int], replicas: int, zone_limit: int) -> list[int]:
-    """Take the first members of an order that the zones allow.
+    """Pick the most preferred members, subject to the zone limit.
 
     Args:
-        order: Members, as indices, in the order of preference.
-        zones: The zone of each member, as an index.
-        replicas: How many members to take.
-        zone_limit: How many of them may be in one zone.
+        order: member indices, in order of preference.
+        zones: each member's zone, as an index.
+        replicas: how many members to pick.
+        zone_limit: how many of them may be in one zone.
 
     Returns:
-        The members taken, in the order of preference.
+        The chosen members, in order of preference.
     """
     if zone_limit >= replicas:
         return list(order[:replicas])
