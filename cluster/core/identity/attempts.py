@@ -1,8 +1,8 @@
-"""Counts failed attempts to authenticate, by network address.
+"""Rate-limits failed authentication attempts by network address.
 
-After too many failures, an address gets less attention for a while: the verifier is not asked about
-its tokens, and refusals are short. Credentials that this node knows are accepted all the same, so
-that no client can lock out others behind the same address.
+After too many failures, an address is throttled for a while: its tokens are not sent to the
+verifier, and its refusals are brief. Credentials that this node already knows are still accepted,
+so that a client cannot lock out others behind the same address.
 """
 
 import ipaddress
@@ -11,20 +11,21 @@ from typing import Final
 import attrs
 
 FREE_ATTEMPTS: Final = 10
-"""Failed attempts that an address may make at once."""
+"""Number of failed attempts that an address may make in a burst."""
 ATTEMPT_S: Final = 6.0
-"""Seconds after which it may make one more."""
+"""Seconds after which an address regains one attempt."""
 PLACES_MAX: Final = 4096
-"""Most addresses to remember. Those whose last failure is the oldest are forgotten first."""
+"""Maximum number of addresses to track. The one with the oldest last failure is dropped first."""
 IPV6_PREFIX: Final = 64
-"""Length in bits of the IPv6 prefix that counts as one address, since a client that has one address
-in it usually has them all."""
+"""Length in bits of the IPv6 prefix that counts as one address, because a client usually controls
+the whole prefix.
+"""
 
 
 @attrs.define
 class _Place:
     failed: float
-    """Failed attempts that still counted at the time `at`."""
+    """The failure count at time `at`. It decays by one every `ATTEMPT_S`."""
     at: float
 
 
@@ -35,7 +36,7 @@ class FailedAttempts:
         self._places: Final[dict[str, _Place]] = {}
 
     def pause_s(self, remote: str, now: float) -> float:
-        """Return for how many seconds an address gets less attention; 0 if it does not."""
+        """Return for how many more seconds an address is throttled; 0 if it is not."""
         known = self._places.get(place_of(remote))
         if known is None:
             return 0.0
@@ -56,7 +57,7 @@ class FailedAttempts:
 
 
 def place_of(remote: str) -> str:
-    """Return the address without its port; for IPv6, the network that the address is in."""
+    """Return the host of an address or, for IPv6, its network."""
     host = remote.rpartition(":")[0] if not remote.endswith("]") else remote
     host = host.removeprefix("[").removesuffix("]")
     try:

@@ -1,7 +1,7 @@
-"""An identity: a name with permissions.
+"""Identities and their permissions.
 
-No scope includes another one: an identity that may do everything has all three. Requests that
-change nothing and do not concern the users' data need no scope, only a known identity.
+No scope implies another, so full access requires all three. Requests that change nothing and do not
+involve user data need only a known identity, and no scope.
 """
 
 import enum
@@ -30,11 +30,11 @@ ALL_SCOPES: Final = frozenset(Scope)
 
 
 class DeniedError(CoreError):
-    """Raised if authentication fails; the message is for the client or node that tried."""
+    """Raised if authentication fails. The message is sent to the client or node."""
 
 
 class ForbiddenError(CoreError):
-    """Raised if an identity lacks a permission; the message is for that identity."""
+    """Raised if an identity lacks a permission. The message is sent to the caller."""
 
 
 @attrs.frozen(slots=False)
@@ -42,10 +42,10 @@ class Identity:
     """A name with permissions.
 
     Attributes:
-        name: appears in the audit log.
+        name: the name shown in the audit log.
         scopes: the permissions.
         key_prefixes: prefixes of the keys that it may read and write; empty for all keys.
-        quota: how much of a node it may use at a time.
+        quota: its resource limits on each node.
     """
 
     name: str
@@ -55,19 +55,19 @@ class Identity:
 
     @cached_property
     def is_free(self) -> bool:
-        """Whether it may read and write all keys, so that its requests need no check of keys."""
+        """Whether the identity may read and write all keys, so that key checks can be skipped."""
         return {Scope.READ, Scope.WRITE} <= self.scopes and not self.key_prefixes
 
     @property
     def is_unrestricted(self) -> bool:
-        """Whether it may do everything."""
+        """Whether the identity has all scopes and no key restrictions."""
         return self.scopes == ALL_SCOPES and not self.key_prefixes
 
     def covers(self, other: "Identity") -> bool:
-        """Whether it may read and write everything that the other identity may."""
+        """Return whether this identity may read and write everything that `other` may."""
         if not self.scopes >= other.scopes - {Scope.ADMIN}:
             return False
-        if not self.key_prefixes:  # it may use all keys
+        if not self.key_prefixes:  # no prefixes means all keys
             return True
         if not other.key_prefixes:
             return False
@@ -86,7 +86,7 @@ class Identity:
                 "requires; ask the cluster administrator to grant it"
             )
         prefixes = self.key_prefixes
-        if not prefixes:  # it may use all keys
+        if not prefixes:  # no prefixes means all keys
             return
         for key in keys:
             if not key.startswith(prefixes):
@@ -95,10 +95,7 @@ class Identity:
                 )
 
     def within(self, prefix: bytes) -> tuple[bytes, ...]:
-        """Return the prefixes that find only those keys below `prefix` that the identity may see.
-
-        No key is found by two of them.
-        """
+        """Return disjoint prefixes for the keys under `prefix` that this identity may see."""
         if not self.key_prefixes or prefix.startswith(self.key_prefixes):
             return (prefix,)
         narrower = sorted(each for each in self.key_prefixes if each.startswith(prefix))
@@ -114,5 +111,5 @@ UNRESTRICTED: Final = Identity("anonymous", ALL_SCOPES, quota=ALL_PLACES)
 
 
 def shown(prefixes: Iterable[bytes]) -> str:
-    """Format prefixes for messages."""
+    """Format key prefixes for an error message."""
     return " or ".join(repr(each.decode(errors="backslashreplace")) for each in prefixes)

@@ -1,8 +1,8 @@
-"""The identity resolver: finds the identity behind a credential, by the current rules.
+"""Resolves credentials to identities, according to the current rules.
 
-All entry points of a node use the same one. A proven credential is kept as a `Claim`, which is
-resolved again when the rules have changed. So an identity that was removed from them loses its
-permissions at once, on open connections, too.
+All entry points of a node share one resolver. A proven credential is kept as a `Claim`, which is
+resolved again whenever the rules change. An identity that is removed from the rules therefore loses
+its permissions immediately, even on open connections.
 """
 
 import datetime as dt
@@ -28,7 +28,7 @@ NODE: Final = Identity("a node of this cluster", ALL_SCOPES)
 """The identity of nodes that send requests to each other as clients."""
 
 VERIFIED_MAX: Final = 10_000
-"""Most tokens to remember that a verifier has confirmed."""
+"""Maximum number of verifier-confirmed tokens to cache."""
 
 NOT_KNOWN: Final = (
     "this token is not known here: it may be mistyped, from another cluster, or replaced; ask the "
@@ -48,7 +48,7 @@ WRONG_MEMBERSHIP: Final = (
 )
 _LONG_AGO_MS: Final = 1
 _NO_EXPIRY: Final = 0
-"""In place of a time: an identity is valid until the rules change."""
+"""The expiry time of an identity that is valid until the rules change."""
 
 
 class Shown(enum.Enum):
@@ -59,16 +59,16 @@ class Shown(enum.Enum):
     CERTIFICATE = enum.auto()
     SECRET = enum.auto()
     MEMBERSHIP = enum.auto()
-    """A node without a proof; valid only while the rules accept such nodes."""
+    """A node that offers no proof. Valid only while the rules accept such nodes."""
 
 
 @attrs.frozen
 class Claim:
-    """A credential that a client or node has shown and proven.
+    """A credential that a client or node has presented and proven.
 
     Attributes:
-        kind: kind of the credential.
-        digest: the hash of the token, or the key of the node.
+        kind: the kind of credential.
+        digest: the token's hash, or the key derived from the node's secret.
         names: the names in the certificate.
     """
 
@@ -84,9 +84,9 @@ class IdentityResolver:
     """Resolves claims to identities.
 
     Attributes:
-        rules: the current rules; None without access control, when every request may do everything.
-        version: changes each time that a claim may resolve to another identity.
-        on_change: functions to call each time.
+        rules: the current rules; None if access control is off and all requests are allowed.
+        version: incremented whenever a claim might resolve differently.
+        on_change: callbacks to run whenever `version` changes.
     """
 
     def __init__(self, rules: Rules | None = None) -> None:
@@ -100,7 +100,7 @@ class IdentityResolver:
 
     @property
     def is_open(self) -> bool:
-        """Whether there is no access control."""
+        """Whether access control is off."""
         return self.rules is None
 
     def put_in_force(self, rules: Rules) -> None:
@@ -117,23 +117,23 @@ class IdentityResolver:
             each()
 
     def own_token(self) -> str | None:
-        """Return the token that this node uses as a client of others; None if it needs none."""
+        """Return this node's token for client requests to other nodes; None if it needs none."""
         return None if self.rules is None else node_token(self.rules.keys[0])
 
     def keys(self) -> tuple[bytes, ...]:
-        """Return the keys derived from the secrets of the nodes; this node uses the first one."""
+        """Return the keys derived from the peer secrets. This node uses the first one."""
         return () if self.rules is None else self.rules.keys
 
     def admits_old_peers(self) -> bool:
-        """Whether nodes without a secret are accepted."""
+        """Return whether nodes without a secret are accepted."""
         return self.rules is None or self.rules.admits_old_peers
 
     def accepts_anonymous(self) -> bool:
-        """Whether anonymous requests are accepted."""
+        """Return whether anonymous requests are accepted."""
         return self.rules is None or self.rules.anonymous is not None
 
     def leniency(self) -> Sequence[str]:
-        """Describe what permissive mode still accepts; empty if nothing."""
+        """Return a warning for each kind of access that permissive mode still allows."""
         rules = self.rules
         found = []
         if rules is not None and rules.admits_old_peers:
@@ -166,7 +166,7 @@ class IdentityResolver:
         return Claim(Shown.TOKEN, rule.digest)
 
     def secret_claim(self, proof: bytes, transcript: Transcript) -> Claim:
-        """Return the claim of a node that has proven a secret.
+        """Return the claim of a node that has proven that it knows a peer secret.
 
         Raises:
             DeniedError: the secret is not accepted.
@@ -177,31 +177,31 @@ class IdentityResolver:
         return Claim(Shown.SECRET, found[0])
 
     def remember_verified(self, claim: Claim, identity: Identity, until_ms: int) -> None:
-        """Remember the identity that a verifier gave for a token, until a time."""
+        """Cache the identity that the verifier returned for a token, until `until_ms`."""
         self.forget_verified(claim)
         self._verified[hint_of(claim.digest)] = TokenRule(claim.digest, identity, until_ms)
         if len(self._verified) > VERIFIED_MAX:
             del self._verified[next(iter(self._verified))]
 
     def forget_verified(self, claim: Claim) -> None:
-        """Forget a token that the verifier does not know, or no longer."""
+        """Forget a token that the verifier has rejected."""
         self._verified.pop(hint_of(claim.digest), None)
 
     def is_verified(self, claim: Claim) -> bool:
-        """Whether the verifier knew this token when it was last asked."""
+        """Return whether the verifier accepted this token when it was last asked."""
         return hint_of(claim.digest) in self._verified
 
     def ask_again(self) -> None:
-        """Let verified tokens expire, so that the verifier is asked again: some may be revoked."""
+        """Expire all verified tokens, so that the verifier can reject any that were revoked."""
         if self._verified:
             for hint, rule in self._verified.items():
                 self._verified[hint] = attrs.evolve(rule, expires_ms=_LONG_AGO_MS)
             self._changed()
 
-    # ------------------------------------------------------------------ who it is
+    # ------------------------------------------------------------------ identification
 
     def identify(self, claim: Claim, wall_ms: int) -> tuple[Identity, int]:
-        """Return the identity of a claim, and until when it is valid (0: until the rules change).
+        """Return a claim's identity and its expiry time, or 0 if it lasts until the rules change.
 
         Args:
             claim: the proven credential.
@@ -232,7 +232,7 @@ class IdentityResolver:
         return rules.anonymous, _NO_EXPIRY
 
     def knows(self, claim: Claim, wall_ms: int) -> bool:
-        """Whether the claim has an identity now."""
+        """Return whether the claim currently resolves to an identity."""
         try:
             self.identify(claim, wall_ms)
         except DeniedError:

@@ -1,7 +1,7 @@
-"""Hides what may be a token or a password in a message.
+"""Redacts anything that looks like a token or a password from a message.
 
-People write them in the wrong place: a token instead of the file that has its hash, or the address
-of another store with its password. Messages get into logs, which more people can read.
+Users put secrets in the wrong place, such as a token instead of the path of its hash file, or
+another store's URL with its password. Error messages end up in logs, which more people can read.
 """
 
 import re
@@ -13,7 +13,7 @@ _SECRETS: Final = (
     # As in redis://:PASSWORD@host:6379, and in user:PASSWORD@host:7946.
     (re.compile(r"(?<=//)[^\s/'\"@]+@"), f"{MASK}@"),
     (re.compile(r"(?<![^\s'\"(])[^\s:/'\"@]*:[^\s/'\"@]+@"), f"{MASK}@"),
-    # A token or password may have slashes, and a URL that was taken for a path has lost one.
+    # A secret may contain slashes, and a URL that was parsed as a path has lost one.
     (re.compile(r"((?:hypercache|redis|valkey)s?://?)[^\s'\"]+@"), rf"\1{MASK}@"),
     # As in password = "hunter2", and in a URL's query.
     (
@@ -27,7 +27,7 @@ _SECRETS: Final = (
     (re.compile(r"\b(hc[tn]_)[\w-]+"), rf"\1{MASK}"),
     # A JSON web token.
     (re.compile(r"\beyJ[\w-]{8,}(?:\.[\w-]*)*"), MASK),
-    # Random text in base64 or hexadecimal digits, and UUIDs, but no part of a path or host name.
+    # Random base64 or hex strings and UUIDs, unless they are part of a path or host name.
     (re.compile(r"(?<![\w./+-])[\w/+-]{20,}={1,2}(?!\w)"), MASK),
     (
         re.compile(
@@ -43,7 +43,7 @@ _SECRETS: Final = (
 
 
 def masked(text: str) -> str:
-    """Return a message with `***` in place of what may be a secret."""
+    """Return the text with possible secrets replaced by `***`."""
     for pattern, mask in _SECRETS:
         text = pattern.sub(mask, text)
     return text

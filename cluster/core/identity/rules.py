@@ -12,22 +12,21 @@ from cluster.core.types import CoreError
 FILE_BYTES_MAX: Final = 8 * 1024 * 1024
 SECRETS_MAX: Final = 8
 SECRET_CHARS_MIN: Final = 32
-"""Shortest secret. A secret that a person made up could be guessed from what is sent on a
-connection."""
+"""Minimum secret length. A short, human-chosen secret could be guessed from captured traffic."""
 
 
 class RulesError(CoreError):
-    """Raised for a file that cannot be used; the message names the place in the file."""
+    """Raised for an invalid rules file. The message says where the problem is."""
 
 
 @attrs.frozen
 class TokenRule:
-    """The rule for one token, which is stored as its hash.
+    """The rule for one token, which is stored only as a hash.
 
     Attributes:
-        digest: the hash.
-        identity: the identity that the token stands for.
-        expires_ms: when it expires, in milliseconds since the epoch; 0 if it never does.
+        digest: the token's hash.
+        identity: the identity that the token grants.
+        expires_ms: the expiry in milliseconds since the epoch; 0 if it never expires.
     """
 
     digest: bytes = attrs.field(repr=False)
@@ -40,8 +39,8 @@ class VerifierRule:
     """The verifier to ask about tokens that are not in the file.
 
     Attributes:
-        place: where its class is, as `module:Class`.
-        options: the arguments with which it is created.
+        place: its import path, as `module:Class`.
+        options: its constructor arguments.
     """
 
     place: str
@@ -50,18 +49,16 @@ class VerifierRule:
 
 @attrs.frozen(kw_only=True)
 class Rules:
-    """All rules of the file.
+    """The contents of a rules file.
 
     Attributes:
-        tokens: by the hint of the hash.
-        certificates: identities by the name in a client's certificate.
-        keys: derived from the secrets that the nodes share. A node uses the first one and accepts
-            all.
+        tokens: the token rules, keyed by `hint_of` the token's hash.
+        certificates: identities, keyed by the name in a client certificate.
+        keys: the keys derived from the peer secrets. A node uses the first and accepts all.
         anonymous: the identity of anonymous requests; None if they are refused.
-        admits_old_peers: whether nodes without the secret are accepted, while a cluster is being
-            switched to secrets.
+        admits_old_peers: whether to accept nodes without the secret, during a migration.
         verifier: the verifier to ask about other tokens; None if there is none.
-        secret_file: path of the file with the secrets.
+        secret_file: the path of the file that holds the peer secrets.
     """
 
     tokens: Mapping[bytes, TokenRule] = attrs.field(factory=dict)
@@ -74,10 +71,10 @@ class Rules:
 
 
 def parse_secrets(text: str) -> Sequence[str]:
-    """Return the secrets of a file, which has one on each line; the first one is the one to use.
+    """Parse a file with one secret per line. The first secret is the one to use.
 
     Raises:
-        RulesError: there is none, there are too many, or one is too short.
+        RulesError: there are no secrets or too many, or one is too short.
     """
     lines = [line.strip() for line in text.splitlines()]
     secrets = [line for line in lines if line and not line.startswith("#")]
@@ -95,6 +92,6 @@ def parse_secrets(text: str) -> Sequence[str]:
 
 
 def node_identities(keys: Sequence[bytes], identity: Identity) -> dict[bytes, TokenRule]:
-    """Return the rules for the tokens of nodes that send requests as clients, by hint."""
+    """Return the rules for the tokens that nodes use as clients, keyed by hint."""
     rules = [TokenRule(digest_of(node_token(key)), identity) for key in keys]
     return {hint_of(each.digest): each for each in rules}

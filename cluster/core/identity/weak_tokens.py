@@ -21,10 +21,10 @@ test_token tester testing tests testtoken thisisasecret tmp todo token token1 to
 undefined user username welcome whatever world x xxx xxxx xxxxxx xxxxxxxx your-token your_token
 yourtoken zxcvbn
 """
-"""Common passwords, and what examples and templates have in place of a token."""
+"""Common passwords, and token placeholders from examples and templates."""
 _ENDINGS: Final = ("", "!", "1", "123", "1234")
 _NUMBERS: Final = 1000
-"""Numbers below this count as common words, too."""
+"""Numbers below this also count as weak tokens."""
 
 
 @cache
@@ -38,5 +38,5 @@ def _digests() -> frozenset[bytes]:
 
 
 def is_common(digest: bytes) -> bool:
-    """Whether this is the hash of a common word."""
+    """Return whether this is the hash of an easily guessed token."""
     return digest in _digests()

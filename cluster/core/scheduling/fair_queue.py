@@ -31,53 +31,60 @@ from typing import Final, Generic, TypeVar
 import attrs
 
 REQUEST_WORK: Final = 16
-"""The work of a request, without that of its keys and bytes."""
+"""Base cost of a request, excluding its keys and bytes."""
 REFUSAL_WORK: Final = 2
 DECODING_WORK: Final = 2
-"""The work of decoding a frame, and again of each message in it."""
+"""Cost of decoding a frame, and also of decoding each message in it."""
 READ_WORK: Final = 16
-"""The work of reading from a connection, without that of its bytes."""
+"""Base cost of reading from a connection, excluding the bytes read."""
 BYTES_PER_WORK: Final = 512
 
 TURN_WORK: Final = 400
-"""A turn ends with the request that reaches this. A quiet client waits for one such turn."""
+"""A turn ends with the request that reaches this much work. A quiet client waits one such turn."""
 CYCLE_WORK: Final = 4000
-"""A cycle ends with the turn that reaches this, at the latest."""
+"""Maximum work per cycle. The turn that reaches it is still completed."""
 SMALL_CYCLE_WORK: Final = CYCLE_WORK // 4
 """A node that cannot finish this much in time is overloaded."""
 FINISHING_S: Final = 0.4
-"""How long the node should take to finish the work of a cycle. If it takes longer, it makes its
-cycles smaller, since a request needs the time of several cycles for its messages. Less would
-not help beside hundreds of clients: their requests would share so few rounds that most are refused,
-which costs nearly as much as to serve them together."""
+"""Target time for finishing a cycle's work. If the node takes longer, it shrinks its cycles,
+because a request's messages need several cycles. A lower target would not help with hundreds of
+clients: so few requests would share a round that most would be refused, which costs nearly as much
+as serving them together.
+"""
 SLOW_CYCLE_S: Final = 0.2
-"""A cycle that takes longer is slow; see `FairLine.is_overdue`. This is less than `FINISHING_S`, or
-a node would begin requests with a timeout of a second that it cannot finish."""
+"""A cycle that takes longer than this is slow; see `FairLine.is_overdue`. It is less than
+`FINISHING_S`, because the node would otherwise start requests that miss a one-second timeout.
+"""
 IDLE_WAITS: Final = 4
 IDLE_WAIT_S: Final = 0.001
-"""A node that does not become idle begins the next cycle after this many waits of this length. No
-wait ends before the event loop has made a pass, so the busier it is, the longer they take."""
+"""A node that never becomes idle starts the next cycle after `IDLE_WAITS` waits of `IDLE_WAIT_S`.
+Each wait lasts at least one pass of the event loop, so a busier node waits longer.
+"""
 SLOW_PASS_S: Final = 0.05
-"""A timer that is this late shows that the node may have begun too much."""
+"""A timer that fires this late suggests that the node has started too much work."""
 
 LONG_WAIT_S: Final = 0.25
-"""Once connections wait this long for a turn, the node has to get more done rather than react
-quickly. So they share cycles, and their turns grow with the wait: large batches cost less."""
+"""Once connections wait this long for a turn, throughput matters more than latency. Full turns then
+share cycles and grow with the wait, because large batches are cheaper.
+"""
 
 OUT_OF_ORDER_S: Final = 1.0
-"""A connection that has waited this long for its first turn goes before those that have had less.
-With hundreds of connections, it would else wait until each has had a turn. Its client would get no
-refusal before its timeout, and would take the node for dead."""
+"""A connection that has waited this long for its first turn jumps the queue. With hundreds of
+connections, it would otherwise wait until each has had a turn. Its client would then time out
+without even a refusal, and consider the node dead.
+"""
 OUT_OF_ORDER_SHARE: Final = 0.75
-"""The part of a cycle that such connections may take. The rest keeps quiet clients quick."""
+"""The fraction of a cycle that such connections may use. The rest keeps quiet clients
+responsive.
+"""
 
 
 @attrs.define(eq=False)
 class FairAccount:
-    """The tenant on whose account connections are served, such as an identity.
+    """A tenant, such as an identity, whose connections share one portion of the work.
 
     Attributes:
-        in_line: how many of its connections wait for a turn.
+        in_line: how many of its connections are waiting for a turn.
     """
 
     in_line: int = 0
@@ -85,11 +92,11 @@ class FairAccount:
 
 @attrs.define(eq=False)
 class LinePlace:
-    """The place of one connection in the line.
+    """The scheduling state of one connection.
 
     Attributes:
-        last_work: the work of its last turn; the next one is expected to be the same.
-        next_start: where its next turn starts, on the clock of the line.
+        last_work: the work done in its last turn, which is the estimate for the next.
+        next_start: the start of its next turn, in the queue's virtual time.
     """
 
     last_work: int = READ_WORK + REQUEST_WORK
@@ -100,46 +107,49 @@ T = TypeVar("T")
 
 
 class FairLine(Generic[T]):
-    """The connections that wait for a turn, and the room of the present cycle.
+    """The connections that are waiting for a turn, and the budget of the current cycle.
 
-    The line uses start-time fair queueing. Each `FairAccount` gets an equal share of the work,
-    however many connections it has, and a connection that has lately had little comes first.
+    This is start-time fair queueing. Each `FairAccount` gets an equal share of the work, however
+    many connections it has, and connections that have recently had little work go first.
 
     Attributes:
-        room: the work that may still begin in this cycle; 0 or less if the cycle is full.
+        room: how much more work may start in this cycle; 0 or less if the cycle is full.
     """
 
     def __init__(self) -> None:
         self.room = CYCLE_WORK
         self._cycle_work = CYCLE_WORK
-        """The room with which the present cycle began."""
+        """The initial budget of the current cycle."""
         self._finished_in_s = 0.0
         """How long the node took to finish the last cycle."""
         self._waiting: Final[list[tuple[int, int, int, int, float, FairAccount, T]]] = []
-        """A heap. Each entry has the start of the turn, the start that was due to the connection,
-        the number of the entry, the expected work, the time of entry, account and waiter."""
+        """A heap of (virtual start time, the connection's `next_start` on entry, sequence number,
+        expected work, entry time, account, waiter).
+        """
         self._first_waits: Final[dict[int, float]] = {}
-        """When the connections that wait for their first turn have entered, by their numbers."""
+        """The entry time of each connection that is waiting for its first turn, by sequence
+        number.
+        """
         self._entered = 0
         self._clock = 0
-        """The start of the last turn that was given."""
+        """The virtual time: the start of the last turn that was granted in order."""
         self._busy_since = 0.0
-        """Since when there have always been connections with requests that wait."""
+        """The time since which requests have been waiting continuously."""
 
     def __len__(self) -> int:
         return len(self._waiting)
 
     @property
     def first(self) -> T:
-        """The waiter that is next; the line must not be empty."""
+        """The next waiter. The queue must not be empty."""
         return self._waiting[0][-1]
 
     def longest_first_wait_s(self, now: float) -> float:
-        """Return the longest time for which a connection has been waiting for its first turn."""
+        """Return the longest time that any connection has been waiting for its first turn."""
         return now - next(iter(self._first_waits.values()), now)
 
     def drop_first(self) -> None:
-        """Remove the waiter that is next, without a turn."""
+        """Remove the next waiter without giving it a turn."""
         _, _, number, _, _, account, _ = heapq.heappop(self._waiting)
         self._first_waits.pop(number, None)
         account.in_line -= 1
@@ -147,14 +157,14 @@ class FairLine(Generic[T]):
     def enter(
         self, account: FairAccount, place: LinePlace, waiter: T, now: float, *, is_again: bool
     ) -> None:
-        """Let a connection wait for a turn.
+        """Queue a connection for a turn.
 
         Args:
-            account: shares its turns with its other connections.
-            place: of the connection.
-            waiter: what `next_cycle` returns for it.
+            account: the tenant whose share the connection uses.
+            place: the connection's scheduling state.
+            waiter: the value that `next_cycle` returns for this connection.
             now: a monotonic clock, in seconds.
-            is_again: whether it has had requests waiting ever since it last entered.
+            is_again: whether the connection has had requests waiting ever since it last queued.
         """
         if not (self._waiting or is_again):
             self._busy_since = now
@@ -169,17 +179,17 @@ class FairLine(Generic[T]):
         heapq.heappush(self._waiting, entry)
 
     def next_cycle(self, finished_in_s: float, now: float) -> list[T]:
-        """Begin a cycle; returns the waiters that have their turn in it, and removes them.
+        """Start a cycle, and remove and return the waiters that get a turn in it.
 
-        Small turns share a cycle, so that their requests share frames. A full turn is the last of
-        its cycle: a quiet client then waits for one flooding client, not for all of them.
+        Small turns share a cycle, so that their requests share frames. A full turn normally ends
+        its cycle, so that a quiet client waits for one flooding client rather than for all of them.
 
         Args:
-            finished_in_s: how long the node was busy after the last cycle had ended.
+            finished_in_s: how long the node stayed busy after the last cycle ended.
             now: a monotonic clock, in seconds.
         """
         self._finished_in_s = finished_in_s
-        # Shrink at once to half of what would have ended in time; grow again in small steps.
+        # Shrink immediately to half of what would have finished in time, but grow in small steps.
         if finished_in_s > FINISHING_S:
             in_time_work = int(self._cycle_work * FINISHING_S / finished_in_s)
             self._cycle_work = max(in_time_work // 2, TURN_WORK)
@@ -187,7 +197,7 @@ class FairLine(Generic[T]):
             self._cycle_work = min(self._cycle_work + TURN_WORK // 4, CYCLE_WORK)
         self.room = self._cycle_work
         called, expected_work = self._call_out_of_order(now)
-        expected_work = min(expected_work, self.room - 1)  # the first in the line is always called
+        expected_work = min(expected_work, self.room - 1)  # always admit the first waiter
         while self._waiting and expected_work < self.room:
             self._clock, _, number, work, entered_at, account, waiter = heapq.heappop(self._waiting)
             self._first_waits.pop(number, None)
@@ -199,7 +209,7 @@ class FairLine(Generic[T]):
         return called
 
     def _call_out_of_order(self, now: float) -> tuple[list[T], int]:
-        """Remove the waiters that have waited too long; returns them with their expected work."""
+        """Remove and return the waiters that have waited too long, with their expected work."""
         called: list[T] = []
         expected_work = 0
         if self.longest_first_wait_s(now) < OUT_OF_ORDER_S:
@@ -218,33 +228,34 @@ class FairLine(Generic[T]):
         return called, expected_work
 
     def note_pass(self) -> None:
-        """Note that the event loop has made a pass. If no connection waits, a new cycle begins."""
+        """Note a pass of the event loop, which starts a new cycle if no connection is waiting."""
         if not self._waiting:
             self.room = self._cycle_work
 
     def note_lag(self, late_s: float) -> None:
-        """Note how late a timer was. After a slow pass the cycle ends, whatever room it has left.
+        """Note how late a timer fired. A slow pass ends the cycle, whatever budget remains.
 
-        A node learns how much it can finish only at the end of a cycle. A slow one would otherwise
-        begin the work of many seconds when a flood arrives.
+        A node learns how much it can finish only at the end of a cycle. Without this, a slow node
+        would start many seconds' worth of work when a flood arrives.
         """
         if late_s > SLOW_PASS_S:
             self.room = min(self.room, 0)
 
     def turn_work(self, waited_s: float) -> int:
-        """Return the work that ends the turn of a connection that has waited so long for it."""
+        """Return the work limit for the turn of a connection that has waited `waited_s`."""
         return max(TURN_WORK, min(int(TURN_WORK * waited_s / LONG_WAIT_S), self.room))
 
     def is_overdue(self, arrived_at: float, deadline: float, now: float) -> bool:
-        """Whether a request has waited for half of its time, at a node that does not catch up.
+        """Return whether a request has waited half its timeout on a node that is not catching up.
 
-        Its answer would probably come too late, and all requests behind it would be as late. But a
-        burst that the node works off within the time of its requests is no overload, so none is
-        refused until the line has been busy for that long, or the node needs small cycles. Its
-        line may then be empty for a moment only because it has refused what was waiting.
+        Its answer would probably be too late, and so would those of all requests behind it.
+        However, a burst that the node clears within the timeout is not an overload. Nothing is
+        refused until the queue has been busy for that long, or the node has shrunk to small cycles.
+        In the latter case, the queue may be briefly empty only because the waiting requests were
+        refused.
 
-        After a slow cycle, a request will probably need as long as that took. So that time counts
-        as waited, up to a quarter of the request's time.
+        After a slow cycle, a request will probably take as long as that cycle did. That time
+        therefore counts as waiting time, up to a quarter of the timeout.
         """
         timeout_s = deadline - arrived_at
         waited_s = now - arrived_at

@@ -1,15 +1,14 @@
-"""Room that tenants share: the tenant that has the most makes room for others.
+"""A limited resource that tenants share. When it runs out, the largest tenant gives way.
 
-A node has room for a limited number of connections or half-open handshakes, and for a limited
-number of bytes that it keeps for others. Each holder belongs to a tenant: the identity behind its
-connection, or the network address while no identity is known. So no tenant can keep the others out
-by taking everything.
+A node limits its connections, its half-open handshakes and the bytes that it buffers for others.
+Each holder belongs to a tenant: its connection's identity or, until that is known, its network
+address. No tenant can lock out the others by taking everything.
 
-While there is room, every newcomer gets it. Otherwise it gets the room of other holders:
+While there is spare capacity, every newcomer is admitted. Otherwise it displaces a holder of the
+largest tenant, provided that either:
 
-* of the tenant with the most, if the newcomer's tenant has less even afterwards;
-* else of holders of the largest tenants that are due: they are idle, or have taken longer than
-  usual.
+* the newcomer's tenant would still be smaller than that tenant, or
+* the holder is *due*, because it is idle or has taken longer than usual.
 
 This module reads no clock: times are passed in.
 """
@@ -21,14 +20,14 @@ T = TypeVar("T", bound=Hashable)
 
 
 class SharedCapacity(Generic[T]):
-    """A limited number of places or bytes, and their holders.
+    """A limited number of slots or bytes, and their holders.
 
     Args:
-        size: places or bytes. It may change at any time; a change alone ends no holder.
-        due: returns the time from which a holder makes room for any newcomer. Earlier, it makes
-            room only for those of smaller tenants.
-        end: called with a holder that has lost its room.
-        least_s: how long a holder may stay in any case.
+        size: the capacity. It may be changed at any time, which by itself evicts no holder.
+        due: returns the time from which any newcomer may displace a holder. Before that, only
+            newcomers from smaller tenants may.
+        end: called with each holder that is displaced.
+        least_s: how long a new holder is protected from being displaced.
     """
 
     def __init__(
@@ -45,21 +44,21 @@ class SharedCapacity(Generic[T]):
         self._end: Final = end
         self._least_s: Final = least_s
         self._tenants: Final[dict[str, dict[T, int]]] = {}
-        """By tenant: the places or bytes of each holder, oldest first."""
+        """The amount that each holder uses, by tenant, with the oldest holder first."""
         self._came: Final[dict[T, tuple[str, float]]] = {}
-        """The tenant of each holder, and when it came."""
+        """Each holder's tenant and admission time."""
 
     def __len__(self) -> int:
         return len(self._came)
 
     def has(self, tenant: str) -> bool:
-        """Whether a tenant has any room now."""
+        """Return whether a tenant currently has any holders."""
         return tenant in self._tenants
 
     def enter(self, tenant: str, holder: T, now: float, amount: int = 1) -> bool:
-        """Give a newcomer room; returns False if there is none for it.
+        """Admit a holder, displacing others if necessary. Return False if it does not fit.
 
-        Other holders may be ended for it. The only holder may exceed `size`, unless that is 0.
+        A sole holder may exceed `size`, unless `size` is 0.
         """
         while self.taken + amount > self.size and (self.taken or not self.size):
             held = sum(self._tenants.get(tenant, {}).values())
@@ -74,7 +73,7 @@ class SharedCapacity(Generic[T]):
         return True
 
     def leave(self, holder: T) -> None:
-        """Free the room of a holder, if it still has some."""
+        """Release a holder's capacity, if it still has any."""
         came = self._came.pop(holder, None)
         if came is not None:
             tenant, _ = came
@@ -84,7 +83,7 @@ class SharedCapacity(Generic[T]):
                 del self._tenants[tenant]
 
     def _choose_victim(self, new_size: int, now: float) -> T | None:
-        """Return the holder that makes room for a tenant that grows to `new_size`, if any does."""
+        """Return the holder to displace for a tenant that is growing to `new_size`, if any."""
         sizes = [(sum(holders.values()), holders) for holders in self._tenants.values()]
         largest_size = max((size for size, _ in sizes), default=0)
         candidates = (

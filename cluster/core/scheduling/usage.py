@@ -1,10 +1,10 @@
-"""Counts what each identity uses of a node: connections, requests in flight, and their bytes.
+"""Tracks each identity's use of a node: connections, requests in flight, and their bytes.
 
-Anonymous clients share one count for each address. Connections above the limit are refused.
-Requests above the limits wait: once an identity has as many requests or bytes in flight as it may,
-the node stops reading those of its connections that have used their share, until there are fewer.
-So a connection that does not read its answers cannot hold up others of the same identity. All HTTP
-requests of an identity together have the share of one more connection.
+Anonymous clients are counted per address. Connections over the limit are refused, but requests over
+the limits get backpressure. Once an identity reaches its limit of requests or bytes in flight, the
+node stops reading from those of its connections that have used their share, until usage drops. A
+connection that does not read its replies thus cannot block others with the same identity. All of an
+identity's HTTP requests together count as one more connection.
 """
 
 from collections.abc import Callable
@@ -16,21 +16,22 @@ from cluster.core.scheduling.fair_queue import FairAccount
 
 REQUESTS: Final = 10_000
 BYTES: Final = 64 << 20
-"""Default limits of requests in flight and their bytes; the file of identities may set others."""
+"""Default limits for requests in flight and their bytes. The identity file may override them."""
 
 SPARED_PART: Final = 10
-"""One part in this many of a node's client connections is kept from any single identity, so that
-others can connect."""
+"""By default, one identity may use all but 1/`SPARED_PART` of a node's client connections, so that
+others can still connect.
+"""
 
 
 @attrs.frozen(kw_only=True)
 class Quota:
-    """The most that one identity may use at each node.
+    """One identity's limits on each node.
 
     Attributes:
-        connections: open connections; 0 stands for nine tenths of those that the node accepts.
+        connections: open connections; 0 means nine tenths of the node's connection limit.
         requests: requests in flight.
-        request_bytes: bytes of requests in flight.
+        request_bytes: total size of the requests in flight.
     """
 
     connections: int = 0
@@ -38,22 +39,22 @@ class Quota:
     request_bytes: int = BYTES
 
     def connections_of(self, places: int) -> int:
-        """Return the most connections at a node that accepts `places` clients."""
+        """Return this quota's connection limit on a node that accepts `places` clients."""
         return self.connections or places - places // SPARED_PART
 
 
 DEFAULT_QUOTA: Final = Quota()
 ALL_PLACES: Final = Quota(connections=1 << 62)
-"""The limits without access control: very many clients may share one address."""
+"""The quota without access control. It has no connection limit, as clients may share an address."""
 
 
 @attrs.define(eq=False)
 class Usage:
-    """What one identity uses now.
+    """One identity's current usage.
 
     Attributes:
-        by_http: 1 while it sends HTTP requests, which share like one connection; else 0.
-        account: on which its connections wait for their turns.
+        by_http: 1 while it has HTTP requests, which count as one connection; otherwise 0.
+        account: the fair queueing account for its connections.
     """
 
     quota: Quota
@@ -66,12 +67,12 @@ class Usage:
 
 @attrs.define(eq=False)
 class InFlight:
-    """The unanswered requests of one connection, or all those of an identity by HTTP.
+    """The unanswered requests of one connection, or all of an identity's HTTP requests.
 
     Attributes:
-        usage: what its identity uses.
-        on_room: called after answers if there is room for more requests; None if not needed.
-        is_behind: whether the client has large answers still to take.
+        usage: the identity's total usage.
+        on_room: optional callback, run after replies if there is room for more requests.
+        is_behind: whether the client still has large replies to read.
     """
 
     usage: Usage
@@ -82,7 +83,7 @@ class InFlight:
 
     @property
     def is_full(self) -> bool:
-        """Whether the client has to take answers first, or has used its share of a full limit."""
+        """Whether the client must read its replies first, or has used its share of a full quota."""
         if self.is_behind:
             return True
         usage = self.usage
@@ -103,7 +104,7 @@ class InFlight:
         self.usage.request_bytes += size_bytes
 
     def answered(self, requests: int) -> None:
-        """Remove answered requests from the count. All are taken to be of equal size."""
+        """Remove answered requests from the count, assuming that all have the same size."""
         usage, ended_bytes = self.usage, self.request_bytes
         if requests < self.requests:
             ended_bytes = ended_bytes * requests // self.requests
@@ -117,7 +118,7 @@ class InFlight:
             self.on_room()
 
     def caught_up(self) -> None:
-        """Note that the client has taken all large answers."""
+        """Note that the client has read all large replies."""
         self.is_behind = False
         self.answered(0)  # calls `on_room` if there is room now
 
@@ -127,7 +128,7 @@ class InFlight:
 
 
 class Usages:
-    """What all identities and anonymous addresses use of a node, by name."""
+    """The usage of each identity and anonymous address on one node, by name."""
 
     def __init__(self) -> None:
         self._by_name: Final[dict[str, Usage]] = {}
@@ -136,7 +137,7 @@ class Usages:
         return len(self._by_name)
 
     def enter(self, name: str, quota: Quota, places: int) -> Usage | None:
-        """Count one more connection; None if the limit of that name is reached."""
+        """Count a new connection and return the usage, or None if the name is at its limit."""
         usage = self._of(name, quota)
         if usage.connections >= quota.connections_of(places):
             return None
@@ -144,19 +145,19 @@ class Usages:
         return usage
 
     def leave(self, name: str) -> None:
-        """Count one connection less."""
+        """Stop counting a closed connection."""
         usage = self._by_name[name]
         usage.connections -= 1
         self._forget_if_unused(name, usage)
 
     def renew(self, name: str, quota: Quota) -> None:
-        """Change the limits of a name from now on."""
+        """Update a name's quota, if the name is in use."""
         usage = self._by_name.get(name)
         if usage is not None:
             usage.quota = quota
 
     def begin_http(self, name: str, quota: Quota) -> Usage:
-        """Note that a name sends HTTP requests."""
+        """Note that a name has started sending HTTP requests."""
         usage = self._of(name, quota)
         usage.by_http = 1
         return usage
@@ -168,7 +169,7 @@ class Usages:
         self._forget_if_unused(name, usage)
 
     def _of(self, name: str, quota: Quota) -> Usage:
-        """Return the usage of a name, a new one if need be, and set its quota."""
+        """Return a name's usage, creating it if necessary, and update its quota."""
         usage = self._by_name.get(name)
         if usage is None:
             usage = self._by_name[name] = Usage(quota)
