@@ -56,7 +56,7 @@ class PurgeAges:
         return attrs.evolve(self, purges_early=False)
 
     def is_purgeable(self, version: bytes, wall_ms: int) -> bool:
-        """Whether a node that lacks the record with this version may have purged it."""
+        """Return whether a node that lacks the record with this version may have purged it."""
         if len(version) == _TOMBSTONE_VERSION_BYTES and version[STAMP_BYTES] & TOMBSTONE:
             written_ms = wall_ms_of(version)
             return written_ms + self.tombstone_ms < wall_ms
@@ -81,7 +81,7 @@ class DifferingKey:
 
 
 def is_version(version: bytes) -> bool:
-    """Whether these bytes could be the `record.version` of a record."""
+    """Return whether these bytes are a well-formed `record.version`."""
     size = len(version)
     if size == STAMP_BYTES:
         return True

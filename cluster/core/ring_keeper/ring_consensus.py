@@ -168,7 +168,7 @@ class RingConsensus:
         self._loaded: Final = _read_row(saved) if saved else None
         """The vote loaded from disk at startup, with its ring; None if there was none."""
         self._saved = Vote()
-        """The vote that is on the disk, or was read from other members."""
+        """The vote that has been saved to disk, or was restored from other members."""
         self.own: Final = own
         self.boot: Final = boot
         self.ring: RingSpec | None = None

@@ -1,8 +1,7 @@
 """The ring keeper's state machine: determines which ring a node uses, from startup onwards.
 
-It combines `founding`, `ring_tracker` and `ring_agreement`. The ring keeper and the explorer
-both drive it by passing in an event and then performing the effects that
-`take_effects` returns.
+It combines `founding`, `ring_tracker` and `ring_agreement`. The ring keeper and the explorer both
+drive it by passing in an event and then performing the effects that `take_effects` returns.
 
 A cluster's first ring is *bootstrapped* by its *founders*; all later rings are decided by
 consensus. To *place* a ring is to compute the owners of its partitions. A node is *confirmed* once
