@@ -15,8 +15,7 @@ import attrs
 PROGRESS_BYTES: Final = 16 * 1024
 PROGRESS_S: Final = 0.01
 """Minimum bytes and time between two receipts. Small messages and fast links therefore cause no
-receipts, and a trickle of bytes does not count as progress.
-"""
+receipts, and a trickle of bytes does not count as progress."""
 
 STALL_S: Final = 1.0
 """A transfer without progress for this long has stalled. This leaves time for TCP to retransmit."""

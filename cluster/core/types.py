@@ -29,8 +29,7 @@ JOURNAL_BOOTS_MAX: Final = 400
 
 Stamp: TypeAlias = bytes
 """Orders a record among all writes: a hybrid clock reading followed by a boot id. Each is 8 bytes,
-big-endian, so stamps can be compared as bytes.
-"""
+big-endian, so stamps can be compared as bytes."""
 
 NO_STAMP: Final = b""
 """Represents a missing stamp. It sorts before every stamp and record."""
@@ -38,8 +37,7 @@ NO_STAMP: Final = b""
 KEY_BYTES_MAX: Final = 1024
 VALUE_BYTES_MAX: Final = 64 << 20
 """The highest `--value-max`, and the limit for records sent between nodes. A value thus stays valid
-if it was stored under a different `--value-max`, before a restart or through another node.
-"""
+if it was stored under a different `--value-max`, before a restart or through another node."""
 NODE_ID_CHARS_MAX: Final = 64
 VIRTUAL_NODES_MIN: Final = 256
 VIRTUAL_NODES_MAX: Final = 65_536
@@ -64,8 +62,7 @@ hash_of = xxhash.xxh3_64_intdigest
 
 ITEM_BYTES: Final = 32
 """Estimated overhead of each key and record in a message. In every wire format, the encoded message
-is at most twice the size of its keys, its records and this overhead.
-"""
+is at most twice the size of its keys, its records and this overhead."""
 
 
 class CoreError(ValueError):

@@ -17,8 +17,7 @@ DEGRADED_S: Final = 30.0
 
 OUT_OF_TOUCH_S: Final = 10.0
 """How long a running peer that is out of touch counts as evidence. Once contact resumes, this
-leaves time for enough probes to show whether the peer answers late.
-"""
+leaves time for enough probes to show whether the peer answers late."""
 
 WITNESSES_MIN: Final = 2
 """Minimum number of peers that must answer late or not at all. Trouble with a single peer does not

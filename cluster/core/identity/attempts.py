@@ -18,8 +18,7 @@ PLACES_MAX: Final = 4096
 """Maximum number of addresses to track. The one with the oldest last failure is dropped first."""
 IPV6_PREFIX: Final = 64
 """Length in bits of the IPv6 prefix that counts as one address, because a client usually controls
-the whole prefix.
-"""
+the whole prefix."""
 
 
 @attrs.define

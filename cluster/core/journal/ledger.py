@@ -39,8 +39,7 @@ BUSY_FLUSHES: Final = 120
 
 CEILING_MS: Final = 5_000
 """How far ahead of the clock the saved ceiling is. Replicas that may have lost writes regain their
-votes no sooner than this after a crash. Locks wait for a disk that lags by this much.
-"""
+votes no sooner than this after a crash. Locks wait for a disk that lags by this much."""
 
 
 class JournalLedger:

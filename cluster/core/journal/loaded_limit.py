@@ -26,8 +26,7 @@ from cluster.core.types import PERMILLE, hash_of, partition_shift
 
 KEPT_PERMILLE: Final = 900
 """Eviction reduces the table to this fraction of the limit. It starts only above `HARD_PERMILLE`,
-so a node that restarts with the same limit evicts nothing.
-"""
+so a node that restarts with the same limit evicts nothing."""
 
 PASS_SHARE: Final = 10
 PASS_BYTES: Final = 32 << 20

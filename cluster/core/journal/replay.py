@@ -35,8 +35,7 @@ RESTORED_AT_ONCE: Final = 1_000
 
 FLUSH_FRAMES_MAX: Final = 32
 """Maximum number of frames to buffer until their flush ends. A flush may contain the whole
-table.
-"""
+table."""
 
 
 class InvalidEntryError(CoreError):

@@ -19,8 +19,7 @@ SEGMENT_BYTES: Final = 64 << 20
 
 LIMIT: Final = 2.35
 """Maximum journal size as a multiple of the table size, including both old and new segments during
-a compaction. Frame and record headers, and the changes in one flush, are extra.
-"""
+a compaction. Frame and record headers, and the changes in one flush, are extra."""
 
 SMALL_BYTES: Final = 4 << 20
 """Journals up to this size are not compacted because of `LIMIT`."""
@@ -29,8 +28,7 @@ SPARE: Final = 4
 SPARE_BYTES_MAX: Final = 256 << 20
 """Extra space allowed while ordered databases are busy: `SPARE` times the table size, up to
 `SPARE_BYTES_MAX`. They replace pages constantly, and `LIMIT` would rewrite three bytes for each
-one.
-"""
+one."""
 
 AGAIN_RECORDS: Final = 20_000
 AGAIN_BYTES: Final = 8 << 20
@@ -41,8 +39,7 @@ AGAIN_PARTITIONS: Final = 20_000
 
 AGAIN_BY_CHANGED: Final = 5
 """Each flush compacts at least this many records per changed record. Changes during a compaction
-therefore add at most a fifth of the table size to the journal.
-"""
+therefore add at most a fifth of the table size to the journal."""
 
 
 def saved_at_once(records: int, table_bytes: int, changed: int) -> int:

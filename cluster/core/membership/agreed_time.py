@@ -39,8 +39,7 @@ FRESH_S: Final = MEMORY_S / 10
 
 CLOCKS_MAX: Final = 256
 """Maximum number of clocks, and of clock requests, to remember. Beyond that, only the clocks of
-ring members and the latest requests are kept.
-"""
+ring members and the latest requests are kept."""
 
 DOUBT_SHARE_MAX: Final = 0.25
 """Maximum uncertainty of a usable clock reading, as a fraction of the allowed offset."""
@@ -50,8 +49,7 @@ NO_CLOCK: Final = 0
 
 REPEATED_S: Final = 60.0
 """A request number that is reused after this long belongs to a new request, because the sender has
-restarted its numbering.
-"""
+restarted its numbering."""
 
 
 @attrs.frozen

@@ -37,13 +37,11 @@ FORGET_AFTER_S: Final = 600.0
 
 FORGOTTEN_MAX: Final = 1024
 """Maximum number of forgotten members to track, so that second-hand entries about their old boots
-can be ignored. The oldest are dropped first.
-"""
+can be ignored. The oldest are dropped first."""
 
 BOOT_SLACK_MS: Final = 60_000
 """How far a second-hand boot id may be ahead of this node's clock, plus the allowed clock
-offset.
-"""
+offset."""
 
 
 @attrs.frozen

@@ -25,8 +25,7 @@ SESSIONS_MAX: Final = 20_000
 
 UNREAD_MAX: Final = 2048
 """How many frames a node may have left unread at the time of its last answer. With more, a client
-whose connection breaks mistakes itself for a copy.
-"""
+whose connection breaks mistakes itself for a copy."""
 
 
 class LastTickets:

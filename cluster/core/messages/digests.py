@@ -25,8 +25,7 @@ KEY_LEVEL: Final = 3
 
 ITEMS_MAX: Final = {ROOT_LEVEL: 0, INNER_LEVEL: 64, LEAF_LEVEL: 128, KEY_LEVEL: 128}
 """Maximum number of items per request at each level. For levels 1 and 2, their digests take a
-sixteenth of the smallest frame size.
-"""
+sixteenth of the smallest frame size."""
 RECORDS_MAX: Final = 256
 """Maximum number of records to request or push at once."""
 

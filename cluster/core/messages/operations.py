@@ -57,8 +57,7 @@ class FailureCode(enum.IntEnum):
     """The node is out of memory; nothing was attempted."""
     LEVEL_CONFLICT = 13
     """Nodes of earlier releases refuse to write a LINEARIZABLE key at a lower level. An owner
-    without a LINEARIZABLE record for the key may have applied the write.
-    """
+    without a LINEARIZABLE record for the key may have applied the write."""
     WRONG_VALUE = 14
     """The key's value is not an integer, or the sum is too large. Nothing changed."""
     UNAUTHORIZED = 15
@@ -116,8 +115,7 @@ class AtomicKind(enum.IntEnum):
     """Like REPLACE, but keep the expiry. Releases up to 0.2.0 refuse this."""
     CLAIM = 7
     """Claim the key if it is absent; see `core.storage.claims`. Releases up to 0.3.0 refuse
-    this.
-    """
+    this."""
 
     @property
     def verb(self) -> str:
@@ -130,13 +128,11 @@ NO_TTL: Final = 0
 
 STAMP_FOLLOWS: Final = b"\0"
 """Prefix of a condition that is a stamp. Other conditions are bodies, whose first byte is an
-encoding.
-"""
+encoding."""
 
 NO_LOCK: Final = bytes(17)
 """Condition for an ADD whose value must not be treated as a lock (`replicator.paxos.locks`). Nodes
-up to 0.4.0 ignore it.
-"""
+up to 0.4.0 ignore it."""
 
 
 class Origin(enum.IntEnum):
@@ -152,8 +148,7 @@ class Origin(enum.IntEnum):
     """Part of a comparison or transfer of whole partitions."""
     WRITE_BACK = 4
     """A record derived from an earlier write by a read, touch or expire. A client is waiting for
-    it, but it is no newer than that write.
-    """
+    it, but it is no newer than that write."""
 
 
 class NonVoting(enum.IntFlag):
@@ -203,8 +198,7 @@ class Write:
     """
     wall_deadline_ms: int = 0
     """The client's estimate of the deadline on the receiver's wall clock; 0 if unknown. It is set
-    when the request is sent. Releases up to 0.8.0 neither send nor read it.
-    """
+    when the request is sent. Releases up to 0.8.0 neither send nor read it."""
 
 
 @attrs.define
@@ -235,8 +229,7 @@ class Read:
     """The request's span; empty if the request is not traced."""
     known: list[bytes] = attrs.field(factory=list)
     """For each key, the stamp of the client's cached value, which the reply may then omit
-    (`record.without_known`). The list may be empty. Releases up to 0.3.0 send every value.
-    """
+    (`record.without_known`). The list may be empty. Releases up to 0.3.0 send every value."""
 
 
 @attrs.define
@@ -292,18 +285,15 @@ class Atomic:
     """An `AtomicKind`."""
     bodies: list[bytes]
     """The new value for ADD and REPLACE, the msgpack-encoded amount for INCREMENT, or the calls for
-    COMMAND. Each is `encoding byte | value`, as in `Write`.
-    """
+    COMMAND. Each is `encoding byte | value`, as in `Write`."""
     conditions: list[bytes]
     """For REPLACE and DELETE, either a zero byte followed by the expected stamp, or the expected
     body. An empty item or column matches any value, and a claim's token counts as its stamp.
     COMMAND also accepts an all-zero stamp, which requires the key to be absent. For ADD, either
-    `NO_LOCK` or empty.
-    """
+    `NO_LOCK` or empty."""
     ttl_ms: int = 0
     """Time to live of the new value in milliseconds, or 0 for no expiry. INCREMENT uses this only
-    for an absent key, and keeps the expiry of an existing one.
-    """
+    for an absent key, and keeps the expiry of an existing one."""
     trace: bytes = b""
     """The request's span; empty if the request is not traced."""
     wall_deadline_ms: int = 0
@@ -347,8 +337,7 @@ class DirectWrite:
     """Stamped by the client, see `core.storage.clock.client_boot`."""
     heard: int = 0
     """The sum of the boots that the client last received from this node, including the node's own,
-    or 0. If the node's known boots have changed since, the reply lists all of them.
-    """
+    or 0. If the node's known boots have changed since, the reply lists all of them."""
 
 
 @attrs.define
@@ -369,8 +358,7 @@ class DirectRead:
     """Whether this is the only owner being asked. Used only for statistics."""
     readers: list[bytes] = attrs.field(factory=list)
     """For each key, the id of the owner that should send the value. Other owners omit large values,
-    unless they run release 0.6.0 or earlier.
-    """
+    unless they run release 0.6.0 or earlier."""
 
 
 @attrs.define
@@ -583,8 +571,7 @@ class Refused:
     """A `FailureDetail`, or 0. Nodes up to release 0.2.0 send none."""
     message_count: int = 0
     """In a connection's last message, the number of messages that the node has sent since the
-    handshake, including this one. It is 0 otherwise, and from nodes up to release 0.5.0.
-    """
+    handshake, including this one. It is 0 otherwise, and from nodes up to release 0.5.0."""
 
 
 ClientReply: TypeAlias = (
@@ -612,16 +599,13 @@ class ReplicaWrite:
     """An `Origin`."""
     traces: list[bytes] = attrs.field(factory=list)
     """The span for each of `chains` (see `telemetry.spans`), or empty bytes for an untraced
-    request. The list is empty if no request is traced.
-    """
+    request. The list is empty if no request is traced."""
     left_out: list[tuple[str, int]] = attrs.field(factory=list)
     """Owners that the coordinator skipped as unreachable, each with the number of milliseconds for
-    which readers must account for that; see `core.owners.release_0_2`.
-    """
+    which readers must account for that; see `core.owners.release_0_2`."""
     may_reread: bool = False
     """For WRITE_BACK, whether the read restarts if the records are refused. Only owners of release
-    0.2.0 use it.
-    """
+    0.2.0 use it."""
     is_strict: bool = False
     """Whether the sender restamps only after definite refusals. Release 0.2.0 never sets it."""
     is_recount: bool = False
@@ -647,8 +631,7 @@ class ReplicaWriteReply:
     """Node boots that the receiver may not know yet. They invalidate answers from older boots."""
     forgotten: bytes = b""
     """Accompanies `higher`: the replica cannot tell whether it once held refused records with
-    stamps up to this one. Release 0.2.0 does not track this, and leaves it empty.
-    """
+    stamps up to this one. Release 0.2.0 does not track this, and leaves it empty."""
 
 
 @attrs.define
@@ -670,8 +653,7 @@ class ReplicaRead:
     """The span for each of `chains`; see `ReplicaWrite`."""
     stamps_only: bool = False
     """Whether a write is reading in order to choose its stamp. If so, the reply needs only one
-    tombstone with the highest clock reading among the keys' records.
-    """
+    tombstone with the highest clock reading among the keys' records."""
 
 
 @attrs.define
@@ -692,14 +674,12 @@ class ReplicaReadReply:
     refused: int = 0
     after: int = 0
     """The request's `after`, so that a duplicate of an earlier reply is not mistaken for
-    the next.
-    """
+    the next."""
     boots: list[tuple[str, int]] = attrs.field(factory=list)
     """Node boots that the receiver may not know yet. They invalidate answers from older boots."""
     promised: list[int] = attrs.field(factory=list)
     """Indices of keys with a promised ballot above the held record. The replica does not vote for
-    those keys.
-    """
+    those keys."""
     warming: int = 0
     """`NonVoting` flags for the tables in which this reply does not count."""
     left_out: list[tuple[str, int]] = attrs.field(factory=list)

@@ -11,8 +11,7 @@ BootRows: TypeAlias = tuple[tuple[Any, ...], ...]
 
 _NOT_COMPARED: Final = -1
 """Placeholder that follows each boot in a row. In its place, releases up to 0.6.0 store the time of
-the last comparison, or 0 if they know only that the node's journal lists the boot.
-"""
+the last comparison, or 0 if they know only that the node's journal lists the boot."""
 
 
 def saved_rows(boots: Sequence[Any], journals: JournalRows) -> BootRows:

@@ -28,13 +28,11 @@ from cluster.core.values import quorum
 
 LARGER_FACTOR: Final = 2
 """A node is *far larger* if it has more than this many times the size. Limits can thus be halved or
-doubled one node at a time without making any node undersized.
-"""
+doubled one node at a time without making any node undersized."""
 
 GONE_S: Final = 120.0
 """Seconds after which an unreachable peer counts as gone. Eviction cannot be undone, so this leaves
-time to reboot a machine and load its journal.
-"""
+time to reboot a machine and load its journal."""
 
 UNLIMITED_BYTES: Final = 1 << 62
 """The size of a node that has no limit and cannot determine its machine's memory."""

@@ -35,8 +35,7 @@ SLOW_FROM_S: Final = 0.01
 SLOW_RATIO: Final = 3.0
 SLOW_MARGIN_S: Final = 0.02
 """A peer becomes slow when its round-trip time exceeds 10 ms, and is either 3 times that of the
-fastest peer or 20 ms longer. The margin separates distant regions.
-"""
+fastest peer or 20 ms longer. The margin separates distant regions."""
 
 QUICK_BELOW: Final = 0.5
 """A slow peer counts as fast again below this fraction of both limits, which prevents flapping."""
@@ -53,8 +52,7 @@ FORGOTTEN_S: Final = 5.0
 PERIOD_S: Final = 0.1
 STREAM_READS: Final = 41
 """More reads than this in one period count as a stream. It is prime, so that streams that last one
-period do not all end at the same peer.
-"""
+period do not all end at the same peer."""
 
 
 class Turns:

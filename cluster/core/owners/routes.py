@@ -63,8 +63,7 @@ class Route:
     """The route to just the current owners while these owners are changing; otherwise None."""
     is_stable: bool = False
     """Whether all replicas vote and none is moving. Only such keys may share a round with keys that
-    have other owners, because an answer has a single flag for whether its replicas vote.
-    """
+    have other owners, because an answer has a single flag for whether its replicas vote."""
     unreachable: tuple[NodeId, ...] = ()
 
 
@@ -87,8 +86,7 @@ class Routes:
         """A bitmap of the recovering partitions of each node that has any."""
         self.groups: Sequence[int] = ()
         """The group number of each partition. Partitions in a group have the same owners, and the
-        same recovering owners.
-        """
+        same recovering owners."""
         self.group_count = 0
         self._refined: list[tuple[int, tuple[NodeId, ...]]] = []
         """Groups added to those of the ring, as (ring group, recovering owners) pairs."""

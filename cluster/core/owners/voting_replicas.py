@@ -156,8 +156,7 @@ class VotingReplicas:
         """The owned partitions that do not accept writes yet, as a bitmap; see `accept_writes`."""
         self.confirmed = True
         """Whether this node has confirmed the ring since it started. Until then, no replica
-        votes.
-        """
+        votes."""
         self.remembered = 0
         """The replicas that have lost none of the writes that they acknowledged, as a bitmap."""
         self.returning = 0

@@ -20,8 +20,7 @@ from cluster.core.types import BootId
 
 CLUSTER_IDS_MAX: Final = 8
 """Maximum number of cluster ids per node. Keeping several lets a cluster still be recognised after
-a node with an earlier boot has joined it.
-"""
+a node with an earlier boot has joined it."""
 
 ClusterIds: TypeAlias = tuple[BootId, ...]
 

@@ -29,8 +29,7 @@ class RingPromise:
     digest: int
     asker: BootId
     """The boot of the node that asked. A later boot ignores this answer, because the sender did not
-    know about that boot yet.
-    """
+    know about that boot yet."""
     boot: BootId
     votes: bool
     """Whether the sender is a member and remembers its votes from earlier boots."""

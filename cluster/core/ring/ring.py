@@ -58,8 +58,7 @@ class RingView(RingSpec):
 
     holders: Sequence[tuple[NodeId, ...]] = attrs.field(init=False, eq=False, repr=False)
     """Each partition's current owners, excluding placeholders. Recovery and purging need only
-    these, because a placeholder holds no records and has acknowledged none.
-    """
+    these, because a placeholder holds no records and has acknowledged none."""
 
     groups: tuple[int, ...] = attrs.field(init=False, eq=False, repr=False)
     """The group number of each partition."""

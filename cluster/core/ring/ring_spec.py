@@ -35,8 +35,7 @@ ZONE_CHARS_MAX: Final = 64
 
 UNKNOWN_ADDRESS: Final = "unknown.invalid:1"
 """Stands in for a member's address that a node does not know, as after the node has moved. It is
-never dialled. Earlier releases accept it as well-formed, and it never resolves (RFC 6761).
-"""
+never dialled. Earlier releases accept it as well-formed, and it never resolves (RFC 6761)."""
 
 VOID_PREFIX: Final = "void:"
 """Prepended to a void member's id to form the id of its placeholder."""
@@ -53,13 +52,11 @@ Phase: TypeAlias = Literal["stable"]
 MemberWire: TypeAlias = tuple[Any, ...]
 """(id, address, weight, zone), followed by the placement id if it differs from the id. A void
 member uses its placeholder's id and `UNKNOWN_ADDRESS`, and has its real address in a sixth field. A
-seventh field holds `pause_from_ms` if that is nonzero.
-"""
+seventh field holds `pause_from_ms` if that is nonzero."""
 
 RingWire: TypeAlias = tuple[Any, ...]
 """(epoch, phase, virtual nodes, replication factor, members). Every ring after the first also has
-(digest of the first ring, table number, target, removed members, loss).
-"""
+(digest of the first ring, table number, target, removed members, loss)."""
 
 
 class InvalidRingError(CoreError):
@@ -103,19 +100,16 @@ class RingMember:
 
     placement_id: NodeId = ""
     """The name used for placement. It is the member's id, unless the member inherited the placement
-    id of one that it replaced, or another member already uses that name.
-    """
+    id of one that it replaced, or another member already uses that name."""
 
     is_void: bool = attrs.field(default=False, kw_only=True)
     """Whether the member is excluded and holds no replicas. It is still dialled, and votes on
-    rings.
-    """
+    rings."""
 
     pause_from_ms: int = attrs.field(default=0, kw_only=True, eq=False)
     """The wall clock when the member last returned from being void, or became void again soon
     afterwards; 0 if never. This only delays its next return, so it is not part of the digest, and
-    earlier releases may drop it.
-    """
+    earlier releases may drop it."""
 
     def __attrs_post_init__(self) -> None:
         check_node_id(self.id)
@@ -218,8 +212,7 @@ class RingSpec:
 
     target: tuple[RingMember, ...] = attrs.field(default=(), converter=_by_id, kw_only=True)
     """The members after the change in progress, sorted by id; empty if the ring is stable. Their
-    table's number is `epoch`.
-    """
+    table's number is `epoch`."""
 
     removed: tuple[NodeId, ...] = attrs.field(default=(), converter=_sorted, kw_only=True)
     """Owners whose replicas the change does not wait for: dead members, and placeholders."""
@@ -229,8 +222,7 @@ class RingSpec:
 
     digest: int = attrs.field(init=False, eq=False)
     """A 64-bit hash of all fields that determine ownership. Addresses are excluded, as they may
-    change.
-    """
+    change."""
 
     _named: dict[NodeId, RingMember] = attrs.field(init=False, eq=False, repr=False)
 

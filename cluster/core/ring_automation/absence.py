@@ -41,8 +41,7 @@ from cluster.core.values import quorum
 
 LONG_AWAY_S: Final = 60.0
 """How long markers must exceed their budget before a member becomes void. A purge takes longer than
-this anyway, and a restart takes less.
-"""
+this anyway, and a restart takes less."""
 
 SYNC_INTERVALS_MIN: Final = BURST_GAPS + 1
 """The minimum for that wait in units of `--sync-interval`. A healthy member is compared by then."""
@@ -52,16 +51,14 @@ COMPARED_MIN: Final = 0.5
 
 OTHERS_COMPARED_MIN: Final = 2.0
 """Full comparisons required with every other member during that wait. The margin avoids blaming a
-member when all comparisons are slow, or when this node is at fault.
-"""
+member when all comparisons are slow, or when this node is at fault."""
 
 LOOP_RESTARTS: Final = 3
 """This many restarts without a steady boot count as a crash loop. An operator may need two."""
 
 STEADY_S: Final = 120.0
 """How long a boot must run with all its replicas to be steady, so that retired registers can be
-purged.
-"""
+purged."""
 
 
 @attrs.frozen

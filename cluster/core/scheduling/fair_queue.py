@@ -49,34 +49,28 @@ FINISHING_S: Final = 0.4
 """Target time for finishing a cycle's work. If the node takes longer, it shrinks its cycles,
 because a request's messages need several cycles. A lower target would not help with hundreds of
 clients: so few requests would share a round that most would be refused, which costs nearly as much
-as serving them together.
-"""
+as serving them together."""
 SLOW_CYCLE_S: Final = 0.2
 """A cycle that takes longer than this is slow; see `FairLine.is_overdue`. It is less than
-`FINISHING_S`, because the node would otherwise start requests that miss a one-second timeout.
-"""
+`FINISHING_S`, because the node would otherwise start requests that miss a one-second timeout."""
 IDLE_WAITS: Final = 4
 IDLE_WAIT_S: Final = 0.001
 """A node that never becomes idle starts the next cycle after `IDLE_WAITS` waits of `IDLE_WAIT_S`.
-Each wait lasts at least one pass of the event loop, so a busier node waits longer.
-"""
+Each wait lasts at least one pass of the event loop, so a busier node waits longer."""
 SLOW_PASS_S: Final = 0.05
 """A timer that fires this late suggests that the node has started too much work."""
 
 LONG_WAIT_S: Final = 0.25
 """Once connections wait this long for a turn, throughput matters more than latency. Full turns then
-share cycles and grow with the wait, because large batches are cheaper.
-"""
+share cycles and grow with the wait, because large batches are cheaper."""
 
 OUT_OF_ORDER_S: Final = 1.0
 """A connection that has waited this long for its first turn jumps the queue. With hundreds of
 connections, it would otherwise wait until each has had a turn. Its client would then time out
-without even a refusal, and consider the node dead.
-"""
+without even a refusal, and consider the node dead."""
 OUT_OF_ORDER_SHARE: Final = 0.75
 """The fraction of a cycle that such connections may use. The rest keeps quiet clients
-responsive.
-"""
+responsive."""
 
 
 @attrs.define(eq=False)
@@ -124,12 +118,10 @@ class FairLine(Generic[T]):
         """How long the node took to finish the last cycle."""
         self._waiting: Final[list[tuple[int, int, int, int, float, FairAccount, T]]] = []
         """A heap of (virtual start time, the connection's `next_start` on entry, sequence number,
-        expected work, entry time, account, waiter).
-        """
+        expected work, entry time, account, waiter)."""
         self._first_waits: Final[dict[int, float]] = {}
         """The entry time of each connection that is waiting for its first turn, by sequence
-        number.
-        """
+        number."""
         self._entered = 0
         self._clock = 0
         """The virtual time: the start of the last turn that was granted in order."""

@@ -20,8 +20,7 @@ BYTES: Final = 64 << 20
 
 SPARED_PART: Final = 10
 """By default, one identity may use all but 1/`SPARED_PART` of a node's client connections, so that
-others can still connect.
-"""
+others can still connect."""
 
 
 @attrs.frozen(kw_only=True)

@@ -69,8 +69,7 @@ class Balancer:
 
     may_shift: Callable[[int, int, int], bool]
     """Takes a partition, a member that holds a unit of it and a member that does not. Returns
-    whether the unit may be shifted between them.
-    """
+    whether the unit may be shifted between them."""
 
     loads: list[int] = attrs.field(init=False)
     """The number of units that each member holds."""

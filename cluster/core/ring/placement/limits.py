@@ -16,8 +16,7 @@ WEIGHT_MAX: Final = 100.0
 
 PLACEMENT_VERSION: Final = 1
 """Increment this when a release places the same members differently. Nodes with different versions
-must not share a ring.
-"""
+must not share a ring."""
 
 
 class _Weighed(Protocol):

@@ -34,8 +34,7 @@ _JITTER_SCALE = 2.0**-32
 _HASHES: Final = 2.0**64
 _SPREAD: Final = 3.0
 """Safety margin, in standard deviations, for the number of hashes above the cutoff. If there are
-still too few, all hashes must be ranked.
-"""
+still too few, all hashes must be ranked."""
 
 
 def pair_costs(member_id: str, weight: float, partitions: int) -> list[float]:
