@@ -1,7 +1,7 @@
-"""The keys that a replica has changed recently, which shared near caches poll.
+"""A log of the keys that a replica has changed recently, which shared near caches poll.
 
 Invariant: if `since` reports no gap, it omits no key whose record was replaced after the cursor.
-The log stores neither records nor readers; a poll reports the records that the keys have by then.
+The log tracks neither records nor readers, so a poll reports each key's current record.
 """
 
 import struct
@@ -15,7 +15,7 @@ BYTES_MAX: Final = 2 * 1024 * 1024
 """When the log exceeds either limit, its older half is discarded."""
 
 POLL_KEYS_MAX: Final = 1024
-"""Maximum number of changes in one reply, and of keys in each list of a poll."""
+"""The maximum number of changes in one reply, and of keys in each list of a poll."""
 
 REPORT: Final = struct.Struct(">QQ")
 """A key's hash and the `fingerprint` of its record."""
@@ -28,7 +28,7 @@ NO_LOG: Final = 0
 
 
 def fingerprint(key: bytes, version: bytes) -> int:
-    """Identify a version: the header of a record as clients see it, or empty for no record."""
+    """Hash a key's version, which is its record header as clients see it, or empty if absent."""
     return hash_of(version, hash_of(key, len(key))) | 1
 
 

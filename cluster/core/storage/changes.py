@@ -1,15 +1,15 @@
-"""Collects which keys have changed, for clients that keep answers in a near cache.
+"""Collects changed keys, to send invalidations to clients that have a near cache.
 
-A client follows partitions, not keys. For each client this module knows a set of partitions and the
-number of its last message, however many keys the client caches. While no client follows anything,
-no change is noted.
+A client follows partitions, not keys. This module therefore stores only a partition bitmap and a
+message number per client, however many keys the client caches. Nothing is recorded while no client
+follows any partition.
 
-An invalidation is the hash of the key and the stamp of its record, 24 bytes. Of a key that changes
-often, only the last one is sent. The messages to a client are numbered without gaps. If changes had
-to be left out because there were too many, one number is skipped, which tells the client.
+An invalidation is 24 bytes: the key's hash and its record's stamp. If a key changes several times,
+only the latest change is sent. Each client's messages are numbered consecutively. When there are
+too many changes and some are dropped, one number is skipped so that the client can detect the loss.
 
-Nothing is guaranteed here: an owner that missed a write reports nothing, and an invalidation may
-arrive late or not at all. Clients expire their cached answers themselves.
+Delivery is best effort: an owner that missed a write reports nothing, and an invalidation may
+arrive late or not at all. Clients expire their cached values themselves.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -24,7 +24,7 @@ from cluster.core.storage.record import FLAGS_AT, KEPT, value_stamp_of
 from cluster.core.types import BITS_PER_BYTE, bytes_for_bits, hash_of, partition_shift
 
 WAITING_MAX: Final = 2000
-"""Most changes that wait to be sent. Beyond that, clients are told that they have missed some."""
+"""The maximum number of pending changes. Beyond it, clients are told that they missed some."""
 
 W = TypeVar("W")
 
@@ -38,10 +38,10 @@ class _Follower:
 
 
 class KeyChanges(Generic[W]):
-    """The changes that wait to be sent, and the clients that follow them; `W` identifies a client.
+    """The pending changes and the clients that follow them. `W` identifies a client.
 
     Args:
-        partitions: number of partitions of the ring.
+        partitions: the number of partitions in the ring.
     """
 
     def __init__(self, partitions: int) -> None:
@@ -53,11 +53,11 @@ class KeyChanges(Generic[W]):
         self._has_left = False
         """Whether a client has left, or has changed its partitions, since the last `take`."""
         self._waiting: dict[int, dict[int, bytes]] = {}
-        """Stamps of the changed records, by partition and hash of the key."""
+        """The stamps of the changed records, by partition and key hash."""
         self._room = WAITING_MAX
 
     def __len__(self) -> int:
-        """Number of clients that follow any partition."""
+        """Return the number of clients that follow any partition."""
         return len(self._followers)
 
     def __contains__(self, who: object) -> bool:
@@ -65,12 +65,11 @@ class KeyChanges(Generic[W]):
         return who in self._followers
 
     def follow(self, who: W, partitions: bytes) -> None:
-        """Set the partitions that a client follows from now on.
+        """Replace the set of partitions that a client follows.
 
         Args:
             who: the client.
-            partitions: one bit for each, the lowest of the first byte first. If no bit is set, the
-                client leaves.
+            partitions: a little-endian bitmap. If no bit is set, the client is removed.
         """
         partitions = partitions[: self._size].ljust(self._size, b"\0")
         if not any(partitions):
@@ -85,18 +84,18 @@ class KeyChanges(Generic[W]):
         self._followed = _union((self._followed, partitions))
 
     def leave(self, who: W) -> None:
-        """Forget a client that follows no partition any more."""
+        """Remove a client's subscription, if it has one."""
         if self._followers.pop(who, None) is not None:
             self._has_left = True
 
     def note(self, keys: Sequence[bytes], records: Sequence[bytes]) -> None:
-        """Note the keys of merged records; a record that lost against a newer one does no harm."""
+        """Record the keys of merged records. Including a record that lost the merge is harmless."""
         followed, shift, waiting = self._followed, self._shift, self._waiting
         for key, hashed, record in zip(keys, map(hash_of, keys), records, strict=True):
             partition = hashed >> shift
             if not _has(followed, partition) or self._room <= 0 or key.startswith(PREFIX):
                 continue
-            # Clients know a value by the stamp that it was written with.
+            # Clients identify a value by the stamp that it was originally written with.
             is_kept = record[FLAGS_AT] & KEPT
             stamp = value_stamp_of(record) if is_kept else record[:STAMP_BYTES]
             changed = waiting.setdefault(partition, {})
@@ -106,9 +105,9 @@ class KeyChanges(Generic[W]):
                 changed[hashed] = stamp
 
     def take(self) -> Iterator[tuple[W, int, bytes]]:
-        """Yield the messages that are due: the client, the message number, and the changes.
+        """Yield each pending message as the client, the message number and the changes.
 
-        The caller need not consume all at once. A client that leaves meanwhile gets no message.
+        The caller may consume them gradually. A client that leaves meanwhile gets no message.
         """
         waiting, self._waiting = self._waiting, {}
         if self._has_left:
@@ -120,8 +119,7 @@ class KeyChanges(Generic[W]):
         self._room = WAITING_MAX
         packed = {partition: _told(changed) for partition, changed in waiting.items()}
         messages: dict[bytes, bytes] = {}
-        """Messages by set of partitions: clients that follow the same partitions get the same
-        bytes."""
+        """Messages by partition bitmap, shared by clients that follow the same partitions."""
         for who, follower in list(self._followers.items()):
             if self._followers.get(who) is not follower:
                 continue
@@ -130,25 +128,25 @@ class KeyChanges(Generic[W]):
                 messages[partitions] = b"".join(
                     packed[partition] for partition in packed if _has(partitions, partition)
                 )
-            if has_missed:  # a gap in the numbers tells the client that it has missed changes
+            if has_missed:  # skip a number to tell the client that it missed changes
                 follower.number += 1
             if messages[partitions] or has_missed:
                 follower.number += 1
                 yield who, follower.number, messages[partitions]
 
     def _each(self) -> Iterator[bytes]:
-        """The sets of partitions that clients follow, each set once."""
+        """Yield each distinct partition bitmap that clients follow."""
         yield from {follower.partitions for follower in self._followers.values()}
 
 
 def _has(partitions: bytes, partition: int) -> int:
-    """The bit of a partition in a bitmap."""
+    """Return a partition's bit in a bitmap."""
     byte, bit = divmod(partition, BITS_PER_BYTE)
     return partitions[byte] >> bit & 1
 
 
 def _union(some: Iterable[bytes]) -> bytes:
-    """The union of some sets of partitions, which all have the same size."""
+    """Return the union of partition bitmaps that all have the same size."""
     found = size = 0
     for each in some:
         found |= int.from_bytes(each, "little")
@@ -157,5 +155,5 @@ def _union(some: Iterable[bytes]) -> bytes:
 
 
 def _told(changed: dict[int, bytes]) -> bytes:
-    """Pack the changes of a partition: the hash of each key, then its stamp."""
+    """Pack a partition's changes as pairs of key hash and stamp."""
     return b"".join(hashed.to_bytes(HASH_BYTES, "big") + stamp for hashed, stamp in changed.items())

@@ -10,12 +10,12 @@ stale 10 is not cached. An `add` would have succeeded, because the key was absen
 The claim is needed because an absent key has no stamp to compare: deleting it may write nothing,
 and the record of an intervening write may be evicted or purged.
 
-A claim is the expiry marker of a register, with an expiry that lies ahead. So the key stays absent
+A claim is a register's expiry marker with an expiry in the future. The key therefore stays absent
 for readers of every release, and an abandoned claim is purged like any other marker.
 
-**The expiry identifies a claim.** Its stamp cannot, since any reader may write a register again
-under a new ballot. The expiry is a fixed time after the first stamp, and no two claims of a key are
-stamped in the same millisecond.
+**The expiry identifies a claim.** Its stamp cannot, since any reader may rewrite a register under a
+new ballot. The expiry is a fixed time after the first stamp, and no two claims of a key are stamped
+in the same millisecond.
 """
 
 from typing import Final, TypeGuard
@@ -28,15 +28,16 @@ CLAIM_MS: Final = 3_600_000
 """Milliseconds until a claim expires. The result of a longer load is not stored."""
 
 MARGIN_MS: Final = 60_000
-"""The last part of that time, in which no value is stored. A node whose clock is ahead may take
-the claim for expired then, so that its deletes write nothing."""
+"""No value is stored this close to a claim's expiry. A node with a fast clock may already consider
+the claim expired, so its deletes would write nothing.
+"""
 
 
 def is_claim(record: bytes | None, wall_ms: int) -> TypeGuard[bytes]:
-    """Whether a record is a claim, which a delete has to end."""
+    """Whether a record is an unexpired claim, which a delete must overwrite."""
     if record is None or record[rec.FLAGS_AT] != rec.EXPIRES:
         return False
-    # After clocks were set back, the expiry of a seal lies ahead, too, but not after its ballot.
+    # If clocks were set back, a seal's expiry is also in the future, but not after its ballot.
     return is_ballot(record) and rec.expiry_of(record) > max(wall_ms, _ms_of(record))
 
 
@@ -46,15 +47,15 @@ def is_open(record: bytes | None, wall_ms: int) -> TypeGuard[bytes]:
 
 
 def token_of(claim: bytes) -> Stamp:
-    """The stamp that stands for a claim in a condition. No value has it: its reading is 0."""
+    """Return the stamp that identifies a claim in a condition. No value has its reading, 0."""
     return rec.expiry_of(claim).to_bytes(STAMP_BYTES, "big")
 
 
 def claimed(held: bytes | None, ballot: Stamp, wall_ms: int) -> bytes | None:
-    """Return the record of an absent key after a client has asked for a claim.
+    """Return the record to store for an absent key when a client asks for a claim.
 
-    Clients share an open claim, so the first one that is done stores its value. A register that
-    was written in the millisecond of the ballot stays as it is, and the client asks again.
+    Clients share an open claim, so the first to finish loading stores its value. A register last
+    written in or after the ballot's millisecond is left unchanged, and the client asks again.
     """
     if is_open(held, wall_ms):
         return held
@@ -64,9 +65,9 @@ def claimed(held: bytes | None, ballot: Stamp, wall_ms: int) -> bytes | None:
 
 
 def next_reading(ballot: Stamp) -> int:
-    """The first clock reading at which a register with this ballot can be claimed.
+    """Return the first clock reading at which a register with this ballot can be claimed.
 
-    A clock that is ahead of its wall clock would take long to get there by itself.
+    A hybrid clock that is ahead of its wall clock would take a long time to reach it unaided.
     """
     return (_ms_of(ballot) + 1) << COUNTER_BITS
 

@@ -1,4 +1,4 @@
-"""Counts the keys of partitions, so that owners can agree on a number without listing them."""
+"""Counts the keys in partitions, so that owners can agree on a total without listing the keys."""
 
 from collections import Counter, OrderedDict
 from collections.abc import Iterable, Mapping
@@ -10,39 +10,39 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.types import hash_of
 
 COUNT_LOOKED_MAX: Final = 5_000
-"""Records looked at after which a count ends with their partition: some ms of work."""
+"""A call stops at the next partition boundary after examining this many records (a few ms)."""
 PARTITION_RECORDS: Final = 32
-"""Each partition counts as so many more, which limits the length of an answer."""
+"""Each partition counts as this many extra records, which limits the size of a reply."""
 KNOWN_MAX: Final = 16_384
-"""Most counts that are remembered: by default, those of all partitions for 16 databases."""
+"""The maximum number of cached counts. By default, this covers all partitions for 16 databases."""
 
 _DIGESTS: Final = 1 << 53
-"""Digests are below this, so that they are exact in JSON."""
+"""The modulus for digests, which keeps them exact in JSON."""
 
 
 class KeyCount(NamedTuple):
-    """A number of keys, and a digest of their names: a new value of a key changes neither."""
+    """A number of keys and a digest of their names. Neither depends on the keys' values."""
 
     keys: int
     digest: int
 
 
 class KeySelection(NamedTuple):
-    """The keys with a prefix; with `is_first_database`, only those that database 0 shows."""
+    """Selects the keys with a prefix, and with `is_first_database` only those in database 0."""
 
     prefix: bytes
     is_first_database: bool
 
 
 class _PartitionState(NamedTuple):
-    """While this stays the same, readers see the same keys in a partition."""
+    """While this state is unchanged, readers see the same keys in a partition."""
 
     root: int
     unexpired_until_ms: int
 
 
 class KeyCounter:
-    """Counts the keys of a table. It remembers a count until its partition changes."""
+    """Counts the keys in a table, caching each count until its partition changes."""
 
     def __init__(self, table: RecordTable) -> None:
         self._table: Final = table
@@ -51,7 +51,7 @@ class KeyCounter:
         ]()
 
     def count(self, selection: KeySelection, first: int, wall_ms: int) -> list[KeyCount]:
-        """Count the keys that readers can see in each of some partitions, from the first on."""
+        """Count the visible keys in each partition from `first` on, up to `COUNT_LOOKED_MAX`."""
         counts = list[KeyCount]()
         looked = 0
         for partition in range(first, self._table.partitions):
@@ -72,7 +72,7 @@ class KeyCounter:
         return counts
 
     def _state_of(self, partition: int, wall_ms: int) -> _PartitionState | None:
-        """None if its digest is stale, or if values may have expired, which changes no digest."""
+        """Return None if the digest is stale or values may have expired, which it cannot show."""
         digests = self._table.digests
         until_ms = self._table.unexpired_until_ms(partition)
         if wall_ms >= until_ms or not digests.are_exact([partition]):
@@ -89,6 +89,6 @@ def _count_of(records: Mapping[bytes, bytes], selection: KeySelection, wall_ms: 
 
 
 def agreed_count(counts: Iterable[KeyCount], majority: int) -> int | None:
-    """Return the number of keys of a partition if a majority of its replicas has the same keys."""
+    """Return a partition's key count if a majority of its replicas has the same keys, else None."""
     agreed = (count.keys for count, replicas in Counter(counts).items() if replicas >= majority)
     return next(agreed, None)

@@ -1,25 +1,24 @@
-"""Digests of partitions, updated as records change: two owners compare them to find differences.
+"""Incrementally updated partition digests, which two owners compare to find differences.
 
-A partition has 16 x 16 leaves; the bits of a key's hash below those of its partition select one. A
-record contributes the hash of its version (`record.version`: stamp, whether deleted, expiry), with
-the hash of its key as seed. The digest of a leaf is the XOR of these contributions, that of an
-inner node the XOR of its leaves, and the root of a partition the XOR of all. It does not depend on
-the order of arrival, and a change is two XORs. Tables that hold the same versions have the same
-digests. Tables with different versions of a key differ in its leaf, except with a probability of
-2**-64. (Merkle, "A Digital Signature Based on a Conventional Encryption Function", 1987; XOR in
-place of nested hashes: Bellare and Micciancio, "A New Paradigm for Collision-Free Hashing", 1997.
-It is no protection against forgery: nodes trust each other.)
+A partition has 16 x 16 leaves. A key's leaf is selected by the hash bits just below those that
+select its partition. Each record contributes the hash of its version (`record.version`: stamp,
+deletion flag and expiry), seeded with its key's hash. A leaf's digest is the XOR of these
+contributions, and inner nodes and the root are the XOR of their leaves. Digests therefore do not
+depend on arrival order, and a change costs two XORs. Tables with the same versions have the same
+digests, and different versions of a key collide with a probability of 2**-64. Nodes trust each
+other, so the digests need not resist forgery. See Merkle, "A Digital Signature Based on a
+Conventional Encryption Function" (1987) and, for XOR instead of nested hashes, Bellare and
+Micciancio, "A New Paradigm for Collision-Free Hashing" (1997).
 
-**Calm and burst.** Normally each change goes into the digests immediately (0.5 us a key). In a
-burst, when more keys have changed in the last seconds than there are records, a write only marks
-the partitions that it changes as stale (10 ns a key). A stale partition is rebuilt from its records
-(0.6 us a record) when its digests are requested. For a moment after such a request, and again when
-the burst has ended, changes go into the digests immediately, so that the answers are exact. So a
-key that is overwritten many times between two requests is hashed once, and no replaced record is
-kept alive for it.
+**Bursts.** Normally each change updates the digests immediately (0.5 us per key). In a burst, when
+more keys have changed in the last few seconds than there are records, a write only marks its
+partitions as stale (10 ns per key). A stale partition is rebuilt (0.6 us per record) when its
+digests are requested. Immediate updates resume briefly after such a request, so that the answers
+are exact, and when the burst ends. A key that is overwritten many times between two requests is
+thus hashed only once, and no replaced record has to be kept.
 
-No clock is read: a record contributes the same before and after its expiry, with its value and
-without. This module does not know who compares digests, nor what follows from it.
+No clock is read: a record contributes the same hash before and after it expires, with or without
+its value. Comparing digests and acting on differences is left to other modules.
 """
 
 import sys
@@ -43,67 +42,67 @@ from cluster.core.storage.sealing import aging_from_ms
 from cluster.core.types import hash_of
 
 FAN_OUT: Final = 16
-"""Inner nodes of a partition, and leaves of each of them."""
+"""The number of inner nodes per partition, and of leaves per inner node."""
 
 LEAVES: Final = FAN_OUT * FAN_OUT
-"""Leaves of a partition."""
+"""The number of leaves per partition."""
 
 LEAF_BITS: Final = 8
-"""Bits of a key's hash, below those of its partition, that pick the leaf."""
+"""The number of key hash bits, after the partition bits, that select the leaf."""
 
 BURST_KEYS: Final = 10_000
-"""Fewer changes than this in the last seconds are no burst, however few records there are."""
+"""The minimum number of recent changes for a burst, however few records there are."""
 
 BURST_CHECK_S: Final = 0.2
-"""Pause between two calls of `check_burst`, in seconds."""
+"""The interval between calls to `check_burst`, in seconds."""
 
 MEMORY: Final = 0.95
-"""Factor by which earlier changes count less after each call of `check_burst`; after a call without
-changes they count nothing. So a burst is more changes in about 4 s than there are records. A node
-is asked for its digests about that often, so beyond that it is cheaper to rebuild them."""
+"""The decay factor for the change count at each `check_burst`. An interval without changes resets
+the count. A burst is thus more changes in about 4 s than there are records. Digests are requested
+about that often, so at higher rates it is cheaper to rebuild them.
+"""
 
 FEW_KEYS: Final = BURST_KEYS // 20
-"""Fewer changes than this between two calls of `check_burst` never add up to a burst, so that
-`check_burst` need not be called."""
+"""Fewer changes than this per interval never add up to a burst, so `check_burst` is not needed."""
 
 ATTENTION: Final = 3
-"""For this many calls of `check_burst` after a request for digests, changes update them at once."""
+"""After a request, changes update the digests immediately for this many `check_burst` calls."""
 
 REBUILD_RECORDS: Final = 32
-"""Rebuilding a partition takes as long as this many records, even if it is empty."""
+"""The fixed cost of rebuilding a partition, even an empty one, measured in records."""
 
 DIGEST_BYTES: Final = 8
 DIGEST_BITS: Final = 64
 
 _LOWEST: Final = 0 if sys.byteorder == "little" else FAN_OUT - 1
-"""Index of the lowest digest in a row of 16 that is read as one number."""
+"""The index of the least significant digest when a row of 16 is read as one integer."""
 _LAST_LEAF: Final = LEAVES - 1
 _LATEST: Final = b"\xff" * 8
 _EXPIRY_END: Final = HEADER_BYTES + EXPIRY_BYTES
 
 digest_of: Final = xxhash.xxh3_64_intdigest
-"""The contribution of a record: the hash of its version, with the hash of its key as seed."""
+"""Computes a record's contribution: the hash of its version, seeded with its key's hash."""
 
 Held: TypeAlias = tuple[int, bytes, bytes]
-"""A held record: hash of the key, key, record."""
+"""A stored record, as the key's hash, the key and the record."""
 
 
 class Digests:
-    """The digests of all partitions of one table: 2 KiB for each partition that holds records.
+    """The digests of all partitions in one table. They take 2 KiB per partition.
 
-    The digests of a partition are exact unless it is stale; then they are useless until `refresh`.
+    A partition's digests are exact unless it is stale, in which case `refresh` must rebuild them.
 
     Attributes:
-        tombstones: by partition, the lowest clock reading (8 bytes, as in a stamp) of the
-            tombstones merged since this was last taken out.
-        expiries: by partition, the earliest expiry (as in a record) merged since it was taken out.
-        has_news: whether `check_burst` should be called, and `tombstones` and `expiries` be taken
-            out. A few changes of ordinary records do not set it.
-        in_burst: whether more is being written than is held; see the module.
-        open: leaves (by `hash >> shift`), roots of partitions, and that shift, for a caller that
-            writes so much that a call for each record would be too slow.
-        folded: changed keys that went into the digests immediately, since the start.
-        rebuilt: records looked at to rebuild stale partitions, since the start.
+        tombstones: maps each partition to the lowest clock reading (8 bytes, as in a stamp) of the
+            tombstones merged since the entry was last consumed.
+        expiries: likewise, maps each partition to the earliest expiry (as in a record).
+        has_news: whether to call `check_burst` and consume `tombstones` and `expiries`. A few
+            changes to ordinary records do not set it.
+        in_burst: whether writes are in a burst; see the module docstring.
+        open: the leaves (indexed by `hash >> shift`), the partition roots and that shift. Hot loops
+            update these directly to avoid a call per record.
+        folded: the total number of written keys that updated the digests immediately.
+        rebuilt: the total number of records examined to rebuild partitions.
         work: `rebuilt`, plus `REBUILD_RECORDS` for each rebuilt partition.
     """
 
@@ -133,20 +132,20 @@ class Digests:
         """Start with the digests of empty partitions.
 
         Args:
-            partitions: the table's dicts of records, live and still empty.
+            partitions: the table's own record dicts, which must still be empty.
             shift: a key's hash shifted right by this is its partition.
         """
         self._partitions: Final = partitions
         self._shift: Final = shift
         self._leaf_shift: Final = shift - LEAF_BITS
-        # The operating system zeroes it when touched: partitions not owned take no memory.
+        # The leaf digests of all partitions share one buffer.
         self._memory: Final = bytearray(DIGEST_BYTES * LEAVES * len(partitions))
         self._sums: Final = memoryview(self._memory).cast("Q")
         self._roots: Final = [0] * len(partitions)
         self._stale: Final = [False] * len(partitions)
         self.open: Final = (self._sums, self._roots, self._leaf_shift)
         self._marks: list[bool] | None = None
-        """`_stale` while writes only mark their partitions; None while they update the digests."""
+        """An alias of `_stale` while writes only mark their partitions, otherwise None."""
         self._recent = 0
         self._rate = 0.0
         self._attention = 0
@@ -160,15 +159,15 @@ class Digests:
 
     @property
     def stale(self) -> int:
-        """Number of partitions that must be rebuilt before their digests are of use."""
+        """The number of partitions that must be rebuilt before their digests can be used."""
         return sum(self._stale)
 
     def begin(self, keys: int) -> list[bool] | None:
-        """Announce that `keys` records will be written. Returns how to report the changes.
+        """Announce that `keys` records will be written, and return how to report the changes.
 
         Returns:
-            The stale marks, in which the caller sets that of every partition that changes. None if
-            each change has to be reported with `changed`, or put into `open`.
+            The list of stale flags, in which the caller must set the flag of each changed
+            partition. If None, it must report each change with `changed` or through `open`.
         """
         self._recent += keys
         if self._recent >= FEW_KEYS:
@@ -201,7 +200,7 @@ class Digests:
         self.expiries.pop(partition, None)
 
     def note_marker(self, partition: int, record: bytes) -> None:
-        """Note from when on a new tombstone or expiring record may be purged."""
+        """Record the earliest time at which a new tombstone or expiring record starts to age."""
         self.has_news = True
         if record[FLAGS_AT] >= TOMBSTONE:
             hlc = reading_of(record)
@@ -226,20 +225,19 @@ class Digests:
         self._marks = self._stale if self.in_burst and not self._attention else None
 
     def refresh(self, partitions: Iterator[int], limit: int) -> bool:
-        """Rebuild stale partitions, one slice of the work.
+        """Do one slice of the work of rebuilding stale partitions.
 
         Args:
-            partitions: the partitions whose digests are requested; those that are done are
-                consumed.
-            limit: most `work`; the slice ends with the partition in which it is reached.
+            partitions: the partitions whose digests are requested. Finished ones are consumed.
+            limit: the `work` budget. The slice ends after the partition that exhausts it.
 
         Returns:
-            Whether all are done.
+            Whether all partitions are done.
         """
         until = self.work + limit
         stale = self._stale
         if True not in stale:
-            partitions = islice(partitions, 1)  # none to rebuild: only note the request, if any
+            partitions = islice(partitions, 1)  # nothing is stale; just record any request
         for partition in partitions:
             self._attention = ATTENTION
             self._marks = None
@@ -254,11 +252,11 @@ class Digests:
         return self._marks is None and not self._stale[partition]
 
     def root(self, partition: int) -> int:
-        """The digest of a whole partition."""
+        """Return the digest of a whole partition."""
         return self._roots[partition]
 
     def roots(self, partitions: Iterable[int]) -> list[int]:
-        """The digests of many partitions."""
+        """Return the root digest of each partition."""
         return list(map(self._roots.__getitem__, partitions))
 
     def are_exact(self, partitions: Iterable[int]) -> bool:
@@ -266,10 +264,10 @@ class Digests:
         return not any(map(self._stale.__getitem__, partitions))
 
     def inner(self, partition: int) -> list[int]:
-        """The 16 digests below the root of a partition: each the XOR of 16 leaves.
+        """Return the 16 digests below a partition's root, each the XOR of 16 leaves.
 
-        All leaves are read as one number. Each row of 16 is folded in half until its lowest digest
-        contains all the others. What is shifted in from the next row stays above that digest.
+        All leaves are read as one integer. Each row of 16 is folded in half until its lowest digest
+        is the XOR of the whole row. Bits shifted in from the next row never reach that digest.
         """
         start = partition * LEAVES
         number = int.from_bytes(self._sums[start : start + LEAVES], sys.byteorder)
@@ -281,16 +279,16 @@ class Digests:
         return folded[_LOWEST::FAN_OUT].tolist()
 
     def leaves(self, partition: int, inner: int) -> list[int]:
-        """The digests of the 16 leaves below an inner node, 0 to 15, of a partition."""
+        """Return the 16 leaf digests below a partition's inner node (0 to 15)."""
         at = partition * LEAVES + inner * FAN_OUT
         return self._sums[at : at + FAN_OUT].tolist()
 
     def leaf_of(self, hashed: int) -> int:
-        """The number of the leaf for a key with this hash: partition * 256 + leaf."""
+        """Return the leaf number for a key hash, which is partition * 256 + leaf."""
         return hashed >> self._leaf_shift
 
     def records_of_leaves(self, partition: int, leaves: Container[int]) -> dict[int, list[Held]]:
-        """The records of some leaves, by leaf; looks at every key of the partition, 0.2 us each.
+        """Return the records in the given leaves. This scans the partition, at 0.2 us per key.
 
         Args:
             partition: the partition.
@@ -306,7 +304,7 @@ class Digests:
         return found
 
     def size(self, partition: int) -> int:
-        """Number of records in a partition, all of which `records_of_leaves` has to look at."""
+        """Return the number of records in a partition, all of which `records_of_leaves` scans."""
         return len(self._partitions[partition])
 
     def rebuild(self, partition: int) -> None:
@@ -331,7 +329,7 @@ class Digests:
 
 
 def root_sum(roots: Iterable[int]) -> int:
-    """One digest for the roots of many partitions."""
+    """Combine the roots of many partitions into one digest."""
     return sum(roots) % (1 << DIGEST_BITS)
 
 

@@ -35,10 +35,10 @@ from cluster.core.storage.clock import (
 from cluster.core.types import NO_BOOT, NO_STAMP, Stamp, has_bit, hash_of
 
 KEPT_S: Final = 5.0
-"""How long an overwritten record is remembered at least, unless there are too many."""
+"""The minimum time for which an overwritten record is remembered, unless there are too many."""
 
 MARKS_MAX: Final = 1 << 18
-"""Most records that are remembered of one period of `KEPT_S`: about 75 bytes each."""
+"""The maximum number of marks per `KEPT_S` period. Each takes about 75 bytes."""
 
 LAST_BYTE: Final = STAMP_BYTES - 1
 
@@ -46,32 +46,34 @@ _LOWEST: Final = stamp(0, 0)
 
 
 class Overwritten:
-    """The records that one owner has held in the last seconds.
+    """The records that one owner has overwritten or removed in the last few seconds.
 
     Args:
-        shift: turns the hash of a key into its partition.
+        shift: a key's hash shifted right by this is its partition.
     """
 
     def __init__(self, shift: int) -> None:
         self.marks: dict[int, int] = {}
-        """Marks of the overwritten records of this period; `RecordTable.apply_many` adds them.
-        The garbage collector skips a dict of numbers, but would take milliseconds for a set."""
+        """The marks for the current period, which `RecordTable.apply_many` adds.
+
+        This is a dict because the garbage collector skips a dict of integers but would scan a set.
+        """
         self.highest: Stamp = _LOWEST
-        """No record with a mark has a higher stamp."""
+        """An upper bound on the stamps of all marked records."""
         self.horizon: Stamp = _LOWEST
         """The lowest horizon of any partition."""
         self.non_voting = FULL_VOTE
-        """Partitions without a vote, as a bitmap; their marks mean nothing."""
+        """A bitmap of the non-voting partitions, whose marks are ignored."""
         self._shift: Final = shift
         self._horizons: dict[int, Stamp] = {}
-        """The horizons of partitions that got their vote or other owners."""
+        """The horizons of partitions that gained their vote or changed owners."""
         self._before: dict[int, int] = {}
-        """The marks of the previous period. In both, the value is the last byte of the stamp."""
+        """The marks for the previous period. In both dicts, the value is the stamp's last byte."""
         self._highest_before: Stamp = _LOWEST
         self._period_ends = 0.0
 
     def note(self, key_hash: int, record: bytes) -> None:
-        """Remember a record that leaves the table; the loops of `RecordTable` do this inline."""
+        """Mark a record that leaves the table. The hot loops in `RecordTable` inline this."""
         if self.horizon < record < LOWEST_BALLOT:
             self.marks[_mark_of(key_hash, record)] = record[LAST_BYTE]
             self.highest = max(self.highest, record[:STAMP_BYTES])
@@ -81,7 +83,7 @@ class Overwritten:
         return now >= self._period_ends or len(self.marks) > MARKS_MAX
 
     def forget(self, now: float, reading: int) -> None:
-        """Drop the older marks if they are due, given the time as a clock reading."""
+        """Start a new period and drop the older marks, if due. `reading` is the hybrid clock."""
         if self.is_due(now):
             self._period_ends = now + KEPT_S
             self.horizon = max(self.horizon, self._highest_before)
@@ -89,17 +91,17 @@ class Overwritten:
             self._before, self.marks = self.marks, {}
 
     def begin_again(self, partitions: Iterable[int], reading: int) -> None:
-        """Forget the past of replicas that get their vote, or vote among other owners from now on.
+        """Raise the horizon of replicas that gain their vote, or whose fellow owners change.
 
         Args:
-            partitions: of the replicas.
+            partitions: the replicas' partitions.
             reading: the last clock reading. It is at least that of every pulled record, and so of
-                every guess that a client has read at an earlier boot or at earlier owners.
+                every guess that a client read from an earlier boot or from earlier owners.
         """
         self._horizons.update(dict.fromkeys(partitions, self._above_all(reading)))
 
     def _above_all(self, reading: int) -> Stamp:
-        """A horizon that covers all marks, and all stamps up to this clock reading."""
+        """Return a horizon that covers all marks, and all stamps up to this clock reading."""
         return max(self.highest, stamp(reading + 1, NO_BOOT))
 
     def refused_among(
@@ -109,12 +111,12 @@ class Overwritten:
 
         Args:
             keys: the keys that were written for a client.
-            records: one for each key.
+            records: the record for each key.
             higher: positions of the records that were not merged, with the stamps that block them.
 
         Returns:
-            The part of `higher` that it refuses, and the stamp up to which it may have held such a
-            record all the same.
+            The refused items of `higher`, and the stamp up to which this owner may have held a
+            refused record without remembering it.
         """
         refused = list[tuple[int, Stamp]]()
         forgotten = _LOWEST
@@ -135,9 +137,9 @@ class Overwritten:
         return refused, forgotten if refused else NO_STAMP
 
     def _has_held(self, key_hash: int, written: Stamp, held: Stamp) -> bool:
-        """Whether the value of a record has been here, perhaps with a new expiry.
+        """Whether this replica has held a record's value, perhaps with a new expiry.
 
-        An `expire` spreads the value under the next stamp, which may arrive before the record.
+        An `expire` replicates the value under the next stamp, which may arrive before the original.
         """
         last = above(written, RENEWALS_MAX)
         stamps = [held]

@@ -1,16 +1,15 @@
-"""Promises: the ballots that an owner has promised for keys, beside the records that it holds.
+"""The ballots that an owner has promised for keys, which it stores separately from its records.
 
-Before a proposer changes a key at level LINEARIZABLE, it has the promises of a quorum of the key's
-owners (`replicator.paxos.acceptor`). Writes of other levels must not slip in between: an owner that
-has promised refuses them, and names the ballot that blocks them. Records that owners pass on to
-each other are merged all the same, since proposals are made from the newest record that a quorum
-holds.
+Before a proposer changes a key at LINEARIZABLE, it gets promises from a quorum of the key's owners
+(`replicator.paxos.acceptor`). Writes at other levels must not slip in between, so an owner that has
+promised refuses them and returns the blocking ballot. Records that owners replicate to each other
+are still merged, since proposals are based on the newest record that a quorum holds.
 
-**Promises are few.** An accepted record replaces the promise to accept it. An owner keeps
-`OPEN_MAX` open promises at most, and makes no more until some of these have ended. Many operations
-at one moment must not lead to that: owners full of promises for different keys would have to wait
-for each other. So coordinators have no more proposals under way than all owners have room for
-(`key_queues.PROPOSALS_MAX`). Promises of proposers that have failed are cleared by
+**The number of promises is bounded.** Accepting a record removes its promise. An owner keeps at
+most `OPEN_MAX` open promises, and makes no more until some have ended. Load alone must not reach
+this limit, because owners that are full of promises for different keys would have to wait for each
+other. Coordinators therefore limit their concurrent proposals to what all owners have room for
+(`key_queues.PROPOSALS_MAX`). The promises of failed proposers are cleared by
 `replicator.upkeep.abandoned_promises`.
 
 A retired register (`retired_registers`) blocks ordinary writes in the same way.
@@ -25,10 +24,10 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.types import Stamp, hash_of, partition_shift
 
 OPEN_MAX: Final = 32_768
-"""Most open promises of one owner: about 200 bytes each, and the key."""
+"""The maximum number of open promises per owner. Each takes about 200 bytes plus its key."""
 
 NOTHING: Final = b""
-"""No ballot; it is below every other."""
+"""The absence of a ballot. It sorts below every real one."""
 
 AWAITED: Final = frozenset((Origin.CLIENT, Origin.WRITE_BACK))
 """Origins of the writes that a client waits for."""
@@ -42,16 +41,18 @@ class Promises:
     def __init__(self, table: RecordTable) -> None:
         self._table: Final = table
         self.open: Final[dict[bytes, Stamp]] = {}
-        """The highest ballot promised for each key. The oldest promises come first, unless they
-        were looked at since. A promise has no effect any more once the held record is above it."""
+        """The highest ballot promised for each key, ordered from least to most recently refreshed.
+        A promise has no effect once the stored record is above it.
+        """
 
     # ------------------------------------------------------------------ open promises
 
     def make(self, key: bytes, ballot: Stamp, *, settles: bool = False) -> bool:
-        """Promise a ballot above all that were promised for a key.
+        """Promise a ballot that is above all earlier promises for the key.
 
         Returns:
-            False if too many promises are open, unless this one `settles` another.
+            False if too many promises are open. The limit does not apply if this promise replaces
+            or `settles` an existing one.
         """
         if len(self.open) >= OPEN_MAX and key not in self.open and not settles:
             return False
@@ -59,61 +60,60 @@ class Promises:
         return True
 
     def recover(self, key: bytes, ballot: Stamp) -> None:
-        """Restore a promise from before this owner lost its memory; `OPEN_MAX` does not apply."""
+        """Restore a promise made before this owner lost its state, ignoring `OPEN_MAX`."""
         before = self.open.pop(key, NOTHING)
         self.open[key] = max(ballot, before)
 
     def drop(self, key: bytes) -> None:
-        """Drop the promise for a key, if there is one, since a held record has replaced it."""
+        """Drop any promise for a key, because a stored record has replaced it."""
         self.open.pop(key, None)
 
     def drop_all(self, partitions: Container[int]) -> None:
-        """Drop the promises for all keys of these partitions, whose replicas are dropped, too."""
+        """Drop all promises in partitions whose replicas are being dropped."""
         shift = partition_shift(self._table.partitions)
         for key in [each for each in self.open if hash_of(each) >> shift in partitions]:
             del self.open[key]
 
     def drop_overtaken(self, keys: Iterable[bytes]) -> None:
-        """Drop the promises for these keys that a newer held record has made irrelevant."""
+        """Drop the promises for these keys that a newer stored record has superseded."""
         for key in keys:
             if key in self.open and not self.open_promise(key):
                 self.drop(key)
 
     def open_promise(self, key: bytes) -> Stamp:
-        """The ballot promised for a key above the held record; empty if there is none.
+        """Return the ballot promised for a key if it is above the stored record, or else b"".
 
-        While there is one, the held replica has no vote. A retired register does not take the vote
-        away.
+        While a promise is open, the replica has no vote for this key. A retired register does not
+        remove the vote.
         """
         promised = self.open.get(key, NOTHING)
         return promised if promised and promised > (self._table.get(key) or NOTHING) else NOTHING
 
     def with_open_promise(self, keys: Sequence[bytes]) -> list[int]:
-        """Indices of the keys for which a promised ballot is `open_promise`."""
+        """Return the indices of the keys that have an `open_promise`."""
         if not self.open or self.open.keys().isdisjoint(keys):
             return []
         return [at for at, key in enumerate(keys) if key in self.open and self.open_promise(key)]
 
-    # ------------------------------------------------------------------ writes of other levels
+    # ------------------------------------------------------------------ writes at other levels
 
     def apply(
         self, keys: Sequence[bytes], records: Sequence[bytes], origin: int
     ) -> list[tuple[int, Stamp]]:
-        """Merge records that were written at other levels than LINEARIZABLE, or are passed on.
+        """Merge records that were written below LINEARIZABLE, or are copied between owners.
 
-        A record that was accepted before the promise, and is sent again, is refused as well. It may
-        have come only after the promise, from another owner. Then the promise did not report it to
-        the proposer.
+        An open promise also blocks the resend of a record that is already stored. The record may
+        have arrived from another owner after the promise, which then did not report it to the
+        proposer.
 
         Args:
             keys: the keys that were written.
-            records: one for each key.
-            origin: why they are written, an `Origin`; only writes that a client waits for are
-                refused.
+            records: the record for each key.
+            origin: the write's `Origin`. Only writes that a client waits for can be blocked.
 
         Returns:
-            As `RecordTable.apply_many`. A key has also lost if a ballot above both the new and the
-            held record blocks it; then that ballot is returned.
+            The same as `RecordTable.apply_many`. A key also loses if a ballot above both the new
+            and the stored record blocks it, in which case that ballot is returned.
         """
         if origin not in AWAITED:
             lost = self._table.apply_many(keys, records)
@@ -124,10 +124,10 @@ class Promises:
     def recount(self, keys: Sequence[bytes], records: Sequence[bytes]) -> list[tuple[int, Stamp]]:
         """Merge guesses that a chosen register has replaced; see `WriteKind.RECOUNT`.
 
-        No promise blocks them, since every proposal is made from that register.
+        Promises do not block them, since every proposal is based on that register.
 
         Returns:
-            As `apply`, with an ordinary stamp in place of each ballot.
+            The same as `apply`, but with an ordinary stamp in place of each ballot.
         """
         lost = self._apply_unless_blocked(keys, records, promised={})
         return [
@@ -152,7 +152,7 @@ class Promises:
         lost = table.apply_many([keys[at] for at in rest], [records[at] for at in rest])
         return sorted([*against.items(), *((rest[at], newer) for at, newer in lost)])
 
-    # ------------------------------------------------------------------ registers that are over
+    # ------------------------------------------------------------------ retired registers
 
     def retire_register(self, key: bytes) -> None:
         """Retire a register, and drop a promise for it that is not above its record."""

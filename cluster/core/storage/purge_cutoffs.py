@@ -1,10 +1,10 @@
-"""Remembers what a table has purged, so that it does not accept it again.
+"""Remembers what a table has purged, so that it does not accept those records again.
 
-Owners purge tombstones and expired records one after the other. In between, a reader finds such a
-record at one owner and not at another, and sends it there: a key that is read often would never be
-purged. But an owner that has the proof (`replicator.purging.tombstone_gc`) knows that no owner
-holds anything older of such a key, even if it never had the key itself. So the record has nothing
-left to protect against.
+Owners purge tombstones and expired records at different times. In between, a read finds such a
+record at one owner and copies it to another, so a frequently read key would never be purged. But an
+owner that has the proof for purging (see `replicator.purging.tombstone_gc`) knows that no owner
+holds an older version of the key, even if it never had the key itself. The record is therefore no
+longer needed, and can be ignored.
 """
 
 from typing import Final
@@ -13,25 +13,26 @@ from cluster.core.storage.clock import reading_of
 from cluster.core.storage.record import EXPIRY_BYTES, FLAGS_AT, HEADER_BYTES, TOMBSTONE
 
 MS_BYTES: Final = 6
-"""Length of the milliseconds in a clock reading; a counter follows."""
+"""The size of the milliseconds part of a clock reading, which precedes the counter."""
 
 _EXPIRY_END: Final = HEADER_BYTES + EXPIRY_BYTES
 _LAST_COUNT: Final = b"\xff\xff"
 
 MESSAGE_LIFETIME_MS: Final = 65_000
-"""Longer than any message between nodes is valid, which is 60 s at most."""
+"""Longer than the validity of any message between nodes, which is at most 60 s."""
 EARLY_AGE_MS: Final = 15_000
-"""Age limit of tombstones for early purging. The stamp of a register may be 10 s old when it is
-written, and must not be past its age limit by then."""
+"""The age limit for purging tombstones early. A register's stamp may be 10 s old when it is
+written, and must not already be past the limit.
+"""
 
 
 class PurgeCutoffs:
-    """The times up to which each partition was purged.
+    """The times up to which each partition has been purged.
 
     Attributes:
-        expiries: by partition, the time up to which expired records were purged, as in a record;
-            empty if nothing was purged.
-        latest_reading: the highest clock reading up to which tombstones were purged; 0: none.
+        expiries: for each partition, the expiry (encoded as in a record) up to which records were
+            purged, or b"" if none were.
+        latest_reading: the highest clock reading up to which tombstones were purged, or 0.
     """
 
     __slots__ = ("_but", "_readings", "expiries", "latest_reading")
@@ -55,13 +56,13 @@ class PurgeCutoffs:
         self._but.pop(partition, None)
 
     def note(self, partition: int, reading: bytes, expiry: bytes, but: frozenset[int]) -> None:
-        """Note that a partition is being purged.
+        """Record that a partition is being purged.
 
         Args:
             partition: the partition.
             reading: tombstones up to this clock reading are purged.
             expiry: records that expired up to this time are purged.
-            but: leaves that are left out.
+            but: the leaves that are excluded from the purge.
         """
         self._readings[partition], self.expiries[partition] = reading, expiry
         self.latest_reading = max(self.latest_reading, int.from_bytes(reading, "big"))
@@ -78,6 +79,6 @@ class PurgeCutoffs:
             expiry = self.expiries[partition]
             if record[HEADER_BYTES:_EXPIRY_END] > expiry:
                 return False
-            # A later stamp: written since, by a node whose wall clock was set back. It is kept.
+            # Keep a record with a later stamp. A node whose wall clock was set back wrote it since.
             latest = expiry[EXPIRY_BYTES - MS_BYTES :] + _LAST_COUNT
         return reading_of(record) <= latest and leaf not in self._but.get(partition, ())

@@ -3,30 +3,29 @@
     hlc (8, big-endian) | boot id (8) | flags (1) | [expiry, wall ms (8), only if EXPIRES]
         | [stamp of the value (16), only if KEPT] | value
 
-The first 16 bytes are the stamp. The flags are, from the top: TOMBSTONE, EXPIRES, KEPT, two bits
-that must be zero, and three bits of encoding. KEPT is for records of level LINEARIZABLE
-(`acceptor`). Such a record may have to be written again under a higher stamp without a change of
-its value. Then it also carries the stamp that the value was written with, which is the one that
-clients see. A lock has such a stamp from the start (`replicator.paxos.locks`).
+The first 16 bytes are the stamp. From the top bit, the flags are TOMBSTONE, EXPIRES, KEPT, two bits
+that must be zero, and three encoding bits. KEPT is for LINEARIZABLE records (`acceptor`), which may
+have to be rewritten under a higher stamp while their value stays the same. Such a record also
+carries the value's original stamp, which is the one that clients see. A lock has a separate value
+stamp from the start (`replicator.paxos.locks`).
 
-A tombstone is 17 bytes long: no encoding, no expiry, no value. An expired record may drop its value
-and become an expiry marker (encoding GONE, 25 bytes). It keeps its stamp and expiry, and with them
-its version.
+A tombstone is 17 bytes long, and has no encoding, expiry or value. An expired record may drop its
+value and become an expiry marker (encoding GONE, 25 bytes). It keeps its stamp and expiry, and
+therefore its version.
 
-**Why merge is max.** Two replicas keep the record with the higher stamp. At equal stamps they keep
-a tombstone over a value, an expiring record over one that does not expire, the one with the higher
-(kept, encoding), the later expiry, the greater value. Bytes compare at the first position where
-they differ, and the fields are in just this order: the stamp has a fixed width and is big-endian;
-the flags are one byte whose bits are in order of rank; if the flags are equal then both records
-have an expiry or neither has, so expiry is compared with expiry and value with value. Hence the
-order of records *is* the order of `bytes`, which is total, and `max` of a total order is
-commutative, associative and idempotent: a semilattice, in which replicas that have seen the same
-records in any order, any number of times, hold the same.
+**Why merge is max.** Replicas keep the record with the higher stamp. Ties go to a tombstone, then
+to an expiring record, then to the higher (KEPT, encoding), the later expiry and the greater value.
+Bytes compare at the first position where they differ, and the fields are laid out in exactly this
+order. The stamp is big-endian and has a fixed width, and the flag bits are ordered by rank. If the
+flags are equal, both records have the same layout, so expiry is compared with expiry and value with
+value. The order of records therefore *is* the total order of `bytes`. Since `max` is commutative,
+associative and idempotent, replicas that have seen the same records converge, regardless of order
+and duplicates.
 
-Dropping a value goes against this order on purpose: GONE ranks below every encoding. So if a touch
-reaches a replica that has already dropped the value, it restores the value with the later expiry.
+Dropping a value deliberately moves a record down in this order, as GONE ranks below every encoding.
+A touch that reaches a replica after it dropped the value thus restores it, with the later expiry.
 
-This module does not read clocks and does not look into values; the SDK encodes and decodes them.
+This module reads no clock and does not decode values. Clients encode and decode them.
 """
 
 import operator
@@ -73,10 +72,10 @@ VALUE_AT: Final = tuple(
     HEADER_BYTES + (EXPIRY_BYTES if flags & EXPIRES else 0) + (STAMP_BYTES if flags & KEPT else 0)
     for flags in range(256)
 )
-"""By the flags of a record, the offset at which its value begins."""
+"""The offset of a record's value, indexed by its flags byte."""
 
 ENCODING_BYTES: Final = 1
-"""Length of the encoding with which a body begins; the value follows it."""
+"""The size of the encoding prefix that precedes the value in a body."""
 
 NO_EXPIRY: Final = 0
 """The expiry of a record that never expires."""
@@ -88,19 +87,20 @@ LONG_AGO_MS: Final = 1
 """The earliest expiry."""
 
 FIXED_EXPIRY: Final = 1 << 52
-"""This plus a time, as the `ttl_ms` of a write, is that very expiry. Nodes of 0.2.0 refuse it."""
+"""A `ttl_ms` of this plus a time sets that absolute expiry. Release 0.2.0 refuses it."""
 
 TOKEN_BYTES_MAX: Final = 128
-"""Longest value of a lock. Longer ones that are added to a cache are evicted like others."""
+"""The maximum length of a lock's value. Longer values are evicted like any others."""
 
 LOCK_SUFFIX: Final = b":lock"
 LOADING_SUFFIX: Final = b":load"
 LEASE_SUFFIXES: Final = (LOCK_SUFFIX, LOADING_SUFFIX)
-"""The endings of the keys that the client of every release leases: for locks, and for loads."""
+"""The key suffixes that all client releases use for lock leases and load leases."""
 
 FIXED_LEASE_PREFIX: Final = b"\0hypercache-lock:"
-"""Begins the `bytes` value of a lease that is not renewed, such as a Django lock. Its key can be
-any key, and it need not expire."""
+"""The prefix of the `bytes` value of a lease that is not renewed, such as a Django lock. Such a
+lease can have any key, and need not expire.
+"""
 
 LEASE_OWNER_BITS: Final = 64
 _LEASE_DIGITS: Final = LEASE_OWNER_BITS // 4
@@ -109,27 +109,26 @@ _HEXADECIMAL: Final = b"0123456789abcdef"
 _BYTE: Final = tuple(bytes((flags,)) for flags in range(256))
 _ZERO_STAMP: Final = bytes(STAMP_BYTES)
 _ZERO_STAMP_END: Final = _ZERO_STAMP + b"\xff"
-"""A value above every record without a stamp that `check` would look at: their flags are below
-0xff."""
+"""An upper bound on records with an all-zero stamp, since valid flags are below 0xff."""
 _PLAIN: Final = frozenset((BYTES, STR, MSGPACK, CUSTOM))
 _EXPIRING: Final = frozenset(each | EXPIRES for each in _PLAIN)
 _DELETED: Final = {TOMBSTONE}
 _ONLY_BYTES: Final = {bytes}
 flags_of: Final[Callable[[bytes], int]] = operator.itemgetter(FLAGS_AT)
-"""The flags byte of a record: TOMBSTONE, EXPIRES, KEPT and the encoding."""
+"""Returns a record's flags byte: TOMBSTONE, EXPIRES, KEPT and the encoding."""
 
 
 class InvalidRecordError(CoreError):
-    """Raised for a record from another node that breaks the format or exceeds a limit."""
+    """Raised for a record from another node that is malformed or exceeds a limit."""
 
 
 def make(stamp: Stamp, body: bytes, expiry_ms: int = NO_EXPIRY) -> bytes:
-    """Makes a record from a stamp and a checked client body (`encoding byte | value`).
+    """Create a record from a stamp and a validated client body (`encoding byte | value`).
 
     Args:
-        stamp: 16 bytes.
+        stamp: the 16-byte stamp.
         body: a body that `replicator.replication.admission` has accepted.
-        expiry_ms: absolute wall clock time of expiry, or `NO_EXPIRY`.
+        expiry_ms: the absolute wall clock expiry time, or `NO_EXPIRY`.
     """
     if not expiry_ms:
         return stamp + body
@@ -139,7 +138,7 @@ def make(stamp: Stamp, body: bytes, expiry_ms: int = NO_EXPIRY) -> bytes:
 
 
 def expiry_after(wall_ms: int, ttl_ms: int) -> int:
-    """The expiry of a value that is written at this time, with a `ttl_ms` other than 0."""
+    """Return the expiry of a value written at `wall_ms` with a non-zero `ttl_ms`."""
     if ttl_ms < FIXED_EXPIRY:
         return wall_ms + ttl_ms
     fixed_expiry_ms = ttl_ms - FIXED_EXPIRY
@@ -147,34 +146,34 @@ def expiry_after(wall_ms: int, ttl_ms: int) -> int:
 
 
 def tombstone(stamp: Stamp) -> bytes:
-    """Makes the record of a key that was deleted at this stamp."""
+    """Create the record for a key that was deleted at this stamp."""
     return stamp + _BYTE[TOMBSTONE]
 
 
 def stamp_of(record: bytes) -> Stamp:
-    """The stamp of a record: its first 16 bytes."""
+    """Return a record's stamp, which is its first 16 bytes."""
     return record[:STAMP_BYTES]
 
 
 def expiry_of(record: bytes) -> int:
-    """Absolute wall clock milliseconds at which the record expires, or `NO_EXPIRY`."""
+    """Return the record's expiry in wall clock milliseconds, or `NO_EXPIRY`."""
     if record[FLAGS_AT] & EXPIRES:
         return int.from_bytes(record[HEADER_BYTES:_EXPIRY_END], "big")
     return NO_EXPIRY
 
 
 def value_of(record: bytes) -> bytes:
-    """The encoded value; empty for tombstones and expiry markers."""
+    """Return the encoded value, which is empty for tombstones and expiry markers."""
     return record[VALUE_AT[record[FLAGS_AT]] :]
 
 
 def head_of(record: bytes) -> bytes:
-    """All of a record that stands before its value."""
+    """Return the part of a record that precedes its value."""
     return record[: VALUE_AT[record[FLAGS_AT]]]
 
 
 def body_of(record: bytes) -> bytes:
-    """`encoding byte | value`, as a client sends and receives it."""
+    """Return `encoding byte | value`, as a client sends and receives it."""
     flags = record[FLAGS_AT]
     if flags > ENCODING_MASK:
         return _BYTE[flags & ENCODING_MASK] + record[VALUE_AT[flags] :]
@@ -182,7 +181,7 @@ def body_of(record: bytes) -> bytes:
 
 
 def has_value(record: bytes | None) -> TypeGuard[bytes]:
-    """Whether there is a record that is no tombstone or marker. This does not check its expiry."""
+    """Whether the record exists and is not a tombstone or marker. Its expiry is not checked."""
     return record is not None and record[FLAGS_AT] & ENCODING_MASK != GONE
 
 
@@ -209,14 +208,14 @@ def is_visible(record: bytes, wall_ms: int) -> bool:
 
 
 def expiry_marker(record: bytes) -> bytes:
-    """Makes the expiry marker of an expiring record: same stamp, same expiry, no value."""
+    """Return an expiring record's marker, which has the same stamp and expiry but no value."""
     flags = record[FLAGS_AT]
     assert flags & EXPIRES, "only a record that expires can be gone"
     return stamp_of(record) + _BYTE[EXPIRES] + record[HEADER_BYTES:_EXPIRY_END]
 
 
 def value_stamp_of(record: bytes) -> Stamp:
-    """The stamp that the value was written with: that of the record, unless it is KEPT."""
+    """Return the value's original stamp, which is the record's stamp unless it is KEPT."""
     flags = record[FLAGS_AT]
     if not flags & KEPT:
         return record[:STAMP_BYTES]
@@ -236,20 +235,20 @@ def reading_since(record: bytes) -> int:
 
 
 def absent(stamp: Stamp, since_ms: int = LONG_AGO_MS) -> bytes:
-    """Makes the record of a key that has had no value since this time, in milliseconds."""
+    """Create the record for a key that has had no value since `since_ms`."""
     return stamp + _BYTE[EXPIRES] + since_ms.to_bytes(EXPIRY_BYTES, "big")
 
 
 def rewritten_as(record: bytes, stamp: Stamp, expiry_ms: int = NO_EXPIRY) -> bytes:
-    """The record under a higher stamp, together with the stamp that its value was written with.
+    """Return the record under a higher stamp, preserving its value's original stamp.
 
-    A record without a value becomes `absent` since its expiry or delete: a tombstone has no room
-    for a second stamp.
+    A record without a value becomes `absent` since its expiry or deletion, because a tombstone has
+    no room for a second stamp.
 
     Args:
         record: any record.
-        stamp: a stamp of level LINEARIZABLE.
-        expiry_ms: the new expiry; 0 keeps the present one.
+        stamp: a LINEARIZABLE stamp.
+        expiry_ms: the new expiry, or 0 to keep the current one.
     """
     flags = record[FLAGS_AT]
     if not flags & ENCODING_MASK:
@@ -261,10 +260,10 @@ def rewritten_as(record: bytes, stamp: Stamp, expiry_ms: int = NO_EXPIRY) -> byt
 
 
 def as_seen(record: bytes, wall_ms: int) -> bytes:
-    """The record as a client sees it.
+    """Return the record as a client sees it.
 
-    It has the stamp that its value was written with. An expired one has no value, though a replica
-    may still hold it.
+    A KEPT record gets its value's original stamp. An expired record becomes an expiry marker, even
+    if the replica still holds the value.
     """
     flags = record[FLAGS_AT]
     if flags & EXPIRES and is_expired(record, wall_ms):
@@ -276,7 +275,7 @@ def as_seen(record: bytes, wall_ms: int) -> bytes:
 
 
 def lease_body(owner: int) -> bytes:
-    """Makes the value that a client writes to lease a key: a number that only this client knows."""
+    """Create the body that a client writes to lease a key. Only that client knows `owner`."""
     return _BYTE[STR] + b"%0*x" % (_LEASE_DIGITS, owner)
 
 
@@ -298,10 +297,10 @@ def is_client_lease(key: bytes, record: bytes) -> bool:
 
 
 def ends_by_its_ballot(record: bytes) -> bool:
-    """Whether a record is a register's, and has no expiry after its ballot.
+    """Whether a record is a register that has no expiry later than its ballot.
 
-    A value can be such a record if its life is shorter than clocks differ. Owners keep it until it
-    is sealed or purged, since its marker would pass for a seal.
+    This can be true of a value whose TTL is shorter than the clock skew. Owners keep such a value
+    until it is sealed or purged, since its marker would be mistaken for a seal.
     """
     return is_ballot(record) and expiry_of(record) <= wall_ms_of(record)
 
@@ -313,9 +312,9 @@ def is_token(record: bytes) -> bool:
 
 
 def is_lock(record: bytes) -> bool:
-    """Whether a value was written as a lock (`replicator.paxos.locks`).
+    """Whether a value was written as a lock (see `replicator.paxos.locks`).
 
-    It may still lack its expiry.
+    The lock may not have an expiry yet.
     """
     stamp = value_stamp_of(record)
     if not is_ballot(stamp) or is_no_lock_stamp(stamp):
@@ -324,19 +323,19 @@ def is_lock(record: bytes) -> bool:
 
 
 def is_lock_of_release_0_4(record: bytes) -> bool:
-    """Whether a register looks like a lock from a node that notes none: up to release 0.4.0.
+    """Whether a register looks like a lock from release 0.4.0 or earlier, which did not tag locks.
 
-    That is a lease, or the token of a Redis client: a few bytes that expire.
+    That means a lease, or a Redis client's token, which is a short `bytes` value with an expiry.
     """
     is_bytes = record[FLAGS_AT] & ~KEPT == EXPIRES | BYTES
     return is_token(record) if is_bytes else is_lease(record)
 
 
 def prolonged(record: bytes, expiry_ms: int) -> bytes:
-    """The touched record: same stamp, expiry not before `expiry_ms`.
+    """Return the touched record, with the same stamp and an expiry no earlier than `expiry_ms`.
 
-    Since the stamp stays, a newer write that happens at the same time always wins over a touch. A
-    touch never shortens: a later expiry stays, and a record that never expires stays so.
+    The stamp is unchanged, so a concurrent newer write always wins over a touch. A touch never
+    shortens a record's life, and leaves a record without an expiry unchanged.
 
     The record must have a value: a touch cannot restore a deleted key or an expiry marker.
     """
@@ -351,11 +350,11 @@ def prolonged(record: bytes, expiry_ms: int) -> bytes:
 
 
 def expiring_at(record: bytes, expiry_ms: int) -> bytes:
-    """The record with exactly this expiry, earlier or later than its own; 0 for none.
+    """Return the record with exactly this expiry, earlier or later, or with none if it is 0.
 
-    Its stamp is the next one above the record's. Only so can it win with an earlier expiry or
-    without one, while a newer write always wins over it. If the expiry stays the same, the same
-    object is returned.
+    The stamp is incremented by one, so that the result wins over the original even with an earlier
+    or no expiry, but loses to any newer write. If the expiry is unchanged, the same object is
+    returned.
     """
     if expiry_ms == expiry_of(record):
         return record
@@ -363,11 +362,11 @@ def expiring_at(record: bytes, expiry_ms: int) -> bytes:
 
 
 def version(record: bytes) -> bytes:
-    """The version of a record, which owners compare: stamp, whether deleted, expiry.
+    """Return the version that owners compare: the record's stamp, deletion flag and expiry.
 
-    It has at most 25 bytes. It leaves out value and encoding, so that an owner that has dropped an
-    expired value agrees with one that still has it. Versions order like their records, apart from
-    what is left out. The version of a value without expiry is just its stamp.
+    It is at most 25 bytes long. It omits the value and encoding, so that an owner that has dropped
+    an expired value agrees with one that still has it. Apart from that, versions sort like their
+    records. The version of a value without an expiry is just its stamp.
     """
     flags = record[FLAGS_AT]
     if flags < EXPIRES:
@@ -376,19 +375,19 @@ def version(record: bytes) -> bytes:
 
 
 def merge(a: bytes, b: bytes) -> bytes:
-    """The record that a replica keeps of two; see the proof in the module's docstring."""
+    """Return the record that wins a merge. The module docstring explains why this is `max`."""
     return max(a, b)
 
 
 def are_plain(records: Iterable[bytes | None]) -> bool:
-    """Whether each record is an ordinary value without expiry, or None: clients see it as it is."""
+    """Whether each record is None or a plain value without expiry, which `as_seen` leaves alone."""
     return {record[FLAGS_AT] for record in records if record is not None} <= _PLAIN
 
 
 def unusual_among(records: Sequence[bytes | None], wall_ms: int) -> list[int]:
-    """The positions of records that have no value, have expired or are KEPT.
+    """Return the positions of the records that have no value, have expired or are KEPT.
 
-    Clients see all others as they are.
+    Clients see all other records unchanged.
     """
     now = wall_ms.to_bytes(EXPIRY_BYTES, "big")
     return [
@@ -401,9 +400,9 @@ def unusual_among(records: Sequence[bytes | None], wall_ms: int) -> list[int]:
 
 
 def without_known(records: Sequence[bytes | None], known: Sequence[Stamp]) -> list[bytes | None]:
-    """Cut off the values that a reader has already; `known` has a stamp of a value for each record.
+    """Strip the values that the reader already has, given its `known` value stamp for each record.
 
-    Stamps, flags and expiry stay, so the reader can judge these records like whole ones.
+    Stamps, flags and expiries remain, so the reader can evaluate these records like complete ones.
     """
     return [
         head_of(record) if record is not None and value_stamp_of(record) == stamp else record
@@ -412,7 +411,7 @@ def without_known(records: Sequence[bytes | None], known: Sequence[Stamp]) -> li
 
 
 def with_known(record: bytes | None, known: bytes) -> bytes | None:
-    """Undo `without_known` for a reader that has the record `known`. Both are `as_seen`."""
+    """Undo `without_known`, given the reader's `known` record. Both must come from `as_seen`."""
     if record is None or stamp_of(record) != stamp_of(known):
         return record
     if record[FLAGS_AT] & ENCODING_MASK == GONE:
@@ -424,21 +423,20 @@ def with_known(record: bytes | None, known: bytes) -> bytes | None:
 def check_many(
     records: Sequence[bytes], value_bytes_max: int = VALUE_BYTES_MAX
 ) -> tuple[bytes, bytes]:
-    """Checks records that came from another node, quickly if they are ordinary ones.
+    """Validate records from another node, with a fast path for common batches.
 
-    Values without expiry differ only in length and encoding. Whether all records are such, and well
-    formed, is seen without looking at each in Python.
+    Tombstones and values without an expiry are validated in bulk, without a Python-level loop.
 
     Args:
-        records: to check.
-        value_bytes_max: longest value; `--value-max` only for new values of clients.
+        records: the records to validate.
+        value_bytes_max: the maximum value size. Pass `--value-max` only for new client values.
 
     Returns:
-        The lowest and the highest record, between which all stamps are; both empty if there are no
-        records.
+        The lowest and the highest record, which bound all the stamps. Both are empty if there are
+        no records.
 
     Raises:
-        InvalidRecordError: a record is not well formed or exceeds the limit.
+        InvalidRecordError: a record is malformed or exceeds the limit.
     """
     if not records:
         return NO_STAMP, NO_STAMP
@@ -451,7 +449,7 @@ def check_many(
         is_deletes = flags == _DELETED and not longest
         if is_deletes or (flags <= _PLAIN and longest <= value_bytes_max):
             lowest = min(records)
-            # Otherwise a record lacks its stamp, which `check` reports below.
+            # Otherwise a record has an all-zero stamp, which `check` reports below.
             if lowest > _ZERO_STAMP_END:
                 return lowest, max(records)
     for record in records:
@@ -460,10 +458,10 @@ def check_many(
 
 
 def check(record: bytes, value_bytes_max: int) -> bytes:
-    """Returns a record that came from another node if it is well formed and within the limit.
+    """Validate a record from another node, and return it.
 
     Raises:
-        InvalidRecordError: it is not; the message says what is wrong.
+        InvalidRecordError: it is malformed or exceeds the limit; the message says how.
     """
     if type(record) is not bytes or len(record) < HEADER_BYTES:
         raise InvalidRecordError(f"a record is at least {HEADER_BYTES} bytes")

@@ -1,11 +1,11 @@
-"""Retired registers: deleted or expired registers whose record is dropped, but not their ballot.
+"""Retired registers: deleted or expired registers of which only the ballot is kept.
 
-A record of level LINEARIZABLE outranks every ordinary one. Suppose its owners purged it one after
-the other: an ordinary write could be acknowledged by those that have, and then lose against the
-replica of one that has not. So all owners first drop the record, and keep its ballot until no owner
-holds the record any more. Until then the ballot blocks ordinary writes of clients (`promises`) and
-lower ballots (`replicator.paxos.acceptor`) as if the record were held. Records that other owners
-send are accepted all the same: they were written after one of the owners had purged the register.
+A LINEARIZABLE record outranks every ordinary one. If its owners purged it one after another, those
+that had purged it could acknowledge an ordinary write, which would then lose to a remaining
+replica. So each owner first drops the record but keeps its ballot, until no owner holds the record.
+The ballot blocks ordinary client writes (`promises`) and lower ballots
+(`replicator.paxos.acceptor`), just as the record did. Records sent by other owners are still
+accepted, because they were written after one of the owners had purged the register.
 """
 
 from collections.abc import Collection
@@ -15,15 +15,15 @@ from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.types import Stamp, hash_of
 
 ENTRY_BYTES: Final = 128 + STAMP_BYTES
-"""Memory that a ballot takes beside the bytes of its key, as a record of the table does."""
+"""The memory per ballot, excluding its key. The overhead is the same as for a record."""
 
 
 class RetiredRegisters:
-    """The ballots of one table's retired registers, by key; the table maintains them.
+    """The ballots of one table's retired registers, by key. The table maintains them.
 
     Attributes:
-        count: number of retired registers; 0 most of the time.
-        bytes: memory that they take.
+        count: the number of retired registers, usually 0.
+        bytes: the memory that they use.
     """
 
     __slots__ = ("_ballots", "_shift", "bytes", "count")
@@ -40,7 +40,7 @@ class RetiredRegisters:
         self.count = self.bytes = 0
 
     def of(self, key: bytes) -> Stamp:
-        """The ballot of a retired register; empty if the key is none."""
+        """Return a retired register's ballot, or b"" if the key is not a retired register."""
         ballots = self._ballots.get(hash_of(key) >> self._shift)
         return b"" if ballots is None else ballots.get(key, b"")
 
@@ -51,19 +51,19 @@ class RetiredRegisters:
 
     @property
     def saved_bytes(self) -> int:
-        """About what they take in a journal, which names each key twice."""
+        """Their approximate size in a journal, which stores each key twice."""
         return 2 * (self.bytes - (ENTRY_BYTES - STAMP_BYTES) * self.count)
 
     def count_in(self, partition: int) -> int:
-        """Number of retired registers in a partition."""
+        """Return the number of retired registers in a partition."""
         return len(self._ballots.get(partition, ()))
 
     def in_partition(self, partition: int) -> list[tuple[bytes, Stamp]]:
-        """Keys and ballots of the retired registers of a partition."""
+        """Return the keys and ballots of a partition's retired registers."""
         return list(self._ballots.get(partition, {}).items())
 
     def note(self, key: bytes, record: bytes) -> None:
-        """Add a retired register by its record, or just its ballot; the highest ballot is kept."""
+        """Add a retired register, given its record or ballot. The highest ballot is kept."""
         partition = hash_of(key) >> self._shift
         ballot = record[:STAMP_BYTES]
         ballots = self._ballots.get(partition)
@@ -83,7 +83,7 @@ class RetiredRegisters:
         self.bytes -= sum(ENTRY_BYTES + len(key) for key in ballots)
 
     def forget(self, key: bytes) -> None:
-        """Forget a retired register; the key must be one."""
+        """Forget a retired register, which must exist."""
         partition = hash_of(key) >> self._shift
         ballots = self._ballots[partition]
         del ballots[key]

@@ -1,4 +1,4 @@
-"""Scans the records of one replica, a page at a time, while they change."""
+"""Scans one replica's records a page at a time, tolerating concurrent changes."""
 
 from collections.abc import Iterable
 from heapq import nlargest
@@ -20,19 +20,20 @@ from cluster.core.types import CoreError
 
 SCAN_LIMIT_DEFAULT: Final = 1000
 SCAN_LIMIT_MAX: Final = 10_000
-"""Most records in one page of a scan."""
+"""The maximum number of records in one page of a scan."""
 
 SCAN_LOOKED_MAX: Final = 5_000
-"""Records looked at after which a page ends at the next partition, however few were found: about
-1 ms of work. One that is found counts thrice."""
+"""A page ends at the next partition boundary after this many records were examined (about 1 ms),
+however few matched. A matching record counts three times.
+"""
 
 LARGEST_LOOKED_MAX: Final = 3_000
-"""Records that `largest` looks at before it ends with a partition: about 1 ms of work."""
+"""`largest` stops at the next partition boundary after examining this many records (about 1 ms)."""
 
 _BEFORE_ALL_KEYS: Final = b""
 
 JUST_EXPIRED_MS: Final = 1_000
-"""How long after its expiry another node may still serve a value, or replace it by a refresh."""
+"""How long after its expiry a value may still be served or refreshed by another node."""
 
 
 class InvalidCursorError(CoreError):
@@ -44,9 +45,9 @@ class ScanPage:
     """One page of a scan.
 
     Attributes:
-        keys: in their order.
-        cursor: where the next page begins; empty after the last page. Pages before the last one may
-            be short or empty, too.
+        keys: the keys, in scan order.
+        cursor: where the next page begins, or "" after the last page. Any page may be short or
+            empty, not just the last.
     """
 
     keys: list[bytes]
@@ -63,20 +64,19 @@ def scan(
     *,
     with_claims: bool = False,
 ) -> ScanPage:
-    """Returns one page of the keys, ordered by partition and then by key.
+    """Return one page of keys, ordered by partition and then by key.
 
-    A key that is held throughout a scan is returned exactly once, whatever is written meanwhile. A
+    A key that exists throughout a scan is returned exactly once, whatever is written meanwhile. A
     key that is added meanwhile may or may not be returned.
 
     Args:
         table: the table to scan.
-        cursor: empty for the first page, then the cursor of the page before.
-        limit: most records of the page, 1 to `SCAN_LIMIT_MAX`.
-        prefix: return only keys that begin with this. Reserved keys are returned only if it is a
-            reserved one.
-        part: return only keys that have this somewhere in them.
-        wall_ms: the wall clock in milliseconds: leave out records that readers cannot see then;
-            None returns all.
+        cursor: "" for the first page, and then the previous page's cursor.
+        limit: the maximum page size, from 1 to `SCAN_LIMIT_MAX`.
+        prefix: return only keys with this prefix. Reserved keys are returned only if the prefix is
+            itself reserved.
+        part: return only keys that contain this substring.
+        wall_ms: omit records that are not visible at this wall clock time. If None, return all.
         with_claims: also return keys that are claimed or have just expired, to delete them.
 
     Raises:
@@ -93,7 +93,7 @@ def scan(
         keys = [key for key in records if key.startswith(prefix)] if prefix else [*records]
         if after or part:
             keys = [key for key in keys if key > after and part in key]
-            after = _BEFORE_ALL_KEYS  # the cursor holds only for the first partition
+            after = _BEFORE_ALL_KEYS  # the cursor applies only to the first partition
         if wall_ms is not None:
             held = records.values() if len(keys) == len(records) else map(records.__getitem__, keys)
             keys = (_deletable if with_claims else visible_keys)(keys, held, wall_ms)
@@ -108,7 +108,7 @@ def scan(
 
 
 def visible_keys(keys: Iterable[bytes], records: Iterable[bytes], wall_ms: int) -> list[bytes]:
-    """Apply `is_visible` without a call for each record, which would take twice as long."""
+    """Filter keys by an inlined `is_visible`, which is twice as fast as a call per record."""
     wall, expiry = wall_ms.to_bytes(EXPIRY_BYTES), slice(HEADER_BYTES, HEADER_BYTES + EXPIRY_BYTES)
     return [
         key
@@ -119,7 +119,7 @@ def visible_keys(keys: Iterable[bytes], records: Iterable[bytes], wall_ms: int) 
 
 
 def _deletable(keys: list[bytes], records: Iterable[bytes], wall_ms: int) -> list[bytes]:
-    """Select values and claims, also those that have expired only by this node's clock."""
+    """Select values and claims, including those that may have expired only by this node's clock."""
     wall = max(0, wall_ms - JUST_EXPIRED_MS).to_bytes(EXPIRY_BYTES)
     expiry = slice(HEADER_BYTES, HEADER_BYTES + EXPIRY_BYTES)
     return [
@@ -132,18 +132,18 @@ def _deletable(keys: list[bytes], records: Iterable[bytes], wall_ms: int) -> lis
 def largest(
     table: RecordTable, partition: int, limit: int, wall_ms: int, over: int = 0
 ) -> tuple[list[tuple[int, bytes]], int | None]:
-    """Finds the largest records of some partitions that readers can see; none is reserved.
+    """Find the largest visible records in a run of partitions, excluding reserved keys.
 
     Args:
-        table: the table to look at.
-        partition: the first partition to look at.
-        limit: most records that are returned.
-        wall_ms: the wall clock in milliseconds, which decides what has expired.
-        over: only records with more bytes are returned.
+        table: the table to search.
+        partition: the first partition to search.
+        limit: the maximum number of records to return.
+        wall_ms: the wall clock time in milliseconds, which determines what has expired.
+        over: return only records larger than this, including their keys.
 
     Returns:
-        The records as (bytes of key and record, key), largest first; and the partition with which
-        the next call has to continue, None after the last one.
+        Pairs of (size of key and record, key), largest first, and the partition at which the next
+        call should continue, or None after the last one.
     """
     found: list[tuple[int, bytes]] = []
     looked = 0
@@ -167,7 +167,7 @@ def largest(
 
 
 def _position(table: RecordTable, cursor: str) -> tuple[int, bytes]:
-    """The partition in which a page begins, and the key after which it does."""
+    """Decode a cursor into the page's first partition and the key after which it starts."""
     if not cursor:
         return 0, _BEFORE_ALL_KEYS
     number, dot, after = cursor.partition(".")

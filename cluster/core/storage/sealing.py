@@ -1,4 +1,4 @@
-"""Seals: records by which the owners of a register agree that its value has expired.
+"""Seals: records through which a register's owners agree that its value has expired.
 
 Invariant: above level ONE, a register is reported as expired only after a seal or another write has
 been chosen. From then on, no clock and no unfinished renewal can bring the value back.
@@ -8,8 +8,8 @@ finds the lease expired at n1 and n2. If it simply answered "absent", the next p
 n3 would revive the lease, as could a node whose clock is behind. So the read first has n1 and n2
 accept a seal, whose ballot is higher than the renewal's.
 
-A seal is an expiry marker whose expiry is not after its ballot. The marker that an owner makes by
-itself, to free an expired value, keeps the earlier ballot of that value.
+A seal is an expiry marker whose expiry is not after its ballot. In contrast, the marker that an
+owner creates locally to free an expired value keeps that value's earlier ballot.
 """
 
 from typing import TypeGuard
@@ -21,7 +21,7 @@ from cluster.core.types import SUCCESSOR_MAX_MS, Stamp
 
 
 def seal(ballot: Stamp, expiry_ms: int) -> bytes:
-    """Make the record of a register whose value has ended for good at this time."""
+    """Create the record for a register whose value has permanently expired at `expiry_ms`."""
     return rec.absent(ballot, min(expiry_ms, wall_ms_of(ballot)))
 
 
@@ -31,10 +31,10 @@ def is_seal(record: bytes) -> bool:
 
 
 def aging_from_ms(record: bytes) -> int:
-    """The time from which a record with an expiry ages until it may be purged.
+    """Return the time from which an expiring record ages towards its purge.
 
-    For a seal it is the latest time at which it can have been written. By its expiry it would be
-    old on arrival, and void the comparisons of its whole partition.
+    For a seal, this is the latest time at which it can have been written. Judged by its expiry, it
+    would be old on arrival, and would invalidate the comparisons of its whole partition.
     """
     if is_seal(record):
         return (wall_ms_of(record)) + SUCCESSOR_MAX_MS
@@ -42,12 +42,12 @@ def aging_from_ms(record: bytes) -> int:
 
 
 def is_unsealed(record: bytes, wall_ms: int) -> bool:
-    """Whether a record has expired only by the clock of some node."""
+    """Whether a record has expired only according to some node's clock, and has no seal yet."""
     if rec.flags_of(record) & rec.ENCODING_MASK:
         return rec.is_expired(record, wall_ms)
     if not is_ballot(record):
         return bool(rec.expiry_of(record))
-    # An owner whose clock is ahead drops a value early, so the marker's expiry may still lie ahead.
+    # An owner with a fast clock drops a value early, so the marker's expiry may be in the future.
     return not rec.ends_by_its_ballot(record) and not is_open(record, wall_ms)
 
 

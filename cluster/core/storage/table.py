@@ -1,30 +1,27 @@
-"""The record table: the records of one replica by key, in one dict per partition.
+"""The record table, which stores a node's records by key in one dict per partition.
 
-Records are bytes objects (`record`), so a dict of them costs about 266 bytes per record of 16-byte
-key and 100-byte value, holds nothing the garbage collector could follow, and merging is one
-comparison. There are many small dicts instead of one large: growing one moves about a thousand
-entries, not a million. (Up to Python 3.13 such dicts are not even tracked; from 3.14 on all dicts
-are, and a process that holds a large table calls `gc.freeze` once the empty table is built.)
+Records are bytes objects (see `record`). A 16-byte key with a 100-byte value therefore takes about
+266 bytes, the garbage collector has nothing to follow, and a merge is one comparison. There are
+many small dicts rather than one large one, so a resize moves about a thousand entries instead of a
+million. (Up to Python 3.13, the collector does not track such dicts. From 3.14 on it does, so a
+process with a large table calls `gc.freeze` after building the empty table.)
 
-**Expiry** needs no index. Readers see by `record.is_visible` that a record has expired. The table
-only has to free the values, and does so by sweeping. A sweep looks at all records of one partition,
-replaces expired ones by their expiry markers (`record.expiry_marker`), and finds the partition's
-next expiry, before which the partition is not due again. Partitions are random samples of the keys.
-So, as in the active expire cycle of Redis, a partition with many expired records suggests that the
-next one has many, too, and sweeping continues; one with few is followed by a rest. Thus expired
-values make up about one in `_SWEEP_WORTH` of the records at most, and useless sweeps cost about 0.1
-% of a core. The alternative was an index by time: some 60 bytes for every expiring record, more
-work for every write of one, and containers that grow to millions of keys where keys share their
-time to live.
+**Expiry** needs no index. Readers detect expired records with `record.is_visible`, so the table
+only has to free their values. A sweep scans one partition, replaces expired records with markers
+(`record.expiry_marker`), and finds the next expiry, before which the partition is not due again.
+Partitions are random samples of the keys. As in Redis's active expire cycle, sweeping continues
+while partitions have many expired records, and pauses when they have few. As a result, at most
+about one in `_SWEEP_WORTH` records is an expired value, and unproductive sweeps cost about 0.1 % of
+a core. A time index would instead need about 60 bytes per expiring record and more work per write,
+and its buckets could grow to millions of keys that share a TTL.
 
-**Markers**, which here are all records without a value and the ballots of retired registers, stay
-until the owners agree (`replicator.purging.tombstone_gc`). That takes minutes, so their memory
-depends on the rate of deletes, not on the size of a cache. Up to `uncounted_bytes_max` it does not
-count as held.
+**Markers** include all records without a value, and the ballots of retired registers. They stay
+until the owners agree to purge them (`replicator.purging.tombstone_gc`). That takes minutes, so
+their memory depends on the delete rate, not on the cache size. The first `uncounted_bytes_max`
+bytes of markers do not count towards `held_bytes`.
 
-The table reads no clock and checks no record: records from outside were checked before
-(`types.check_key`, `record.check`). It does not know owners and quorums. It reports its changes to
-its digests (`merkle`).
+The table reads no clock, and expects validated input (`types.check_key`, `record.check`). It knows
+nothing about owners or quorums. It reports every change to its digests (`merkle`).
 """
 
 from collections import Counter
@@ -69,14 +66,15 @@ from cluster.core.types import (
 )
 
 RECORD_OVERHEAD_BYTES: Final = 128
-"""Memory that a record takes beside the bytes of key and record: two objects and their place in a
-dict, as measured at 1,000,000 records (`tests/measure/record_table.py`)."""
+"""The memory overhead per record: two object headers and a dict entry, as measured with 1,000,000
+records (`tests/measure/record_table.py`).
+"""
 
 DELETED_TOGETHER_MIN: Final = 16
-"""From this many keys on, deletes with one stamp are merged by a loop of their own."""
+"""The minimum number of deletes with one stamp for which a specialised loop is used."""
 
 BOOKMARKS_MAX: Final = 256
-"""Bookmarks that are kept. An older one holds only while its partition removes no record at all."""
+"""The number of bookmarks kept. Older ones are invalidated by any removal in their partition."""
 
 _NEVER: Final = b"\xff" * EXPIRY_BYTES
 _EXPIRY_END: Final = HEADER_BYTES + EXPIRY_BYTES
@@ -90,31 +88,29 @@ _COUNTED: Final = _EXPIRES_OR_DELETED | KEPT
 """The flags of records that `_count_in` has to see. A lock without an expiry has only KEPT."""
 
 _SWEEP_WORTH: Final = 8
-"""A sweep was worthwhile if at least one in this many of the records it looked at had expired."""
+"""A sweep is productive if at least one in this many of the partition's records had expired."""
 
 _SWEEP_WASTED_MAX: Final = 1000
-"""Records looked at by useless sweeps, in one call, after which sweeping rests."""
+"""Sweeping pauses once unproductive sweeps have examined this many records in one call."""
 
 _SWEEP_REST_RECORDS_PER_MS: Final = 4
-"""The rest is 1 ms for this many records looked at by useless sweeps; one costs about 0.3 us out of
-cache."""
+"""Sweeping pauses 1 ms per this many records examined in vain. A cold record costs about 0.3 us."""
 
 _SWEEP_REST_MS_MAX: Final = 10_000
 
 
 class DroppedRecords:
-    """The records of one table that wait to be freed.
+    """A table's records that are waiting to be freed.
 
-    A dropped partition is invisible at once. Freeing takes 0.3 us a record, and is done in slices.
+    A dropped partition disappears immediately, but is freed in slices, at 0.3 us per record.
 
     Attributes:
-        count: number of these records.
+        count: the number of waiting records.
     """
 
     __slots__ = ("_partitions", "count")
 
     def __init__(self) -> None:
-        """Start without records."""
         self._partitions: Final[list[dict[bytes, bytes]]] = []
         self.count = 0
 
@@ -146,10 +142,10 @@ class TableStatistics:
         bytes: sum of the lengths of keys and records.
         tombstones: deleted keys.
         expiring: records that have a value and an expiry.
-        gone: expiry markers: expired records whose value was dropped.
+        gone: expiry markers, which are expired records whose value was dropped.
         reserved: reserved keys that have a value.
-        held_bytes: memory as it counts for a limit.
-        marker_bytes: memory of tombstones, expiry markers and retired registers, counted or not.
+        held_bytes: the memory that counts towards the limit.
+        marker_bytes: the total memory of tombstones, expiry markers and retired registers.
     """
 
     records: int
@@ -163,13 +159,13 @@ class TableStatistics:
 
 
 class RecordTable:
-    """Records by key, merged as they arrive; counts are exact at all times.
+    """Stores records by key, merging them as they arrive. Its counts are always exact.
 
-    (The counts of tombstones, of expiring records and of expiry markers include records of dropped
-    partitions that still take memory.)
+    The counts of tombstones, expiring records and expiry markers include the records of dropped
+    partitions that have not been freed yet.
 
-    Invariant: `_sweep_at[p]` is not later than the earliest expiry of a value in partition `p`, so
-    every expiring value is swept. It is 8 bytes, as in the record, and compares so.
+    Invariant: `_sweep_at[p]` is no later than the earliest expiry of a value in partition `p`, so
+    every expiring value is swept. It is stored as 8 bytes, for direct comparison with records.
     """
 
     __slots__ = (
@@ -211,50 +207,50 @@ class RecordTable:
         self.removals: Final = [0] * partitions
         """Number of removed records, by partition; see `bookmark`."""
         self._bookmarks: dict[bytes, int] = {}
-        """Keys that have kept their place since their partition had so many `removals`."""
+        """Maps each bookmarked key to its partition's `removals` count when first bookmarked."""
         self.purge_cutoffs: Final = PurgeCutoffs(partitions)
-        """Up to when records were purged; purged records are not accepted again."""
+        """How far each partition has been purged, so that purged records are not accepted again."""
         self.retired_registers: Final = RetiredRegisters(self._shift)
         """Retired registers, whose records are no longer visible here."""
         self.dropped: Final = DroppedRecords()
         self.overwritten: Final = Overwritten(self._shift)
-        """Records that were held until a moment ago."""
+        """Records that were recently overwritten or removed."""
         self.changes: KeyChanges[Any] | None = None
-        """Collects changed keys while any client follows them; None if none does."""
+        """Collects changed keys for near caches. It is None while no client follows changes."""
         self.log: ChangeLog | None = None
-        """Recently changed keys; None until a shared near cache polls this node."""
+        """Recently changed keys. It is None until a shared near cache polls this node."""
         self.unsaved: Unsaved | None = None
-        """Collects the keys whose state has changed, for the journal; None if there is none."""
+        """Collects changed keys for the journal. It is None if the node has no journal."""
         self._sweep_at = [_NEVER] * partitions
         self._rest_until_ms = 0
         self._sweep_next = 0
         self._bytes = 0
         self._marker_bytes = 0
         self._spared = [0] * (partitions + 1)
-        """Number of markers and locks, by partition; the last one is for dropped records."""
+        """The number of markers and locks in each partition, and lastly in the dropped records."""
         self.locks: Final = HeldLocks(partitions, RECORD_OVERHEAD_BYTES)
         """The memory of the locks, by kind."""
         self.aside_bytes = 0
-        """Memory of dropped records that are kept elsewhere (`recovery.stray_writes`)."""
+        """The memory of quarantined records, which `recovery.stray_writes` holds."""
         self.uncounted_bytes_max = 0
-        """Most memory of markers that is left out of `held_bytes`."""
+        """The maximum marker memory that is excluded from `held_bytes`."""
         self.tombstones = 0
-        """Number of tombstones that are held."""
+        """The number of stored tombstones."""
         self.deleted_registers = 0
-        """Number of tombstones of level LINEARIZABLE."""
+        """The number of LINEARIZABLE tombstones."""
         self.expiring = 0
-        """Number of records that have a value and an expiry."""
+        """The number of records that have a value and an expiry."""
         self.gone = 0
-        """Number of expiry markers: expired records whose value was dropped."""
+        """The number of expiry markers, which are expired records whose value was dropped."""
         self.gone_registers = 0
-        """Number of expiry markers of level LINEARIZABLE."""
+        """The number of LINEARIZABLE expiry markers."""
         self.gone_register_bytes = 0
-        """Their memory."""
+        """The memory used by LINEARIZABLE expiry markers."""
         self.reserved = 0
-        """Number of reserved keys that have a value."""
+        """The number of reserved keys that have a value."""
 
     def __len__(self) -> int:
-        """Number of keys held, including tombstones and expiry markers."""
+        """Return the number of stored keys, including tombstones and expiry markers."""
         return sum(map(len, self._partitions))
 
     @property
@@ -264,13 +260,13 @@ class RecordTable:
 
     @property
     def held_bytes(self) -> int:
-        """Memory of the records with overhead, as it counts for a limit; known without counting."""
+        """The memory that counts towards the limit, including the overhead per record."""
         retired = self.retired_registers.bytes
         return self._bytes + retired - min(self._marker_bytes + retired, self.uncounted_bytes_max)
 
     @property
     def marker_bytes(self) -> int:
-        """Memory of tombstones, expiry markers and retired registers, counted or not."""
+        """The total memory of tombstones, expiry markers and retired registers."""
         return self._marker_bytes + self.retired_registers.bytes
 
     @property
@@ -279,10 +275,10 @@ class RecordTable:
         return max(0, self.marker_bytes - self.uncounted_bytes_max)
 
     def growth(self, keys: Sequence[bytes], records: Sequence[bytes]) -> int:
-        """By how many bytes `held_bytes` would grow if these records were merged.
+        """Return how much `held_bytes` would grow if these records were merged.
 
-        Deleting or evicting a held record counts as no growth, though it may take the 8 bytes of an
-        expiry: it is how memory is freed.
+        Deleting or evicting a stored record is how memory is freed, so it never counts as growth,
+        even though the marker may add an 8-byte expiry.
         """
         grows = 0
         markers = self.marker_bytes
@@ -303,29 +299,28 @@ class RecordTable:
         return grows + uncounted - min(markers, self.uncounted_bytes_max)
 
     def get(self, key: bytes) -> bytes | None:
-        """The record held for the key, in any state; None if there is none."""
+        """Return the key's record, even if it is deleted or expired, or None if there is none."""
         return self._partitions[hash_of(key) >> self._shift].get(key)
 
     def peek_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        """The result of `get` for each key, in the same order. It counts as no use of the keys."""
+        """Return the result of `get` for each key, without counting a use of the keys."""
         partitions, shift = self._partitions, self._shift
         return [partitions[hash_of(key) >> shift].get(key) for key in keys]
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        """As `peek_many`, but a table that evicts counts a use of each key."""
+        """Like `peek_many`, but an evicting table counts a use of each key."""
         return self.peek_many(keys)
 
     def read_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        """The records that an owner answers to a read; a table that evicts adds its watermarks."""
+        """Return the records that answer a read. An evicting table adds watermark markers."""
         return self.peek_many(keys)
 
     def apply(self, key: bytes, record: bytes) -> Stamp | None:
-        """Merges one record.
+        """Merge one record.
 
         Returns:
-            None if the table now holds what was written: this record, or a later state with the
-            same stamp (touched, or an expiry marker). Otherwise the stamp of the newer record that
-            it keeps.
+            None if the table now holds this record, or a later state with the same stamp (touched,
+            or an expiry marker), or has already purged it. Otherwise, the newer record's stamp.
         """
         lost = self.apply_many((key,), (record,))
         for _, newer in lost:
@@ -335,10 +330,10 @@ class RecordTable:
     def apply_many(
         self, keys: Sequence[bytes], records: Sequence[bytes]
     ) -> list[tuple[int, Stamp]]:
-        """Merges many records, in their order.
+        """Merge many records in order.
 
         Returns:
-            For each record that lost, its index and what `apply` returns; empty if none did.
+            The index of each record that lost, with the stamp of the record that won.
         """
         assert len(keys) == len(records)
         stale = self.digests.begin(len(keys))
@@ -354,10 +349,10 @@ class RecordTable:
     def _merge_many(  # noqa: PLR0915 - the hottest loop: no calls for each record
         self, keys: Sequence[bytes], records: Sequence[bytes], stale: list[bool] | None
     ) -> list[tuple[int, Stamp]]:
-        """Merges records of any kind, and returns those that lost.
+        """Merge records of any kind, and return those that lost.
 
-        In a burst of writes, `Digests.begin` returns `stale`. Then the digests of a partition are
-        only marked there, and computed later.
+        During a write burst, `stale` is the list from `Digests.begin`. Changed partitions are then
+        only flagged in it, and their digests are rebuilt later.
         """
         partitions = self._partitions
         shift = self._shift
@@ -395,7 +390,7 @@ class RecordTable:
                         self.reserved += _is_reserved_value(key, record)
                         self.reserved -= _is_reserved_value(key, held)
                 added_bytes += len(record) - len(held)
-                if horizon < held < LOWEST_BALLOT:  # `Overwritten.note`
+                if horizon < held < LOWEST_BALLOT:  # inlined `Overwritten.note`
                     overwritten.marks[hashed ^ hash(held[:LAST_BYTE])] = held[LAST_BYTE]
                     if held > overwritten.highest:
                         overwritten.highest = held[:STAMP_BYTES]
@@ -411,7 +406,7 @@ class RecordTable:
             if not is_plain:
                 self.digests.changed(hashed, held, record)
                 continue
-            # The same as `Digests.changed`, inlined for ordinary records: all inputs are at hand.
+            # This is `Digests.changed`, inlined for ordinary records.
             change = digest_of(record[:STAMP_BYTES], hashed)
             if held is not None:
                 change ^= digest_of(held[:STAMP_BYTES], hashed)
@@ -429,7 +424,7 @@ class RecordTable:
     def _delete_many(
         self, keys: Sequence[bytes], tombstone: bytes, stale: list[bool] | None
     ) -> list[tuple[int, Stamp]]:
-        """Merges one tombstone into many keys; with values there, twice as fast as `_merge_many`.
+        """Merge one tombstone into many keys, twice as fast as `_merge_many` if they have values.
 
         Keys that hold no value, or a newer record, are left to `_merge_many`.
         """
@@ -452,7 +447,7 @@ class RecordTable:
             changed_partitions.append(partition)
             freed_bytes += len(held)
             old_version = held[:STAMP_BYTES]
-            if horizon < held < LOWEST_BALLOT:  # `Overwritten.note`
+            if horizon < held < LOWEST_BALLOT:  # inlined `Overwritten.note`
                 overwritten.marks[hashed ^ hash(old_version[:LAST_BYTE])] = old_version[LAST_BYTE]
                 marked.append(old_version)
             if held[FLAGS_AT] & _COUNTED:
@@ -483,11 +478,11 @@ class RecordTable:
         return [(others[at], stamp) for at, stamp in lost]
 
     def restore(self, partition: int, records: dict[bytes, bytes]) -> None:
-        """Takes over the records of an empty partition as they were before a restart.
+        """Fill an empty partition with the records that it held before a restart.
 
         Args:
             partition: the partition.
-            records: its records by key, not used by the caller any more.
+            records: its records by key. The table takes ownership of this dict.
         """
         assert not self._partitions[partition], "nothing is merged"
         self._partitions[partition] = records
@@ -502,14 +497,14 @@ class RecordTable:
         self.digests.rebuild(partition)
 
     def take_over(self, other: "RecordTable") -> None:
-        """Takes over everything that another table holds, which is not used any more."""
+        """Take over all the contents of another table, which must not be used afterwards."""
         assert not len(self), "nothing is merged"
         other.uncounted_bytes_max = self.uncounted_bytes_max
         for name in RecordTable.__slots__:
             setattr(self, name, getattr(other, name))
 
     def remove(self, key: bytes) -> None:
-        """Removes the record of a key, as if it had never been there; the key must be held."""
+        """Remove an existing key's record, without leaving a tombstone."""
         hashed = hash_of(key)
         held = self._partitions[hashed >> self._shift].pop(key)
         self.removals[hashed >> self._shift] += 1
@@ -523,9 +518,9 @@ class RecordTable:
             self.unsaved.note((key,))
 
     def drop(self, partition: int) -> None:
-        """Drops the local replica of a partition, with all that is known about it.
+        """Drop the local replica of a partition, and all state about it.
 
-        Its memory is free once `free_dropped` was called often enough.
+        The memory is freed gradually by calls to `free_dropped`.
         """
         records = self._partitions[partition]
         self._partitions[partition] = {}
@@ -546,7 +541,7 @@ class RecordTable:
             self.unsaved.note_partitions((partition,))
 
     def free_dropped(self, limit: int) -> int:
-        """Frees the memory of up to `limit` dropped records. Returns how many were freed."""
+        """Free up to `limit` dropped records, and return how many were freed."""
         records = self.dropped.take(limit)
         for key, record in records:
             self._bytes -= _size_of(key, record)
@@ -554,13 +549,13 @@ class RecordTable:
         return len(records)
 
     def retire_record(self, key: bytes) -> None:
-        """Drops the held record of a register, but not its ballot (`retired_registers`)."""
+        """Drop a register's record but keep its ballot; see `retired_registers`."""
         held = self._partitions[hash_of(key) >> self._shift][key]
         self.remove(key)
         self.retired_registers.note(key, held)
 
     def recover_retired(self, key: bytes, ballot: Stamp) -> None:
-        """Takes over a retired register of another owner, unless that or a newer record is held."""
+        """Adopt another owner's retired register, unless its record or a newer one is stored."""
         if ballot > (self.get(key) or b""):
             self.retired_registers.note(key, ballot)
             self.digests.has_news = True
@@ -568,14 +563,14 @@ class RecordTable:
                 self.unsaved.note((key,))
 
     def partition(self, partition: int) -> Mapping[bytes, bytes]:
-        """A live, read-only view of one partition: records by key, in order of first arrival.
+        """Return a live, read-only view of a partition's records, in insertion order.
 
-        A key that was removed and added again is at the end.
+        A key that was removed and added again moves to the end.
         """
         return MappingProxyType(self._partitions[partition])
 
     def bookmark(self, key: bytes) -> int:
-        """Notes that a reader of `partition` pauses at a key; returns a mark for `is_in_place`."""
+        """Record that an iteration of `partition` pauses at a key. Return a mark for resuming."""
         removals = self.removals[hash_of(key) >> self._shift]
         self._bookmarks[key] = self._bookmarks.pop(key, removals)
         if len(self._bookmarks) > BOOKMARKS_MAX:
@@ -583,11 +578,11 @@ class RecordTable:
         return removals
 
     def is_in_place(self, key: bytes, mark: int) -> bool:
-        """Whether a key was certainly not removed since its `bookmark`, so a reader can go on."""
+        """Whether a key has certainly not been removed since `bookmark` returned this mark."""
         return self._bookmarks.get(key, self.removals[hash_of(key) >> self._shift]) <= mark
 
     def states_of(self, keys: Sequence[bytes]) -> tuple[list[bytes], list[tuple[bytes, Stamp]]]:
-        """What the journal saves of some keys: see `unsaved.Saved`."""
+        """Return the state that the journal saves for these keys; see `unsaved.Saved`."""
         records = [record or b"" for record in self.peek_many(keys)]
         if not self.retired_registers.count:
             return records, []
@@ -595,7 +590,7 @@ class RecordTable:
         return records, [(key, ballot) for key, ballot in ballots if ballot]
 
     def keys_in(self, partition: int) -> list[bytes]:
-        """The keys of a partition that have a state for the journal."""
+        """Return a partition's keys that have a record or a retired ballot to save."""
         held = self._partitions[partition]
         retired = (
             key for key, _ in self.retired_registers.in_partition(partition) if key not in held
@@ -603,15 +598,15 @@ class RecordTable:
         return [*held, *retired]
 
     def size_of(self, partition: int) -> int:
-        """Number of records and retired registers in a partition."""
+        """Return the number of records and retired registers in a partition."""
         return len(self._partitions[partition]) + self.retired_registers.count_in(partition)
 
     def values_in(self, partition: int) -> int:
-        """Number of values in a partition, without the locks."""
+        """Return the number of values in a partition, excluding locks."""
         return len(self._partitions[partition]) - self._spared[partition]
 
     def longest_value_bytes(self, above: int) -> int:
-        """Bytes of the longest value if it has more than `above`, else 0. Looks at every record."""
+        """Return the longest value's size if it exceeds `above`, else 0. This scans all records."""
         longest = above
         for records in self._partitions:
             if max(map(len, records.values()), default=0) > longest:
@@ -620,15 +615,15 @@ class RecordTable:
         return longest if longest > above else 0
 
     def watermarks_of(self, _partition: int) -> bytes:
-        """The eviction watermarks of a partition for the journal; empty if there are none."""
+        """Return a partition's eviction watermarks for the journal. This table has none."""
         return b""
 
     def report_changes_to(self, changes: KeyChanges[Any] | None) -> None:
-        """Have the keys that change from now on collected there; None ends that."""
+        """Report changed keys to `changes` from now on, or stop reporting if it is None."""
         self.changes = changes
 
     def statistics(self) -> TableStatistics:
-        """Exact counts at this moment."""
+        """Return a snapshot of the table's counts."""
         return TableStatistics(
             records=len(self),
             bytes=self._bytes - RECORD_OVERHEAD_BYTES * (len(self) + self.dropped.count),
@@ -641,29 +636,29 @@ class RecordTable:
         )
 
     def unexpired_until_ms(self, partition: int) -> int:
-        """Wall clock time before which no value that a partition holds has expired."""
+        """Return a wall clock time before which none of the partition's values expires."""
         return int.from_bytes(self._sweep_at[partition])
 
     def next_sweep_ms(self) -> int | None:
-        """Wall clock time from which on `expire` has work to do; None if no held value expires."""
+        """Return the wall clock time at which `expire` is next due, or None if nothing expires."""
         earliest = min(self._sweep_at)
         if earliest == _NEVER:
             return None
         return max(int.from_bytes(earliest, "big"), self._rest_until_ms)
 
     def expire(self, wall_ms: int, limit: int) -> int:
-        """Drops expired values, one slice of the work.
+        """Do one slice of the work of dropping expired values.
 
         Args:
-            wall_ms: wall clock, milliseconds since the epoch.
-            limit: records to look at, about 0.5 us each including the drop; the slice ends with the
-                partition in which the limit is reached.
+            wall_ms: the wall clock time, in milliseconds since the epoch.
+            limit: the number of records to examine, at about 0.5 us each including the drop. The
+                slice ends after the partition that reaches the limit.
 
         Returns:
             How many values were dropped. `next_sweep_ms` says when to call again.
         """
         if wall_ms < self._rest_until_ms <= wall_ms + _SWEEP_REST_MS_MAX:
-            return 0  # a rest that lasts longer was begun before the wall clock was set back
+            return 0  # a longer pause is ignored, since it means that the wall clock was set back
         wall = wall_ms.to_bytes(EXPIRY_BYTES, "big")
         dropped = looked = wasted = 0
         while looked < limit and wasted < _SWEEP_WASTED_MAX:
@@ -681,7 +676,7 @@ class RecordTable:
         return dropped
 
     def _count_in(self, partition: int, key: bytes, record: bytes) -> None:
-        """Add an expiring record, a tombstone or a lock to the counts, and plan its sweep."""
+        """Add an expiring record, a tombstone or a lock to the counts, and schedule its sweep."""
         flags = record[FLAGS_AT]
         if flags & _EXPIRES_OR_DELETED:
             self.digests.note_marker(partition, record)
@@ -710,7 +705,7 @@ class RecordTable:
             self.locks.count(partition, key, record, change=1)
 
     def _count_out(self, partition: int, key: bytes, record: bytes) -> None:
-        """Take a record that leaves the table out of the counts of `_count_in`."""
+        """Undo `_count_in` for a record that leaves the table."""
         flags = record[FLAGS_AT]
         if flags in _EXPIRING_VALUE_FLAGS:
             self.expiring -= 1
@@ -734,7 +729,7 @@ class RecordTable:
             self.locks.count(partition, key, record, change=-1)
 
     def _next_due(self, wall: bytes) -> int | None:
-        """The next partition to sweep: round robin, so the one not swept for longest."""
+        """Return the next partition that is due for a sweep, in round-robin order."""
         due_at, first = self._sweep_at, self._sweep_next
         for partition in chain(range(first, len(due_at)), range(first)):
             if due_at[partition] <= wall:
@@ -743,7 +738,7 @@ class RecordTable:
         return None
 
     def _sweep(self, partition: int, wall: bytes) -> int:
-        """Replace the values of a partition that have expired by markers; returns how many."""
+        """Replace a partition's expired values with markers, and return how many there were."""
         records = self._partitions[partition]
         earliest = _NEVER
         expired: list[tuple[bytes, bytes]] = []
@@ -778,7 +773,7 @@ class RecordTable:
 
 
 def is_held_lock(key: bytes, record: bytes) -> bool:
-    """Whether a record is the lock of a client, with or without an expiry."""
+    """Whether a record is a client's lock, with or without an expiry."""
     return bool(record[FLAGS_AT] & _COUNTED) and is_lock(record) and not key.startswith(PREFIX)
 
 
@@ -791,7 +786,7 @@ def _is_reserved_value(key: bytes, record: bytes) -> bool:
 
 
 def _reserved_values(records: Mapping[bytes, bytes]) -> int:
-    """Count the reserved keys that have a value; quick if no key is reserved."""
+    """Count the reserved keys that have a value. This is fast if no key is reserved."""
     if max(records, default=b"") < PREFIX:
         return 0
     return sum(map(_is_reserved_value, records, records.values()))

@@ -1,16 +1,16 @@
-"""The keys of a table that have changed since the journal last saved them.
+"""Tracks the keys of a table that have changed since the journal last saved them.
 
-Only keys are listed: when the journal gets to a key, it saves what the table holds then. So a key
-that was written a thousand times in between is saved once, and a slow disk costs memory for keys
-only. Above `NOTED_KEYS_MAX` of them, whole partitions are noted instead.
+Only keys are listed, and the journal saves each key's state when it reaches that key. A key that
+was written a thousand times meanwhile is saved once, and a slow disk costs memory only for keys.
+Above `NOTED_KEYS_MAX` keys, whole partitions are tracked instead.
 
-**Each saved state is that of the key at this moment**: its record, or that it has none. So if the
-saved states are read in order, and the last one of each key wins, the result is the table as it
-was. This is more than merging the records could give: a register that was purged outranks all later
-records of its key (`retired_registers`), so it must not come back.
+**Each saved state is a snapshot of the key**: either its record or its absence. Replaying the
+states in order, with the last one winning, reproduces the table. Merging the records would not be
+enough: a purged register outranks all later records for its key (see `retired_registers`), so it
+must not come back.
 
-The keys of a flush (`begin`) are kept until they are known to be on the disk (`saved`). If that
-fails, they are unsaved again (`failed`).
+The keys in a flush (`begin`) are kept until they are known to be on disk (`saved`). If the flush
+fails, they become unsaved again (`failed`).
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -21,27 +21,27 @@ import attrs
 from cluster.core.types import Stamp, partition_of, partition_shift
 
 NOTED_KEYS_MAX: Final = 1 << 17
-"""Most keys that are noted one by one; growing a larger dict would hold up the event loop."""
+"""The maximum number of individually tracked keys. Resizing a larger dict would block the loop."""
 
 PORTION_KEYS: Final = 500
 PORTION_BYTES: Final = 256 * 1024
-"""Limits of one portion, except that a single record may be larger: about 0.3 ms of work."""
+"""The limits of one portion (about 0.3 ms of work). Its last record may exceed the byte limit."""
 
 FULLNESS_MIN: Final = 0.1
-"""Even an empty portion counts as this part of a full one."""
+"""Even an empty portion counts as this fraction of a full one."""
 
 PORTIONS_AT_ONCE: Final = 3
-"""Full portions in one message to the journal, which takes as many passes of the event loop."""
+"""A message to the journal takes this many event loop passes, so it holds as many full portions."""
 
 
 @attrs.frozen
 class Portion:
-    """Some saved states of a table.
+    """A batch of key states to save.
 
     Attributes:
-        dropped: partitions of which all earlier states are void.
-        keys: keys, none of them twice.
-        records: the record of each key; empty if the table holds none.
+        dropped: the partitions whose previously saved states are obsolete.
+        keys: the keys, without duplicates.
+        records: the record of each key, or b"" if the table holds none.
         retired: retired registers among the keys, with their ballots (see `retired_registers`).
         watermarks: partitions with their eviction watermarks (see `memory.watermarks`).
     """
@@ -54,19 +54,19 @@ class Portion:
 
 
 class Saved(Protocol):
-    """A table as far as its journal needs it."""
+    """The part of a table's interface that the journal needs."""
 
     def states_of(self, keys: Sequence[bytes]) -> tuple[list[bytes], list[tuple[bytes, Stamp]]]:
-        """The records of some keys, and those that are retired registers, with their ballots.
+        """Return the keys' records, and the key and ballot of each retired register among them.
 
-        A record is empty if there is none.
+        A key without a record gets b"".
         """
 
     def keys_in(self, partition: int) -> list[bytes]:
-        """The keys of a partition that have a state."""
+        """Return a partition's keys that have a state to save."""
 
     def watermarks_of(self, partition: int) -> bytes:
-        """The eviction watermarks of a partition; empty if there are none."""
+        """Return a partition's eviction watermarks, or b"" if there are none."""
 
 
 class Unsaved:
@@ -75,10 +75,10 @@ class Unsaved:
     __slots__ = ("_keys", "_partitions", "_shift", "_taken_keys", "_taken_partitions")
 
     def __init__(self, partitions: int) -> None:
-        """Start with an empty table, of which nothing has to be saved.
+        """Start with nothing to save.
 
         Args:
-            partitions: number of partitions of the ring.
+            partitions: the number of partitions in the ring.
         """
         self._shift: Final = partition_shift(partitions)
         self._keys: dict[bytes, None] = {}
@@ -87,7 +87,7 @@ class Unsaved:
         self._taken_partitions: dict[int, None] = {}
 
     def __len__(self) -> int:
-        """Number of unsaved keys and partitions, without those of the flush under way."""
+        """Return the number of unsaved keys and partitions, excluding the current flush."""
         return len(self._keys) + len(self._partitions)
 
     @property
@@ -97,7 +97,7 @@ class Unsaved:
 
     @property
     def partitions(self) -> int:
-        """Number of partitions that the next flush saves as a whole."""
+        """The number of partitions that the next flush saves in full."""
         return len(self._partitions)
 
     def is_noted(self, keys: Sequence[bytes]) -> bool:
@@ -105,7 +105,7 @@ class Unsaved:
         return self._has_any(self._keys, self._partitions, keys)
 
     def is_taken(self, keys: Sequence[bytes]) -> bool:
-        """Whether the flush under way saves any of these keys."""
+        """Whether the current flush saves any of these keys."""
         return self._has_any(self._taken_keys, self._taken_partitions, keys)
 
     def _has_any(
@@ -114,8 +114,8 @@ class Unsaved:
         return any(key in noted or partition_of(key, self._shift) in partitions for key in keys)
 
     def note(self, keys: Sequence[bytes]) -> None:
-        """Note that the states of these keys may have changed."""
-        if len(keys) == 1 and len(self._keys) < NOTED_KEYS_MAX:  # usual, and three times as fast
+        """Record that the states of these keys may have changed."""
+        if len(keys) == 1 and len(self._keys) < NOTED_KEYS_MAX:  # common case, 3 times as fast
             self._keys[keys[0]] = None
         elif len(self._keys) < NOTED_KEYS_MAX:
             self._keys.update(dict.fromkeys(keys))
@@ -124,11 +124,11 @@ class Unsaved:
             self.note_partitions(partition_of(key, shift) for key in keys)
 
     def note_partitions(self, partitions: Iterable[int]) -> None:
-        """Note that whole partitions have to be saved, and that their earlier states are void."""
+        """Mark whole partitions for saving, replacing all their previously saved states."""
         self._partitions.update(dict.fromkeys(partitions))
 
     def begin(self) -> int:
-        """Begin a flush that saves all that is unsaved now. Returns how many keys were noted."""
+        """Begin a flush of everything unsaved. Return the number of individually tracked keys."""
         assert not self._taken_keys, "one flush at a time"
         assert not self._taken_partitions, "one flush at a time"
         self._taken_keys, self._keys = self._keys, {}
@@ -147,16 +147,16 @@ class Unsaved:
         yield from _filled(others, table, Portion())
 
     def _not_in_partitions(self, keys: Sequence[bytes]) -> Sequence[bytes]:
-        """Leave out the keys that this flush has saved along with their whole partition."""
+        """Omit the keys that this flush has already saved with their whole partition."""
         taken, shift = self._taken_partitions, self._shift
         return [key for key in keys if partition_of(key, shift) not in taken]
 
     def saved(self) -> None:
-        """Note that the states of this flush are on the disk."""
+        """Record that the current flush is on disk."""
         self._taken_keys, self._taken_partitions = {}, {}
 
     def failed(self) -> None:
-        """Note that this flush may not be on the disk, so the next one saves its keys, too."""
+        """Record that the current flush may not be on disk, so that the next one includes it."""
         keys, partitions = self._taken_keys, self._taken_partitions
         self.saved()
         self.note_partitions(partitions)
@@ -167,7 +167,7 @@ class Unsaved:
 
 
 def next_portions(portions: Iterator[Portion]) -> tuple[tuple[Portion, ...], bool]:
-    """Take the portions for one message. Also returns whether more may follow."""
+    """Return the portions for one message, and whether more may follow."""
     taken = []
     fullness = 0.0
     for each in portions:
@@ -184,7 +184,7 @@ def _parts(keys: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
 
 
 def _filled(parts: Iterable[Sequence[bytes]], table: Saved, first: Portion) -> Iterator[Portion]:
-    """Yield portions with the states of these keys; the first one adds them to `first`."""
+    """Yield portions with the states of these keys, starting by filling `first`."""
     portion = first
     for keys in filter(None, parts):
         records, retired = table.states_of(keys)
@@ -207,7 +207,7 @@ def _filled(parts: Iterable[Sequence[bytes]], table: Saved, first: Portion) -> I
 
 
 def _sizes(keys: Sequence[bytes], records: Sequence[bytes]) -> list[int]:
-    """Return how many states go into each portion; mostly all of them into one."""
+    """Return the number of states in each portion. Usually they all fit in one."""
     if sum(map(len, keys)) + sum(map(len, records)) < PORTION_BYTES:
         return [len(keys)]
     sizes = list[int]()

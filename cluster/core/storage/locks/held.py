@@ -17,20 +17,20 @@ from typing import Final, TypeVar
 from cluster.core.storage.locks.kinds import LockGroup, LockKind, group_of
 
 SPARED_SHARE: Final = 10
-"""The part of the limit in which locks are spared: one tenth."""
+"""Protected locks may use up to the memory limit divided by this."""
 
 Part = TypeVar("Part", LockKind, LockGroup)
 
 
 DROPPED: Final = -1
-"""Stands for the partition of records that wait to be freed: the last place in lists of counts."""
+"""The pseudo-partition of records waiting to be freed. It indexes the last item of count lists."""
 
 
 class HeldLocks:
-    """The locks of one table, without the leases.
+    """Memory accounting for one table's locks, excluding the Python client's leases.
 
     Attributes:
-        counts: number of locks, by partition; the last one is for dropped records.
+        counts: the number of locks in each partition, followed by the number in dropped records.
     """
 
     __slots__ = ("_bytes", "_overhead_bytes", "counts")
@@ -39,16 +39,16 @@ class HeldLocks:
         """Start without locks.
 
         Args:
-            partitions: number of partitions of the ring.
-            overhead_bytes: memory that a record takes beside its bytes and those of its key.
+            partitions: the number of partitions in the ring.
+            overhead_bytes: the memory overhead per record, in addition to its key and contents.
         """
         self.counts: Final = [0] * (partitions + 1)
         self._overhead_bytes: Final = overhead_bytes
         self._bytes: Final[dict[LockKind, dict[LockGroup, int]]] = {}
-        """The memory of each group that has locks, by kind."""
+        """The memory used by each non-empty group, by kind."""
 
     def count(self, partition: int, key: bytes, lock: bytes, change: int) -> None:
-        """Count a lock that comes, with a change of 1, or one that goes, with -1."""
+        """Count a lock that is added (`change` is 1) or removed (`change` is -1)."""
         group = group_of(key, lock)
         if group is None:
             return
@@ -66,7 +66,7 @@ class HeldLocks:
         self.counts[partition] = 0
 
     def unspared(self, bytes_max: int) -> set[LockGroup]:
-        """The groups that may be evicted under this limit of the memory for records."""
+        """Return the groups that are not protected from eviction under this memory limit."""
         kinds = {kind: sum(groups.values()) for kind, groups in self._bytes.items()}
         half_bytes = bytes_max // SPARED_SHARE // 2
         large_kinds, left_bytes = _beyond(kinds, half_bytes)
@@ -76,7 +76,7 @@ class HeldLocks:
 
 
 def _beyond(sizes: Mapping[Part, int], room_bytes: int) -> tuple[set[Part], int]:
-    """Fill a room with the smallest parts; returns the other parts, and the bytes that are left."""
+    """Fill `room_bytes` with the smallest parts. Return the other parts and the unused bytes."""
     others = set(sizes)
     for size, part in sorted(zip(sizes.values(), sizes, strict=True)):
         if size > room_bytes:

@@ -1,12 +1,12 @@
-"""Sorts what passes for a lock into kinds, and these into groups.
+"""Classifies records that look like locks into kinds, and each kind into groups.
 
-Much passes for a lock (`replicator.paxos.locks`): also the sessions that Django stores by `add`,
-and keys of deduplication. Nothing in one record tells them from a lock, but they come in masses,
-and those of one mass are alike. Locks are of one **kind** if they were written with about the same
-ttl, and have values of about the same length. "About" is from one power of two to the next. Within
-a kind, they are of one **group** if key and value together have exactly the same length.
+Many records look like locks (see `replicator.paxos.locks`), including deduplication keys and the
+sessions that Django stores with `add`. No single record can be told from a lock, but such records
+come in large numbers and resemble each other. Locks are of the same **kind** if their TTLs and
+their value lengths are each between the same two powers of two. Within a kind, they are in the same
+**group** if the combined length of key and value is exactly the same.
 
-The leases of our own client have no kind: they are never evicted.
+The Python client's leases have no kind, because they are never evicted.
 """
 
 from typing import Final, TypeAlias
@@ -15,17 +15,17 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import wall_ms_of
 
 LockKind: TypeAlias = tuple[int, int]
-"""Number of bits in a lock's ttl in milliseconds (0: no expiry), and in the length of its value."""
+"""The bit lengths of a lock's TTL in milliseconds (0 if it has none) and of its value's length."""
 
 LockGroup: TypeAlias = tuple[LockKind, int]
-"""A kind, and the bytes of key and value."""
+"""A kind, and the combined length of key and value."""
 
 LENGTH_BYTES_MAX: Final = 256
-"""Longer locks of a kind are of one group, which limits the number of groups."""
+"""All longer locks of a kind share one group, which limits the number of groups."""
 
 
 def group_of(key: bytes, lock: bytes) -> LockGroup | None:
-    """The group of a held lock, by its last write or renewal; None for a lease of our client."""
+    """Return a lock's group as of its last write or renewal, or None for a Python client lease."""
     if rec.is_client_lease(key, lock):
         return None
     return _ttl_and_lengths(key, lock)

@@ -1,11 +1,11 @@
-"""The memory limit of a node without `--memory-max`: what the system will still give its process.
+"""The memory limit of a node without `--memory-max`, based on what the system can still provide.
 
 All owners of a key hold the same data, so they would run out of memory together. Instead, each one
-refuses writes once only its reserve is left (`sizing`), as a node with `--eviction none` does.
+refuses writes once only its reserve is left (see `sizing`), like a node with `--eviction none`.
 
-The allocator keeps much of the memory of deleted records, and uses it for new ones. So a node may
-always fill up again to what it has held before, a step at a time. If the new records do not fit
-those gaps, most of the reserve is used up, and then all writes that need memory are refused.
+The allocator keeps much of the memory of deleted records and reuses it for new ones. A node may
+therefore grow back to its previous size, one step at a time. If the new records do not fit in those
+gaps, they use up most of the reserve, and then all writes that need memory are refused.
 """
 
 from typing import Final
@@ -16,39 +16,39 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.telemetry.metrics import Counter
 
 STEP_SHARE: Final = 4
-"""This part of the reserve is a step. The last step of the reserve is for no client's write."""
+"""A step is the reserve divided by this. Client writes may not use the reserve's last step."""
 
 NEAR_BYTES: Final = 512 * MIB
-"""More than a node can take between two measurements."""
+"""More memory than a node can allocate between two measurements."""
 
 WARNED_SHARE: Final = 3
-"""A node warns when its records can grow by less than this part of their size."""
+"""A node warns when the room left for its records is less than their size divided by this."""
 
 
 def is_filling_up(spare: Spare, held_bytes: int) -> bool:
-    """Whether the records have taken most of the memory that they can get."""
+    """Whether the records have used most of the memory available to them."""
     return spare.above_reserve < held_bytes // WARNED_SHARE
 
 
 def is_near(spare: Spare) -> bool:
-    """Whether writes have to be checked from now on. Until then, a node saves that work."""
+    """Whether memory is low enough that writes must be checked. Until then, checks are skipped."""
     return spare.above_reserve < NEAR_BYTES
 
 
 class ContainerLimit(MemoryLimit):
-    """A limit that follows the measurements of the process; see the module."""
+    """A limit derived from measurements of the process; see the module docstring."""
 
     __slots__ = ("_proven_bytes", "_spare")
 
     def __init__(self, table: RecordTable, spare: Spare, refusals: Counter | None = None) -> None:
-        """Watch a table, beginning with a measurement."""
+        """Start limiting a table, given an initial measurement."""
         super().__init__(table, spare.limit_bytes, evicts=False, refusals=refusals)
         self._proven_bytes = table.held_bytes
-        """The most that the table has held without the reserve."""
+        """The largest size that the table has reached without using the reserve."""
         self.follow(spare)
 
     def follow(self, spare: Spare) -> None:
-        """Set the limits by a new measurement."""
+        """Update the limits from a new measurement."""
         self._spare = spare
         held = self.held_bytes
         step = spare.reserve_bytes // STEP_SHARE
@@ -62,7 +62,7 @@ class ContainerLimit(MemoryLimit):
         self.hard_max = max(self.bytes_max, held + spare.free_bytes // 2)
 
     def why_full(self, grows: int = 0) -> str:  # noqa: ARG002 - no write waits here
-        """The reason for a refused write, for clients; the node's name has to be put before it."""
+        """Return the message for a refused write. The caller prefixes the node's name."""
         spare = self._spare
         return (
             f"is about to run out of memory: {max(spare.free_bytes, 0) // MIB} MiB are left of "

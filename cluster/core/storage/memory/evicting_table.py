@@ -1,7 +1,7 @@
-"""The record table of a node that evicts: it counts uses of keys and remembers evictions.
+"""The record table of a node that evicts. It counts key accesses and remembers evictions.
 
-Such a table may know that a missing key was evicted (`watermarks`). Then it refuses older records
-of that key from every sender, and `eviction` tells the sender.
+The table may know that a missing key was evicted (see `watermarks`). It then refuses older records
+for that key from every sender, and `eviction` notifies the sender.
 """
 
 from collections.abc import Collection, Sequence
@@ -15,7 +15,7 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.types import VIRTUAL_NODES_DEFAULT
 
 OVERRULED_MAX: Final = 1_000
-"""Most keys that wait to be evicted at other owners, too; comparisons find the rest."""
+"""The maximum number of queued eviction markers for other owners. Anti-entropy finds the rest."""
 
 
 class QueuedMarker(NamedTuple):
@@ -29,8 +29,8 @@ class EvictingTable(RecordTable):
     """The record table of a node that evicts.
 
     `get_many` and `apply_many` count a use of each key; `get` and `peek_many` do not. For missing
-    keys the table knows the clock reading up to which they were evicted (`watermarks`), and refuses
-    older records.
+    keys, the table knows the clock reading up to which they were evicted (see `watermarks`), and
+    refuses older records.
     """
 
     __slots__ = ("evictions", "popularity", "queued_markers", "watermarks")
@@ -46,15 +46,15 @@ class EvictingTable(RecordTable):
 
         Args:
             popularity: counts how often keys are used.
-            partitions: number of partitions of the ring.
-            slots: watermarks of each partition.
+            partitions: the number of partitions in the ring.
+            slots: the number of watermarks per partition.
         """
         super().__init__(partitions)
         self.popularity: Final = popularity
         self.watermarks: Final = Watermarks(partitions, slots)
         self.evictions: Final = EvictionLog()
         self.queued_markers: Final[dict[bytes, QueuedMarker]] = {}
-        """Keys that are evicted here and that other owners may still hold."""
+        """Markers for keys that were evicted here and that other owners may still hold."""
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """Return the record of each key, or None, and count a use of each key."""
@@ -68,7 +68,7 @@ class EvictingTable(RecordTable):
         return has_value(self.get(key))
 
     def read_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        """As `get_many`, but a missing key has the eviction marker that its watermark implies."""
+        """Like `get_many`, but return the watermark's eviction marker for a missing key, if any."""
         held = self.get_many(keys)
         if not self.watermarks.highest or None not in held:
             return held
@@ -80,7 +80,7 @@ class EvictingTable(RecordTable):
     ) -> list[tuple[int, bytes]]:
         """Merge records and count a use of each key; see `RecordTable.apply_many`.
 
-        A record of a missing key that is not above the key's watermark has lost against it.
+        A record for a missing key is stored only if it is above the key's watermark.
         """
         self.popularity.note(keys)
         highest = self.watermarks.highest
@@ -91,7 +91,7 @@ class EvictingTable(RecordTable):
     def _apply_above(
         self, keys: Sequence[bytes], records: Sequence[bytes]
     ) -> list[tuple[int, bytes]]:
-        """Merge records, except those of missing keys that are not above their watermarks."""
+        """Merge records, except those for missing keys that are not above their watermarks."""
         lost: dict[int, bytes] = {}
         held = self.peek_many(keys)
         for at, (key, record, before) in enumerate(zip(keys, records, held, strict=True)):
@@ -111,18 +111,18 @@ class EvictingTable(RecordTable):
         return sorted([*lost.items(), *((rest[at], winner) for at, winner in beaten)])
 
     def states_of(self, keys: Sequence[bytes]) -> tuple[list[bytes], list[tuple[bytes, bytes]]]:
-        """The states of keys for the journal; an evicted key has the marker of its watermark."""
+        """Return key states for the journal, using the watermark's marker for an evicted key."""
         records, retired = super().states_of(keys)
         marker = self.watermarks.marker
         pairs = zip(keys, records, strict=True)
         return [record or marker(key) for key, record in pairs], retired
 
     def watermarks_of(self, partition: int) -> bytes:
-        """The eviction watermarks of a partition for the journal; empty if there are none."""
+        """Return a partition's eviction watermarks for the journal, or b"" if there are none."""
         return self.watermarks.saved(partition)
 
     def restore_watermarks(self, partition: int, readings: bytes) -> None:
-        """Take over what `watermarks_of` returned in an earlier boot."""
+        """Restore what `watermarks_of` returned in an earlier boot."""
         self.watermarks.restore(partition, readings)
 
     def drop(self, partition: int) -> None:
@@ -131,7 +131,7 @@ class EvictingTable(RecordTable):
         self.watermarks.drop(partition)
 
     def take_watermarks(self, partition: int, readings: bytes, came: Collection[bytes]) -> None:
-        """Take over the watermarks of another owner that has sent all its records of a partition.
+        """Adopt the watermarks of another owner that has sent all its records for a partition.
 
         Records that the other owner lacks and that are not above its watermarks were evicted there,
         so they are evicted here as well. That includes older markers and tombstones, which would
@@ -139,7 +139,7 @@ class EvictingTable(RecordTable):
 
         Args:
             partition: the partition.
-            readings: the watermarks of the other owner.
+            readings: the other owner's watermarks.
             came: the keys that the other owner holds.
         """
         missing = {key: held for key, held in self.partition(partition).items() if key not in came}
@@ -151,14 +151,15 @@ class EvictingTable(RecordTable):
     def queue_markers(
         self, keys: Sequence[bytes], records: Sequence[bytes], lost: Sequence[tuple[int, bytes]]
     ) -> None:
-        """Queue markers for another owner whose records are evicted here.
+        """Queue eviction markers for another owner that sent records which were evicted here.
 
-        Expiry markers are left out: not all owners need to have them. So is a marker that came from
-        the watermark of another node: this table holds it as a record, which comparisons pass on.
+        No marker is queued in response to an expiry marker, since not all owners need to have
+        those. Nor is one queued if this table stores a marker from another node's watermark as a
+        record, because anti-entropy propagates that.
 
         Args:
             keys: the keys that the other owner sent.
-            records: one for each key.
+            records: the record for each key.
             lost: what `apply_many` returned for them.
         """
         for at, newer in lost:

@@ -1,7 +1,7 @@
-"""The record table of a node that does not evict, but has found watermarks on its disk.
+"""The record table of a node that no longer evicts, but has found watermarks on its disk.
 
-They stand for tombstones and eviction markers that the node dropped while it still evicted, and an
-owner that was away may hold the values. So the node goes on refusing older records. It drops no
+The watermarks replace tombstones and eviction markers that the node dropped while it still evicted.
+An owner that was away may hold the values, so the node keeps refusing older records. It drops no
 more markers, and its watermarks are purged like tombstones (`replicator.purging.tombstone_gc`).
 """
 
@@ -16,17 +16,17 @@ from cluster.core.types import NO_BOOT
 
 
 class FormerlyEvictingTable(EvictingTable):
-    """A table that honours watermarks without an evictor; see the module."""
+    """A table that honours watermarks but has no evictor; see the module docstring."""
 
     __slots__ = ()
 
     def restore_watermarks(self, partition: int, readings: bytes) -> None:
-        """Take over the saved watermarks of a partition, and register them for purging."""
+        """Restore a partition's saved watermarks, and register them for purging."""
         super().restore_watermarks(partition, readings)
         self._register(partition)
 
     def take_watermarks(self, partition: int, readings: bytes, came: Collection[bytes]) -> None:
-        """Take over the watermarks of another owner, and register them for purging."""
+        """Adopt another owner's watermarks, and register them for purging."""
         super().take_watermarks(partition, readings, came)
         self._keep_queued_markers()
         self._register(partition)
@@ -34,12 +34,12 @@ class FormerlyEvictingTable(EvictingTable):
     def queue_markers(
         self, keys: Sequence[bytes], records: Sequence[bytes], lost: Sequence[tuple[int, bytes]]
     ) -> None:
-        """Keep a marker for each record of another owner that has lost against a watermark."""
+        """Store a marker for each of another owner's records that lost to a watermark."""
         super().queue_markers(keys, records, lost)
         self._keep_queued_markers()
 
     def tombstone_for_watermarks(self, partition: int) -> bytes:
-        """A tombstone that is as young as the watermarks of a partition; empty if it has none."""
+        """Return a tombstone stamped with the partition's highest watermark, or b"" if none."""
         readings = self.watermarks.saved(partition)
         if not readings:
             return b""
@@ -50,7 +50,7 @@ class FormerlyEvictingTable(EvictingTable):
             self.digests.note_marker(partition, record)
 
     def _keep_queued_markers(self) -> None:
-        """Hold the markers as records, which comparisons pass on: no evictor sends them."""
+        """Store the queued markers for anti-entropy to propagate, since no evictor sends them."""
         keys = list(self.queued_markers)
         markers = [marker for marker, _ in self.queued_markers.values()]
         self.queued_markers.clear()

@@ -1,27 +1,27 @@
-"""The memory limit for the records of a node, and which writes are refused when it is reached.
+"""The memory limit for a node's records, and the rules for refusing writes when it is reached.
 
-There are two limits. Up to `bytes_max` (`--memory-max`) every write is accepted. A node that evicts
-frees memory before that is reached (`eviction`), and lets writes of clients wait meanwhile
-(`backlog`). A node that may not evict refuses client writes that would make it larger than that. Up
-to `hard_max`, a tenth above, all other writes are accepted, so that replicas stay equal: repairs,
-hints, transfers, expiries, deletes. Beyond it, every write that makes the node larger is refused,
-whatever its origin. A write that does not make it larger is always accepted: deletes and overwrites
-of held records, and resends of merged ones.
+There are two limits. Up to `bytes_max` (`--memory-max`), every write is accepted. A node that
+evicts frees memory before reaching it (`eviction`), and queues client writes meanwhile (`backlog`).
+A node that may not evict refuses client writes that would exceed it. Up to `hard_max`, which is 10
+% higher, repairs, hints, transfers, expiries and deletes are still accepted, so that replicas stay
+equal. Beyond that, every write that needs more memory is refused, whatever its origin. A write that
+needs no more memory is always accepted, such as a delete or overwrite of a stored record, or a
+resend of one that was already merged.
 
-The measure is `RecordTable.held_bytes`: keys, records, and a constant for each. Only records count.
-The other memory of the process does not. The memory that the allocator wastes counts only for
-writes of clients, and only while the process would otherwise outgrow its plan (`sizing`).
+Usage is measured by `RecordTable.held_bytes`: keys, records and a fixed overhead per record. The
+process's other memory does not count. Allocator fragmentation counts only for client writes, and
+only while the process would otherwise outgrow its planned memory (`sizing`).
 
-Reserved keys (`reserved_keys`) are always accepted, except for room keys. These are refused above
-`bytes_max` if nothing can be evicted, and above `hard_max` in any case, whatever they replace.
+Reserved keys (`reserved_keys`) are always accepted, except for room keys. Whatever they replace,
+room keys are refused above `bytes_max` if nothing can be evicted, and always above `hard_max`.
 
-One more kind of write is accepted without a check: records that a node pulls while it recovers a
-partition (`recovery`). The node cannot vote before it holds them, so refused records would be
-unavailable for as long as it is full. If it may evict, it frees memory afterwards.
+Records that a node pulls while recovering a partition (`recovery`) are also accepted without a
+check. The node cannot vote until it holds them, so refusing them would make them unavailable for as
+long as it is full. If it may evict, it frees memory afterwards.
 
-An undersized node (`owners.memory_sizes`) leaves it to the other owners how much the cluster holds:
-it evicts nothing, and refuses no room key. In return, `hard_max` holds for all other records, also
-for reserved and pulled ones.
+An undersized node (`owners.memory_sizes`) lets the other owners decide how much the cluster holds:
+it evicts nothing and refuses no room key. In return, it enforces `hard_max` for all other records,
+including reserved and pulled ones.
 """
 
 from collections.abc import Sequence
@@ -45,29 +45,28 @@ HARD_PERMILLE: Final = 1100
 """`hard_max` in permille of `bytes_max`."""
 
 BEGINS_PERMILLE: Final = 975
-"""`begins_max` in permille of `bytes_max`; the rest is for writes that begin at other nodes at the
-same time."""
+"""`begins_max` in permille of `bytes_max`. The rest is for writes that other nodes admit."""
 
 HIGH_PERMILLE: Final = 1050
 """`high_max` in permille of `bytes_max`."""
 
 BLAMED_SHARE: Final = 10
-"""A refusal names markers as its cause if they take more than this part of `bytes_max`."""
+"""A refusal blames markers if their counted memory exceeds `bytes_max` divided by this."""
 
 BEHIND_S: Final = 30.0
-"""For how long a refusal counts as recent once it was noticed."""
+"""How long a refusal counts as recent after it is first noticed."""
 
 COUNTER_PER_BYTES: Final = 512
 COUNTERS_MIN: Final = 1 << 12
 COUNTERS_MAX: Final = 1 << 24
-"""Most counters of popularity. Within these bounds there is about one for each record that fits."""
+"""The bounds on the popularity counters per row. Within them, there is about one per record."""
 
 COUNTERS_PER_SLOT: Final = 2
-"""Counters of popularity for each watermark; a partition has at least one watermark."""
+"""The number of popularity counters per watermark. Each partition has at least one watermark."""
 
 
 class NoRoomError(CoreError):
-    """Raised for records of another owner that would make the table larger than allowed."""
+    """Raised when records from another owner would make the table exceed its limit."""
 
 
 class MemoryLimit:
@@ -98,13 +97,13 @@ class MemoryLimit:
     def __init__(
         self, table: RecordTable, bytes_max: int, *, evicts: bool, refusals: Counter | None = None
     ) -> None:
-        """Watch a table.
+        """Start limiting a table.
 
         Args:
             table: the table whose size is limited.
-            bytes_max: the limit, above 0; in terms of `RecordTable.held_bytes`.
+            bytes_max: the limit on `RecordTable.held_bytes`. It must be positive.
             evicts: whether the node evicts records when the limit is reached.
-            refusals: counts the refused writes; None: a new counter.
+            refusals: counts the refused writes. By default, a new counter is created.
         """
         self._table: Final = table
         self.resize(bytes_max)
@@ -120,49 +119,49 @@ class MemoryLimit:
         self._refusals_noticed = 0.0
         self._behind_until = -inf
         self.wanted = 0
-        """Bytes that waiting writes need."""
+        """The bytes needed by the writes that are waiting for room."""
         self.wanted_by_registers = 0
-        """The part of these that writes at level LINEARIZABLE need."""
+        """The part of `wanted` that LINEARIZABLE writes need."""
         self.kept_for_resend = 0
         """Bytes kept free for a write that was refused and will be sent again."""
         self._most_records = 0
         self.wasted = 0
-        """Bytes of the limit that are left unused; see `sizing.wasted_bytes`."""
+        """The bytes left unused because of fragmentation; see `sizing.wasted_bytes`."""
         self.begun = 0
-        """Bytes that the admitted writes need that are not in the table yet."""
+        """The bytes reserved for admitted writes that are not in the table yet."""
 
     def resize(self, bytes_max: int) -> None:
-        """Set the limits. A `--memory-max` that is derived from the container's may change."""
+        """Set the limits. A `--memory-max` derived from the container's limit may change."""
         assert bytes_max > 0, "without a limit there is no need for a room"
         self.bytes_max = bytes_max
         self.hard_max = bytes_max * HARD_PERMILLE // PERMILLE
         self.begins_max = bytes_max * BEGINS_PERMILLE // PERMILLE
-        """Bytes above which a node that evicts lets clients' writes wait (`backlog`)."""
+        """The size above which a node that evicts queues client writes (see `backlog`)."""
         self.high_max = bytes_max * HIGH_PERMILLE // PERMILLE
         """Replaces `begins_max` for ordinary writes while `is_blocked`."""
 
     def count_waste(self, resident_bytes: int) -> None:
-        """Count against the limit what a process of this size takes beyond its plan."""
+        """Update `wasted` from the process's resident memory."""
         self._most_records = max(self._most_records, len(self._table))
         self.wasted = wasted_bytes(self.bytes_max, resident_bytes, self._most_records)
 
     def set_undersized(self, is_undersized: bool) -> None:
-        """Begin or end the rules for an undersized node."""
+        """Enable or disable the rules for an undersized node."""
         if is_undersized != self.is_undersized:
             self.is_undersized = is_undersized
             self.evicts = self.can_make_room = self._is_eviction_allowed and not is_undersized
             self.kept_for_resend = 0
 
     def stays_behind(self, now: float) -> bool:
-        """Whether this node is undersized, and has lately refused records.
+        """Whether this node is undersized and has recently refused records.
 
-        Then its comparisons must not count. Most of its leaves may be equal, so it would never
-        become void, and the markers in the other leaves would never be purged.
+        If so, its anti-entropy comparisons must not count. Otherwise, since most of its leaves may
+        be equal, it would never become void, and markers in the other leaves would never be purged.
         """
         return self.has_lately_refused(now) and self.is_undersized
 
     def has_lately_refused(self, now: float) -> bool:
-        """Whether this call, or one in the last `BEHIND_S`, has noticed a new refusal."""
+        """Whether this call, or one in the last `BEHIND_S` seconds, has seen a new refusal."""
         if self.refusals.value != self._refusals_noticed:
             self._refusals_noticed = self.refusals.value
             self._behind_until = now + BEHIND_S
@@ -170,12 +169,12 @@ class MemoryLimit:
 
     @property
     def held_bytes(self) -> int:
-        """Bytes that the records take now, with those that are wasted between them."""
+        """The memory that the records use now, including fragmentation."""
         return self._table.held_bytes + self.wasted
 
     @property
     def taken_bytes(self) -> int:
-        """Bytes that the records take now, and those kept free for another node's write."""
+        """`held_bytes` plus the bytes kept free for another node's resend."""
         return self.held_bytes + self.kept_for_resend
 
     @property
@@ -184,7 +183,7 @@ class MemoryLimit:
         return max(self.taken_bytes + self.wanted - self.wanted_by_registers - self.high_max, 0)
 
     def has_room_for(self, keys: Sequence[bytes], records: Sequence[bytes], origin: int) -> bool:
-        """Whether these records may be merged into the table: all of them, or none.
+        """Whether these records may be merged into the table. The answer applies to all of them.
 
         A refusal is counted. A node that evicts then frees room for the resend of a client's write
         (`kept_for_resend`), until a write of that size fits.
@@ -215,14 +214,14 @@ class MemoryLimit:
         return self._refuse()
 
     def has_room_for_needed(self, keys: Sequence[bytes], records: Sequence[bytes]) -> bool:
-        """Whether reserved or pulled records may be merged. Only an undersized node says no."""
+        """Whether reserved or pulled records may be merged. Only an undersized node refuses."""
         if not self.is_undersized:
             return True
         grows = self._table.growth(keys, records)
         return grows <= 0 or self._table.held_bytes + grows <= self.hard_max or self._refuse()
 
     def _has_room_for_pages(self) -> bool:
-        """Answer a room key. Pages do not wait, so above the limit room is made at once."""
+        """Whether to accept a room key. Pages cannot wait, so eviction must free room at once."""
         held = self._table.held_bytes
         if held <= self.bytes_max:
             return True
@@ -231,10 +230,10 @@ class MemoryLimit:
         return (self.can_make_room and held <= self.hard_max) or self._refuse()
 
     def admit(self, keys: Sequence[bytes], records: Sequence[bytes]) -> Sequence[int]:
-        """Let client writes begin at a node that may not evict; returns the positions of those.
+        """Admit client writes at a node that may not evict, and return the admitted positions.
 
-        Each is judged by itself: it has room beside those before it, and beside all other writes
-        that have begun and are not in the table yet.
+        Each write must fit together with the earlier ones in the batch, and with all other admitted
+        writes that are not in the table yet.
         """
         table = self._table
         grows = self._table.growth(keys, records)
@@ -251,15 +250,15 @@ class MemoryLimit:
         return admitted
 
     def _refuse(self) -> bool:
-        """Count a refusal, and return False as the answer to whether there is room."""
+        """Count a refusal and return False."""
         self.refusals.value += 1
         return False
 
     def why_full(self, grows: int = 0) -> str:
-        """The reason for a refused write, for clients; the node's name has to be put before it.
+        """Return the message for a refused write. The caller prefixes the node's name.
 
         Args:
-            grows: by how many bytes the write would have made the node larger; 0 if unknown.
+            grows: how many bytes the write would have added, or 0 if unknown.
         """
         if self.is_undersized:
             return (
@@ -294,13 +293,13 @@ class MemoryLimit:
 def make_table(
     partitions: int, bytes_max: int, *, evicts: bool, saved_slots: int = 0
 ) -> RecordTable:
-    """Create the table for such a limit: one that counts uses of keys if the node evicts.
+    """Create the kind of table that these memory settings require.
 
     Args:
-        partitions: number of partitions of the ring.
-        bytes_max: most bytes that the records may take; 0 for no limit.
+        partitions: the number of partitions in the ring.
+        bytes_max: the memory limit for records, or 0 for no limit.
         evicts: whether the node evicts records when the limit is reached.
-        saved_slots: how many watermarks a partition has on the node's disk; 0 if there are none.
+        saved_slots: the number of watermarks per partition on the node's disk, or 0 if it has none.
     """
     is_evicting = bytes_max > 0 and evicts
     if not (is_evicting or saved_slots):
@@ -312,14 +311,14 @@ def make_table(
 
 
 def _counters_for(bytes_max: int) -> int:
-    """How many counters of popularity a table with this limit has."""
+    """Return the number of popularity counters per row for a table with this limit."""
     wanted = max(bytes_max // COUNTER_PER_BYTES, COUNTERS_MIN)
     next_power_of_two = 2 ** wanted.bit_length()
     return min(next_power_of_two, COUNTERS_MAX)
 
 
 def slots_for(partitions: int, bytes_max: int) -> int:
-    """How many watermarks each partition of a table with this limit has."""
+    """Return the number of watermarks per partition for a table with this limit."""
     return min(max(_counters_for(bytes_max) // COUNTERS_PER_SLOT // partitions, 1), SLOTS_MAX)
 
 
@@ -331,9 +330,9 @@ def make_memory_limit(
     uncounted_bytes_max: int = 0,
     refusals: Counter | None = None,
 ) -> MemoryLimit | None:
-    """Create the limit for a table, see `make_table`; None if `bytes_max` is 0.
+    """Create the limit for a table from `make_table`, or return None if `bytes_max` is 0.
 
-    Markers do not count for it up to `uncounted_bytes_max`.
+    The first `uncounted_bytes_max` bytes of markers do not count towards the limit.
     """
     if not bytes_max:
         return None

@@ -1,23 +1,23 @@
-"""Counts approximately how often keys are used: a count-min sketch with ageing.
+"""Estimates how often keys are used, with a count-min sketch whose counters age.
 
-A key has one counter in each of two rows, found by its hash. Its popularity is the smallest of
-them, since other keys may share a counter and can only make it larger. Only the smallest counters
-of a key are raised (conservative update). Counters age: all are halved once per `USES_PER_KEY`
-counted uses for each key that fits, so that keys that were popular long ago are forgotten. The
-theory is TinyLFU's (Einziger, Friedman, Manes, "TinyLFU: A Highly Efficient Cache Admission
-Policy", ACM Transactions on Storage 13, 2017), with two differences:
+A key's hash selects one counter in each of two rows. Its popularity is the smaller of the two,
+since collisions can only inflate a counter. Only a key's smallest counters are incremented
+(conservative update). All counters are halved whenever the counted uses reach `USES_PER_KEY` times
+the number of keys that fit, so that keys that were popular long ago are forgotten. This follows
+TinyLFU (Einziger, Friedman, Manes, "TinyLFU: A Highly Efficient Cache Admission Policy", ACM
+Transactions on Storage 13, 2017), with two differences:
 
-* **Uses are noted first and counted later.** Noting a batch of keys extends a list. When the list
-  is long, one in `SAMPLED` of its keys is counted, since popularity is a matter of proportions.
+* **Uses are buffered and counted later.** Recording a batch of keys just extends a list. When the
+  list is full, one in `SAMPLED` of its keys is counted, since only relative counts matter.
 * **Ageing is incremental.** A few counters are halved whenever keys are counted. Halving all at
-  once would block the event loop if the table is large. It speeds up when evictions show that the
-  counts are outdated (`regret`).
+  once would block the event loop if the table is large. Ageing speeds up when evictions show that
+  the counts are outdated (`regret`).
 
-Other owners see other uses of a key. So a key is noted as **risen** whenever its count reaches a
-power of two, and they are told. Ageing lets a key that stays popular rise again and again.
+Each owner sees only some of a key's uses. Whenever a key's count reaches a power of two, the key
+has **risen** and is reported to the other owners. With ageing, a popular key rises repeatedly.
 
-The sketch takes two bytes for each counter of a row, and no memory for each key. It reads no
-clock, has no randomness, and decides nothing.
+The sketch has a fixed size of one byte per counter. It uses no clock and no randomness, and makes
+no eviction decisions.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -30,36 +30,36 @@ from cluster.core.storage.memory.regret import Regret
 from cluster.core.types import NodeId, hash_of
 
 NOTED_MAX: Final = 1024
-"""Uses that are noted before they are counted; counting them takes about 0.1 ms."""
+"""The number of uses buffered before they are counted. Counting them takes about 0.1 ms."""
 
 SAMPLED: Final = 3
 """One use in this many is counted."""
 
 RISEN_MAX: Final = 10_000
-"""Most risen keys that wait for their report. Further ones wait until they rise again."""
+"""The maximum number of unreported risen keys. Further keys are reported when they rise again."""
 
 _COUNT_MAX: Final = 255
 _STEPS: Final = frozenset(1 << bits for bits in range(1, 8))
-"""The counts at which a key has risen. A count of 1 may come from its write alone."""
+"""The counts at which a key has risen. 1 is excluded, because the write alone may cause it."""
 _HALVES: Final = bytes(count >> 1 for count in range(_COUNT_MAX + 1))
 _ROW_SHIFT: Final = 32
 
 USES_PER_KEY: Final = 8
-"""Every counter is halved once per this many counted uses for each key that fits."""
+"""Every counter is halved once per this many counted uses, times the number of keys that fit."""
 
 PACE_MAX: Final = 1024
-"""Most counters that are halved for one key; then `NOTED_MAX` uses take 0.05 ms more."""
+"""The maximum ageing pace, at which counting `NOTED_MAX` uses takes 0.05 ms longer."""
 
 WATCHED_COUNT_MIN: Final = 4
-"""A new key soon reaches a lower count, so faster ageing would not help it."""
+"""Less popular survivors are not watched: a new key soon matches them without faster ageing."""
 
 OUTDATED_HALVINGS: Final = 3
 OUTDATED_SLICE: Final = 1 << 16
-"""How often outdated counters are halved, and how many of them in one step."""
+"""How many extra times outdated counters are halved, and how many are halved per step."""
 
 
 class Popularity:
-    """A count-min sketch of how often keys are used; see the module."""
+    """A count-min sketch of how often keys are used; see the module docstring."""
 
     __slots__ = (
         "_aged_to",
@@ -79,8 +79,7 @@ class Popularity:
         """Create the counters.
 
         Args:
-            counters: number of counters in each row; a power of two, about as many as there are
-                keys.
+            counters: the number of counters per row, a power of two close to the number of keys.
         """
         assert counters > 0, "a sketch has counters"
         assert counters & (counters - 1) == 0, "the number of counters is a power of two"
@@ -89,35 +88,35 @@ class Popularity:
         self._mask = counters - 1
         self._aged_to = 0
         self._owed = 0
-        """Ageing that is left over, in units of which `USES_PER_KEY` halve one counter."""
+        """Ageing work carried over to the next call. `USES_PER_KEY` units halve one counter."""
         self._pace = 1
-        """Counters of a row for each key that fits."""
+        """The number of counters per row, divided by the number of keys that fit."""
         self._offset = 0
         self._outdated = 0
-        """Counters to halve in addition to the regular ageing."""
+        """The number of counters to halve in addition to the regular ageing."""
         self.regret: Final = Regret()
         self.noted: list[bytes] = []
-        """Keys that were used and are not counted yet."""
+        """The buffer of used keys that have not been counted yet."""
         self.risen: Final[dict[int, int]] = {}
-        """The counts of the keys that have risen and are not reported yet, by hash."""
+        """The counts of risen keys that have not been reported yet, by key hash."""
 
     def age_for(self, keys: int) -> None:
-        """Age at the pace for a cache that is full with so many keys.
+        """Set the ageing pace for a cache that is full when it holds `keys` keys.
 
-        If values are large, far fewer keys fit than there are counters. At the pace of the
-        counters, old keys would keep their counts for so long that new ones are always evicted.
+        With large values, far fewer keys fit than there are counters. At the default pace, old keys
+        would keep their counts for so long that new keys would always be evicted first.
         """
         self._pace = min(max(len(self._first) >> keys.bit_length(), 1), PACE_MAX)
 
     def note(self, keys: Sequence[bytes]) -> None:
-        """Note one use of each key."""
+        """Record one use of each key."""
         noted = self.noted
         noted.extend(keys)
         if len(noted) >= NOTED_MAX:
             self.count_noted()
 
     def watch_eviction(self, victim: bytes, survivor: bytes, capacity: int) -> None:
-        """Offer a decision to `regret`, if the key that stayed has a high count."""
+        """Offer an eviction decision to `regret`, if the surviving key has a high count."""
         if self.of(survivor) >= WATCHED_COUNT_MIN:
             self.regret.watch(victim, survivor, capacity)
 
@@ -127,17 +126,17 @@ class Popularity:
             self._outdated = OUTDATED_HALVINGS * len(self._first)
 
     def count_noted(self) -> None:
-        """Count a sample of the noted keys.
+        """Count a sample of the buffered keys.
 
-        Each call begins at another offset, so that keys that are used in turn are all counted in
-        time.
+        The starting offset rotates, so that keys used in a repeating cycle are all counted
+        eventually.
         """
         noted, self.noted = self.noted, []
         self._offset = (self._offset + 1) % SAMPLED
         self._count(noted[self._offset :: SAMPLED])
 
     def of(self, key: bytes) -> int:
-        """How popular a key is: 0 to 255, on a scale of this sketch."""
+        """Return a key's relative popularity, from 0 to 255."""
         hashed = hash_of(key)
         mask = self._mask
         first = self._first[hashed & mask]
@@ -145,7 +144,7 @@ class Popularity:
         return min(first, second)
 
     def take_risen(self, most: int) -> dict[int, int]:
-        """Count the noted uses, and take the counts of so many risen keys at most, by hash."""
+        """Count the buffered uses, then pop the counts of up to `most` risen keys, by hash."""
         self.count_noted()
         return {each: self.risen.pop(each) for each in list(islice(self.risen, most))}
 
@@ -153,8 +152,8 @@ class Popularity:
         """Raise keys to the popularity that they have at another node.
 
         Args:
-            hashes: the hashes of the keys.
-            uses: one byte for each key; it may be shorter, then nothing is known of the last keys.
+            hashes: the key hashes.
+            uses: one count byte per key. If it is shorter, the remaining keys are ignored.
         """
         mask = self._mask
         for hashed, count in zip(hashes, uses, strict=False):
@@ -194,7 +193,7 @@ class Popularity:
 
 
 def reports_for(view: RingView, risen: Mapping[int, int]) -> dict[NodeId, PopularKeys]:
-    """Return a report for each owner of these keys, which are given as counts by hash."""
+    """Return a report for each owner of the risen keys, given their counts by key hash."""
     hashes: dict[NodeId, list[int]] = {}
     for hashed in risen:
         for owner in view.rows[hashed >> view.shift]:

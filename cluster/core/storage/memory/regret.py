@@ -1,16 +1,16 @@
 """Detects that popularity counts are outdated, by checking a sample of eviction decisions.
 
-For each sampled victim, a more popular key that stayed is watched, too. If clients read far more
-of the victims than of these survivors, the workload has moved to other keys, for example to a new
-key prefix. A scan differs because its victims are not read again, and a loop over too many keys
-because its survivors are read as well.
+For each sampled victim, a more popular key that survived is also watched. If clients read far more
+victims than survivors, the workload has moved to other keys, for example to a new key prefix. A
+scan does not trigger this, because its victims are not read again. Nor does a loop over more keys
+than fit, because its survivors are read as well.
 """
 
 from collections.abc import Callable, Sequence
 from typing import Final
 
 SAMPLE_SIZE: Final = 512
-"""Decisions that are watched. They are spread over about as many evictions as keys fit."""
+"""The number of watched decisions. The sample spans about one full turnover of the cache."""
 
 VICTIM_SCORE: Final = 1
 SURVIVOR_SCORE: Final = -3
@@ -22,7 +22,7 @@ class Regret:
     """The eviction decisions that are being watched.
 
     Attributes:
-        watched: the score for a read of each key, oldest first.
+        watched: maps each watched key, oldest first, to the score that a read of it adds.
     """
 
     def __init__(self) -> None:
@@ -41,7 +41,7 @@ class Regret:
             del self.watched[next(iter(self.watched))]
 
     def judge(self, reads: Sequence[bytes], is_stored: Callable[[bytes], bool]) -> bool:
-        """Judge decisions by the keys that clients read; returns whether counts are outdated."""
+        """Score the keys that clients have read, and return whether the counts are outdated."""
         for key in filter(self.watched.__contains__, reads):
             # A victim counts only once it is gone, since evicting a register reads it.
             if self.watched[key] == SURVIVOR_SCORE or not is_stored(key):

@@ -14,17 +14,17 @@ it reports a miss, because an owner that was not asked may still hold the value.
 A full cache evicts as much as is written, and a marker is nearly as large as a small value. Keeping
 only the highest reading for each of a fixed number of slots bounds that memory.
 
-**What it costs.** A key that this node never had is taken for evicted, too, if other owners hold a
-record of it that is older than an eviction in its slot. This node must have missed that record for
-as long as other records stay here between their write and their eviction. The replicas of the other
-owners are evicted then, as any record may be, and that is noted as an eviction (`EvictionLog`).
+**False positives.** A key that this node never had also counts as evicted if the other owners'
+record is older than an eviction in its slot. That happens only if this node has been missing the
+record for as long as a record typically survives here. The other replicas are then evicted, as any
+record may be, and the eviction is recorded in the `EvictionLog`.
 
-**After a restart** a node holds no records, and has not evicted them either. So a partition has no
-watermarks until it was pulled from another owner, together with the watermarks of that owner
-(`take`). From then on they are valid for both nodes.
+**After a restart**, a node has no records, but did not evict them. A partition therefore has no
+watermarks until it has been pulled from another owner, along with that owner's watermarks (`take`).
+From then on, they are valid for both nodes.
 
-Records of level LINEARIZABLE are above every watermark. No watermark stands for a reserved key,
-which is never evicted. This module reads no clock.
+LINEARIZABLE records are above every watermark. Watermarks do not apply to reserved keys, which are
+never evicted. This module reads no clock.
 """
 
 import struct
@@ -38,13 +38,13 @@ from cluster.core.storage.record import EXPIRES, EXPIRY_BYTES
 from cluster.core.types import COUNTER_BITS, CoreError, has_bit, hash_of, partition_shift
 
 RECENT_MAX: Final = 10_000
-"""Number of the last evictions that are remembered one by one."""
+"""The number of recent evictions that are remembered individually."""
 
 _LAST_BOOT: Final = b"\xff" * (STAMP_BYTES - READING_BYTES)
 """A boot id above every other, so that a watermark is above all stamps with its reading."""
 
 SLOTS_MAX: Final = 2048
-"""Most slots of one partition: its watermarks have to fit into one page for another owner."""
+"""The maximum number of slots per partition, so that its watermarks fit in one transfer page."""
 
 
 def is_watermark(stamp: bytes) -> bool:
@@ -53,7 +53,7 @@ def is_watermark(stamp: bytes) -> bool:
 
 
 def without_watermarks(records: Iterable[bytes | None]) -> list[bytes | None]:
-    """The records that a read found, as its caller gets them: a watermark is no record."""
+    """Replace markers made from watermarks with None, for returning the result of a read."""
     return [
         None if each and each[READING_BYTES:STAMP_BYTES] == _LAST_BOOT else each for each in records
     ]
@@ -64,10 +64,10 @@ class InvalidWatermarksError(CoreError):
 
 
 def highest_of(readings: bytes) -> bytes:
-    """The highest clock reading in the result of another owner's `Watermarks.of_partition`.
+    """Return the highest clock reading in the result of another owner's `of_partition`.
 
     Raises:
-        InvalidWatermarksError: these are no valid watermarks.
+        InvalidWatermarksError: the watermarks are malformed.
     """
     count, rest = divmod(len(readings), READING_BYTES)
     if rest or not 0 < count <= SLOTS_MAX or count & (count - 1):
@@ -81,7 +81,7 @@ def highest_of(readings: bytes) -> bytes:
 
 
 class Watermarks:
-    """The watermarks of one node; see the module."""
+    """The watermarks of one node; see the module docstring."""
 
     __slots__ = ("_partition_shift", "_readings", "_shift", "_slots", "highest", "lacking")
 
@@ -89,9 +89,8 @@ class Watermarks:
         """Start without evictions.
 
         Args:
-            partitions: number of partitions of the ring.
-            slots: number of slots of each partition; a power of two up to `SLOTS_MAX`, 8 bytes
-                each.
+            partitions: the number of partitions in the ring.
+            slots: the number of 8-byte slots per partition, a power of two up to `SLOTS_MAX`.
         """
         assert 0 < slots <= SLOTS_MAX, "a partition has slots"
         assert slots & (slots - 1) == 0, "the number of slots is a power of two"
@@ -100,35 +99,35 @@ class Watermarks:
         self._partition_shift: Final = partition_shift(partitions)
         self._shift: Final = self._partition_shift - (slots.bit_length() - 1)
         self.highest = b""
-        """A stamp above every watermark; empty if there is none."""
+        """An upper bound on the stamps of all watermarks, or b"" if there are none."""
         self.lacking = 0
-        """The partitions, as a bitmap, of which this node lacks records that other owners hold."""
+        """A bitmap of the partitions in which this node lacks records that other owners hold."""
 
     def raise_for(self, key: bytes, record: bytes) -> None:
-        """Raise the watermark for an eviction marker that is no longer kept."""
+        """Raise the key's watermark to cover an eviction marker that is being dropped."""
         if key.startswith(PREFIX):
-            return  # a page that was freed: if it comes back, its leader frees it again
+            return  # a freed page, which its leader frees again if it reappears
         reading = reading_of(record)
         slot = hash_of(key) >> self._shift
         self._readings[slot] = max(self._readings[slot], int.from_bytes(reading, "big"))
         self.highest = max(self.highest, reading + _LAST_BOOT)
 
     def marker_for(self, key: bytes) -> bytes:
-        """The eviction marker that a watermark implies for a missing key; empty if none."""
+        """Return the eviction marker that a missing key's watermark implies, or b"" if none."""
         is_lacking = self.lacking and has_bit(self.lacking, hash_of(key) >> self._partition_shift)
         return b"" if is_lacking else self.marker(key)
 
     def marker(self, key: bytes) -> bytes:
-        """The eviction marker that a key's watermark implies, even in an incomplete partition."""
+        """Like `marker_for`, but even if the key's partition is incomplete."""
         reading = self._readings[hash_of(key) >> self._shift]
         return _left_at(reading) if reading and not key.startswith(PREFIX) else b""
 
     def of_partition(self, partition: int) -> bytes:
-        """The watermarks of a partition, to be sent to another owner; empty if there are none."""
+        """Return the watermarks to send to another owner, or b"" if there are no valid ones."""
         return b"" if has_bit(self.lacking, partition) else self.saved(partition)
 
     def saved(self, partition: int) -> bytes:
-        """The watermarks of a partition, even while this node lacks records of it."""
+        """Return a partition's watermarks, even if the partition is incomplete."""
         if not self.highest:
             return b""
         some = self._readings[partition * self._slots : (partition + 1) * self._slots]
@@ -142,15 +141,15 @@ class Watermarks:
     def take(
         self, partition: int, readings: bytes, missing: Iterable[tuple[bytes, bytes]]
     ) -> dict[bytes, bytes]:
-        """Take over the watermarks of another owner that has sent all its records of a partition.
+        """Adopt the watermarks of another owner that has sent all its records for a partition.
 
         Args:
             partition: the partition.
             readings: what `of_partition` returned at the other owner.
-            missing: keys and records that are held here and not there.
+            missing: the keys and records that this node holds and the other owner does not.
 
         Returns:
-            Eviction markers for those of the missing keys that were evicted there.
+            Eviction markers for the `missing` keys that the other owner has evicted.
         """
         theirs = self.restore(partition, readings)
         self.lacking &= ~(1 << partition)
@@ -164,10 +163,10 @@ class Watermarks:
         return markers
 
     def restore(self, partition: int, readings: bytes) -> Sequence[int]:
-        """Raise the watermarks of a partition to those that were saved or sent.
+        """Raise a partition's watermarks to those that were saved or received.
 
         Returns:
-            The given watermarks, one for each slot.
+            The given watermarks, resampled to this node's number of slots.
         """
         theirs: Sequence[int] = struct.unpack(f">{len(readings) // READING_BYTES}Q", readings)
         # The number of slots depends on the memory limit, so theirs may differ.
@@ -194,8 +193,8 @@ class EvictionLog:
     """The records that a node has decided to evict.
 
     Attributes:
-        count: number of evictions since the start.
-        recent: the last evictions by number, from 1: key, eviction marker, and time in seconds.
+        count: the total number of evictions.
+        recent: maps recent eviction numbers (from 1) to the key, marker and time in seconds.
         on_eviction: called with each key and its marker.
     """
 
@@ -207,7 +206,7 @@ class EvictionLog:
         self.on_eviction: Callable[[bytes, bytes], None] = lambda *_: None
 
     def note(self, key: bytes, over: bytes, now: float) -> None:
-        """Note that a record was evicted by this marker."""
+        """Record that a key was evicted by the marker `over`."""
         self.count += 1
         self.recent[self.count] = (key, over, now)
         self.recent.pop(self.count - RECENT_MAX, None)
