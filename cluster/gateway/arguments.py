@@ -1,7 +1,7 @@
-"""Checks the arguments of control requests.
+"""Validates the arguments of control requests.
 
-Arguments arrive as numbers and texts over the wire, but only as texts in a URL. Every refusal is
-one line that names the topic and the argument.
+Arguments arrive as numbers and strings over the wire, but only as strings in a URL. Every error
+message is one line that names the topic and the argument.
 """
 
 import base64
@@ -22,7 +22,7 @@ T = TypeVar("T")
 Name: TypeAlias = Annotated[str, "not empty"]
 
 ARGUMENT_CHARS_MAX: Final = 8192
-"""Longest text of one argument."""
+"""The maximum length of a string argument."""
 
 
 @attrs.frozen
@@ -35,10 +35,10 @@ class Arguments:
     topic: str
     given: Mapping[str, Any]
     asker: Identity = UNRESTRICTED
-    """The identity that makes the request. Answers only show keys that it may read."""
+    """The identity that makes the request. Replies show only keys that it may read."""
 
     def allow(self, *names: str) -> None:
-        """Refuse any argument with another name."""
+        """Reject any argument that is not in `names`."""
         for name in self.given:
             if name not in names:
                 known = ", ".join(names) or "none"
@@ -50,18 +50,18 @@ class Arguments:
         return any(name in self.given for name in names)
 
     def need(self, *names: str) -> None:
-        """Refuse the request if one of these arguments is missing."""
+        """Reject the request if any of these arguments is missing."""
         for name in names:
             if name not in self.given:
                 raise InvalidValue(f"{self.topic}: needs {name}")
 
     def text(self, name: str) -> str:
-        """A text; empty if the argument is missing."""
+        """Return a string argument, or "" if it is missing."""
         what = f"text of up to {ARGUMENT_CHARS_MAX} chars"
         return self._converted(name, self.given.get(name, ""), str, what)
 
     def raw(self, name: str) -> bytes:
-        """Bytes, given as text in `name` or in base64 in `<name>_b64`."""
+        """Return bytes, given either as text in `name` or as base64 in `<name>_b64`."""
         encoded = f"{name}_b64"
         if not self.has(encoded):
             return self.text(name).encode(errors="surrogateescape")
@@ -73,7 +73,7 @@ class Arguments:
             raise InvalidValue(f"{self.topic}: {encoded} is not valid base64") from None
 
     def key(self) -> bytes:
-        """The key of a record: `key`, or `key_b64`."""
+        """Return the record key given in `key` or `key_b64`."""
         if not self.has("key", "key_b64"):
             raise InvalidKey(f"{self.topic}: needs key=")
         try:
@@ -82,35 +82,35 @@ class Arguments:
             raise InvalidKey(f"{self.topic}: {error}") from None
 
     def check_keys(self, keys: Iterable[bytes], scopes: Collection[Scope] = ()) -> None:
-        """Raise `Forbidden` unless the asker may use these keys, and has these further scopes."""
+        """Raise `Forbidden` unless the caller may access these keys and has these extra scopes."""
         try:
             self.asker.check(scopes, keys)
         except ForbiddenError as error:
             raise Forbidden(str(error)) from None
 
     def whole(self, name: str, default: int, low: int, high: int) -> int:
-        """A whole number within bounds, written as a number or as text."""
+        """Return an integer argument within the bounds. It may be given as a string."""
         return self._within(name, default, int, (low, high), f"{low} to {high}")
 
     def number(self, name: str, default: float, low: float, high: float) -> float:
-        """A number within bounds, written as a number or as text."""
+        """Return a numeric argument within the bounds. It may be given as a string."""
         return self._within(name, default, float, (low, high), f"{low:g} to {high:.12g}")
 
     def flag(self, name: str) -> bool:
-        """A boolean; False if the argument is missing."""
+        """Return a boolean argument, or False if it is missing."""
         return self._converted(name, self.given.get(name, False), bool, "true or false")
 
     def names(self, name: str) -> list[str]:
-        """A list of texts, given as a list or as one text with commas."""
+        """Return a list of names, given as a list or as a comma-separated string."""
         value = self.given.get(name, [])
         if isinstance(value, str):
             value = self.text(name).split(",")
         return self._converted(name, value, list[Name], "a list of names, or text such as a,b")
 
     def pairs(self, name: str) -> dict[str, Any]:
-        """Values by name, given as an object or as text such as `a=1,b=2`.
+        """Return a mapping, given as an object or as a string such as `a=1,b=2`.
 
-        In text, a value may be missing (`a,b=2`); it is None then.
+        In the string form, a name without a value (`a,b=2`) maps to None.
         """
         value = self.given.get(name, {})
         if isinstance(value, str):
@@ -138,12 +138,12 @@ class Arguments:
             raise InvalidValue(f"{self.topic}: {name} must be {what}") from None
 
     def as_scalars(self) -> dict[str, Any]:
-        """The same arguments without lists and objects, which a connection cannot carry."""
+        """Return the arguments with lists and objects as strings, for a `ControlRequest`."""
         given = self.given.items()
         return {name: _scalar(value) for name, value in given if value not in ([], (), {})}
 
     def ids(self, name: str) -> tuple[int, ...]:
-        """The possible values of a trace id, in any form that is displayed; likeliest first."""
+        """Parse a trace id in any displayed form. Return the candidates, most likely first."""
         ids = ids_of(self.text(name))
         if not ids:
             raise InvalidValue(f"{self.topic}: {name} must be a hexadecimal id of up to 16 digits")
@@ -162,7 +162,7 @@ def _as_number(value: Any, kind: type[N]) -> N:
 
 
 def _scalar(value: Any) -> Any:
-    """Write a mapping or list as one text with commas; other values stay as they are."""
+    """Format a mapping or list as a comma-separated string. Return other values unchanged."""
     if isinstance(value, Mapping):
         return ",".join(name if item is None else f"{name}={item}" for name, item in value.items())
     if isinstance(value, list | tuple):

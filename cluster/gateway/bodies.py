@@ -1,7 +1,7 @@
-"""Formats the state of a node as JSON-like bodies, for users of HTTP and control topics.
+"""Formats a node's state as JSON-like bodies for HTTP responses and control topics.
 
-These are pure functions from the answers of actors, and from metrics, to plain data.
-`management.control.api` decides which topic gets which body.
+These pure functions convert actor replies and metrics to plain data. `management.control.api`
+decides which topic gets which body.
 """
 
 import base64
@@ -37,14 +37,14 @@ ENCODING_NAMES: Final[Mapping[int, str]] = {
 }
 OPERATION_SECONDS: Final = "hypercache_dist_operation_seconds"
 DIRECT_OPERATION_SECONDS: Final = "hypercache_dist_direct_operation_seconds"
-"""The histogram of client operations; its label `op` is what `latency_body` groups by."""
+"""The latency histograms of client operations. `latency_body` groups them by their `op` label."""
 OP_LABEL: Final = "op"
 
 _STAMP_HALF: Final = 8
 
 
 def members_body(members: Members) -> dict[str, Any]:
-    """The body of `members`."""
+    """Return the body for the `members` topic."""
     return {
         "members": [
             {
@@ -63,7 +63,7 @@ def members_body(members: Members) -> dict[str, Any]:
 
 
 def silent_rows(silent: tuple[UnreachableAddress, ...]) -> list[dict[str, Any]]:
-    """The addresses that a node dials without success, for the body of `status`."""
+    """Describe the addresses that the node fails to connect to, for the `status` body."""
     return [
         {
             "address": each.address,
@@ -76,17 +76,17 @@ def silent_rows(silent: tuple[UnreachableAddress, ...]) -> list[dict[str, Any]]:
 
 
 def stamp_text(stamp: Stamp) -> str:
-    """A stamp as the client prints it: clock and boot id, 16 hexadecimal digits each."""
+    """Format a stamp as the client does: clock and boot id, with 16 hexadecimal digits each."""
     return f"{stamp[:_STAMP_HALF].hex()}-{stamp[_STAMP_HALF:].hex()}"
 
 
 def digest_text(digest: int) -> str:
-    """A digest of 64 bits as 16 hexadecimal digits."""
+    """Format a 64-bit digest as 16 hexadecimal digits."""
     return f"{digest:016x}"
 
 
 def text_or_b64(data: bytes) -> str | dict[str, str]:
-    """Bytes as text if they are UTF-8, else as `{"b64": ...}`."""
+    """Return bytes as a string if they are valid UTF-8, or else as `{"b64": ...}`."""
     try:
         return data.decode()
     except UnicodeDecodeError:
@@ -94,33 +94,33 @@ def text_or_b64(data: bytes) -> str | dict[str, str]:
 
 
 def error_body(error: ClusterError) -> dict[str, str]:
-    """The body of an error."""
+    """Return the body of an error response."""
     return {"error": type(error).__name__, "message": str(error)}
 
 
 def trace_row(record: "TraceRecord") -> dict[str, Any]:
-    """A trace record with its ids in hexadecimal, like everywhere that traces are printed."""
+    """Convert a trace record to a dict, with its ids in hexadecimal as in all trace output."""
     row = attrs.asdict(record)
     return row | {name: f"{row[name]:x}" for name in ("message_id", "cause_id", "chain_id")}
 
 
 def event_body(event: Event) -> dict[str, Any]:
-    """An event as JSON."""
+    """Convert an event to a JSON-like dict."""
     return attrs.asdict(event)
 
 
 def stats_body(registry: Registry, replicator: Mapping[str, int]) -> dict[str, Any]:
-    """All metrics by name, and the replicator's own counters."""
+    """Return all metrics by name, and the replicator's own counters."""
     return {"metrics": registry.snapshot(), "replicator": dict(replicator)}
 
 
 def latency_body(registry: Registry) -> dict[str, Any]:
-    """Latencies by operation, over all levels and outcomes.
+    """Return the latencies of each operation, merged across all levels and outcomes.
 
-    `call` has `bounds_s`, `counts`, `p50_s`, `p95_s` and `p99_s` of the whole calls that this node
-    coordinated. `replica` has the same fields for its handling of direct requests. These are
-    sampled, so each timed one counts for `EVERY` requests. The operation repeats the fields of
-    `call`, or those of `replica` if it has no calls.
+    `call` holds `bounds_s`, `counts`, `p50_s`, `p95_s` and `p99_s` for the calls that this node
+    coordinated. `replica` holds the same fields for direct requests, which are sampled, so each
+    sample counts as `EVERY` requests. The operation's top-level fields repeat those of `call`, or
+    those of `replica` if there were no calls.
     """
     calls = _by_op(registry.find(OPERATION_SECONDS), 1)
     direct = _by_op(registry.find(DIRECT_OPERATION_SECONDS), EVERY)
@@ -150,7 +150,7 @@ def _histogram_body(histogram: Histogram) -> dict[str, Any]:
 
 
 def state_of(pages: Sequence[RecordPage | CountedKeys]) -> dict[str, Any]:
-    """Return what a listing has to know about the replicas from which these slices were read."""
+    """Summarise the state of the replicas that these pages were read from, for a key listing."""
     return {
         "epoch": max((page.epoch for page in pages), default=0),
         "recovering": any(page.is_recovering for page in pages),

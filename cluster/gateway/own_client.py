@@ -1,11 +1,11 @@
-"""Clients of this node's cluster within the node, for HTTP requests and commands of Redis.
+"""The clients that a node uses internally to serve HTTP requests and Redis commands.
 
-They are ordinary clients: they connect to the front door and find the owners of each key, so the
-same rules apply as for other clients. They connect when first needed, and stay connected. A node
-that stops refuses new clients before its other ports close, so they then connect to its peers.
+They are ordinary clients that connect to the websocket port and find each key's owners, so the same
+rules apply as for other clients. They connect on first use and stay connected. A stopping node
+refuses new clients before its other ports close, in which case they connect to its peers.
 
 Unlike other clients, they follow the node's failure detector, and send no request to a member that
-the node cannot reach. A write to such a member would wait until its deadline, and end as unknown.
+the node cannot reach. A write to such a member would time out with an unknown outcome.
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
@@ -29,17 +29,17 @@ from cluster.services.messages.peers import STATE_ALIVE, Members
 C = TypeVar("C")
 
 LOOKED_AT_ONCE: Final = 16
-"""Keys that are read at a time, if only something about each value matters."""
+"""The number of keys that `look_at` reads at a time."""
 
 
 class _Connected(Generic[C]):
-    """Connects once; `run` has to run at the same time.
+    """A client that connects on first use. `run` must be running in another task.
 
     Args:
         address: returns the address that this node listens on.
-        timeout_s: for connecting, and for each operation.
+        timeout_s: the timeout for connecting and for each operation.
         token: returns the token that nodes use to authenticate as clients.
-        environment: returns the clocks, randomness and network of a new client.
+        environment: returns the clocks, randomness and network for a new client.
     """
 
     def __init__(
@@ -70,7 +70,7 @@ class _Connected(Generic[C]):
                 self._nursery = None
 
     def follow(self, members: Members) -> None:
-        """Route requests by these states of the members from now on."""
+        """Update the member states that requests are routed by."""
         self._members = members
         if self._connected is not None:
             absent = frozenset(each.id for each in members if each.state != STATE_ALIVE)
@@ -78,14 +78,14 @@ class _Connected(Generic[C]):
             self._driver_of(self._connected).follow(absent, boots)
 
     async def _get(self) -> C:
-        """Return the connected client or driver.
+        """Return the connected client or driver, connecting first if necessary.
 
         Raises:
-            Unavailable: this node does not accept it.
+            Unavailable: it cannot connect.
         """
         if self._connected is not None:
             return self._connected
-        with trio.move_on_after(self._timeout_s) as waiting:  # for the attempts of other callers
+        with trio.move_on_after(self._timeout_s) as waiting:  # limits only the wait for the lock
             async with self._connect_lock:
                 waiting.deadline = inf
                 if self._nursery is None:
@@ -99,7 +99,7 @@ class _Connected(Generic[C]):
         raise Unavailable("this node does not accept its own client; try again")
 
     async def _connect(self, task_status: trio.TaskStatus[C]) -> None:
-        """Connect to this node, or else to the living members; stay connected until cancelled."""
+        """Connect to this node, or else to the live members. Stay connected until cancelled."""
         async with AsyncExitStack() as stack:
             try:
                 connected = await stack.enter_async_context(self._open([self._address()]))
@@ -112,7 +112,7 @@ class _Connected(Generic[C]):
             await trio.sleep_forever()
 
     def _open(self, seeds: Sequence[str]) -> AbstractAsyncContextManager[C]:
-        """Connect, for the length of a block."""
+        """Return a context manager that connects to these seeds."""
         raise NotImplementedError
 
     def _driver_of(self, connected: C) -> TrioDriver:
@@ -120,10 +120,10 @@ class _Connected(Generic[C]):
 
 
 class HttpDataClient(_Connected[Cache]):
-    """A client whose values stay packed, which saves this process the work."""
+    """A client that passes values through without decoding them, to save CPU time."""
 
     async def cache(self) -> Cache:
-        """The connected client; raises `Unavailable` if this node does not accept it."""
+        """Return the connected client, or raise `Unavailable` if it cannot connect."""
         return await self._get()
 
     def _open(self, seeds: Sequence[str]) -> AbstractAsyncContextManager[Cache]:
@@ -142,10 +142,10 @@ class HttpDataClient(_Connected[Cache]):
 
 
 class OwnDriver(_Connected[TrioDriver]):
-    """The driver of a client, for operations on records."""
+    """A client's driver, for operations on raw records."""
 
     async def driver(self) -> TrioDriver:
-        """The connected driver; raises `Unavailable` if this node does not accept it."""
+        """Return the connected driver, or raise `Unavailable` if it cannot connect."""
         return await self._get()
 
     def _open(self, seeds: Sequence[str]) -> AbstractAsyncContextManager[TrioDriver]:
@@ -157,12 +157,12 @@ class OwnDriver(_Connected[TrioDriver]):
 
 
 class ClientStore:
-    """Reads records and asks nodes by a client. The outcome for a key may be a `ClusterError`.
+    """Reads records and queries nodes through a client. A key's outcome may be a `ClusterError`.
 
     Args:
         driver: returns the driver of a connected client.
-        timeout_s: for each operation.
-        members: returns the nodes that this one knows, so that those outside the ring can be asked.
+        timeout_s: the timeout for each operation.
+        members: returns all known members, so that nodes outside the ring can be queried too.
     """
 
     def __init__(
@@ -178,22 +178,22 @@ class ClientStore:
     async def _by_client(
         self, make: Callable[[float], BatchOperation], key_count: int
     ) -> Sequence[Any]:
-        """Run the operation that `make` returns for a deadline; returns the outcome of each key."""
+        """Run the operation that `make` creates from a deadline, and return each key's outcome."""
         try:
             driver = await self._driver()
             operation = make(driver.deadline(self.timeout_s))
             await driver.run(operation)
-        except ClusterError as error:  # this node does not take part now
+        except ClusterError as error:  # for example, this node is starting or stopping
             return [error] * key_count
         return operation.outcomes
 
     async def read(self, keys: Sequence[bytes]) -> Sequence[Any]:
-        """The record of each key, or None; keys are distinct."""
+        """Return the record, None or error for each key. The keys must be distinct."""
         level = Consistency.QUORUM
         return await self._by_client(lambda until: ReadOperation(level, until, [*keys]), len(keys))
 
     async def look_at(self, keys: Sequence[bytes]) -> AsyncGenerator[tuple[bytes, Any], None]:
-        """The record of each key, or None; few are held at a time, since values may be large.
+        """Yield each key with its record or None. Batches are small, since values may be large.
 
         Raises:
             ClusterError: a key cannot be read.
@@ -213,10 +213,10 @@ class ClientStore:
         timeout_s: float | None = None,
         **arguments: str | int,
     ) -> Any:
-        """Ask about a control topic: the node with this id, or any node if `node` is None.
+        """Query a control topic at the node with this id, or at any node if `node` is None.
 
         Raises:
-            ClusterError: there is no answer.
+            ClusterError: the request failed.
         """
         driver = await self._driver()
         if node is not None and self._members is not None and not driver.core.seeks(node):

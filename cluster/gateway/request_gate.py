@@ -1,11 +1,11 @@
-"""Sends client requests to other nodes while an essential actor of this node is stuck.
+"""Redirects client requests to other nodes while an essential actor on this node is stuck.
 
-Such a node still answers handshakes and probes, so clients take it for healthy. A write that it
-has accepted cannot move to another node, and would time out with an unknown outcome.
+Such a node still answers handshakes and probes, so clients consider it healthy. A write that it has
+accepted cannot move to another node, and would time out with an unknown outcome.
 
-The node therefore reports itself as degraded, and refuses new requests. Nothing was done then, so
-clients of any release, and the node's own Redis and HTTP ports, ask another node. A node without
-reachable peers lets the requests wait instead.
+The node therefore reports itself as degraded, and refuses new requests. A refused request has no
+effect, so clients of any release, and the node's own Redis and HTTP ports, retry it elsewhere. A
+node without reachable peers queues the requests instead.
 """
 
 from collections.abc import Callable

@@ -1,6 +1,6 @@
-"""What a control topic is, and the arguments that each one takes.
+"""Defines the control topic interface, and the arguments that each topic accepts.
 
-A request with any other argument is refused, and `/openapi.json` describes these.
+A request with any other argument is refused. `/openapi.json` is generated from these definitions.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
@@ -18,10 +18,10 @@ Topic: TypeAlias = Callable[[Arguments, float], Awaitable[Any]]
 Schema: TypeAlias = Mapping[str, Any]
 
 NUMBER_MAX: Final = 1 << 53
-"""Largest number of a sample or eviction in a request: beyond it, JSON numbers are not exact."""
+"""The largest sequence number that a request may give, since larger JSON numbers are inexact."""
 ROWS_DEFAULT: Final = 20
 ROWS_MAX: Final = 100
-"""Rows about keys or requests in one answer: without `limit`, and at most."""
+"""The default and maximum `limit` for topics that list keys or requests."""
 BASE64: Final = {
     "type": "string",
     "contentEncoding": "base64",
@@ -29,7 +29,7 @@ BASE64: Final = {
 }
 
 KEYS_ASKS_MAX: Final = 64
-"""Most slices that are searched for one page of keys."""
+"""The maximum number of slices that are searched for one page of keys."""
 
 
 @attrs.frozen
@@ -42,10 +42,10 @@ class Parameter:
     required: bool = False
     place: str = "query"
     schema: Schema | None = None
-    """Replaces `type` where a type alone does not describe the values."""
+    """A full JSON schema that replaces `type`, if the type alone is not specific enough."""
 
     def as_json(self) -> dict[str, Any]:
-        """Its JSON schema."""
+        """Return the parameter's JSON schema."""
         return dict(self.schema or {"type": self.type})
 
 
@@ -54,7 +54,7 @@ def _whole(name: str, text: str, low: int, high: int) -> Parameter:
 
 
 def _key(text: str) -> tuple[Parameter, Parameter]:
-    """The two ways to give a key: `key`, which this text describes, and `key_b64`."""
+    """Return the `key` parameter, described by `text`, and its alternative `key_b64`."""
     encoded = {**BASE64, "minLength": 4}
     return (
         Parameter("key", text, schema={"type": "string", "minLength": 1, "maxLength": 1024}),
@@ -156,12 +156,12 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
         Parameter("names", "count the listeners of these channels: in base64, each after a comma"),
     ),
 }
-"""By topic. One that is not here takes none, except `faults`, whose actions name their own."""
+"""The arguments of each topic. Unlisted topics take none, except `faults`, which checks its own."""
 
 
 @attrs.frozen(eq=False)
 class AnswerTopic(Request[Any]):
-    """Asks `control` for the body of a topic, or `resp` for one about channels."""
+    """Asks the `control` actor for a topic's body, or `resp` for a topic about channels."""
 
     given: Arguments
     timeout_s: float
@@ -169,6 +169,6 @@ class AnswerTopic(Request[Any]):
 
 @attrs.frozen
 class AbandonTopic:
-    """Tells `control` that the asker of a topic has left."""
+    """Tells the `control` actor that the caller no longer needs the reply."""
 
     request: AnswerTopic

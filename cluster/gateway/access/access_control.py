@@ -1,8 +1,8 @@
 """Authenticates principals, checks their permissions, and writes the audit log.
 
-The whole gateway uses one `AccessControl`: the front door in the handshake of each connection, HTTP
-for each request, and the port for Redis when a client connects or authenticates. All get a
-`Principal`, whose identity always follows the current rules. Every request is checked against it.
+All ports share one `AccessControl`. The websocket port calls it for each handshake, the HTTP port
+for each request, and the Redis port when a client connects or authenticates. Each gets a
+`Principal`, whose identity always reflects the current rules, and checks every request against it.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -57,14 +57,15 @@ from cluster.wire.handshake import NONCE_BYTES, ROLE_PEER, Challenge, Hello, Pro
 REFUSALS_TOTAL: Final = "hypercache_dist_identity_refusals_total"
 
 _TOLD_APART_CHARS: Final = 20
-"""Characters of the reason that distinguish refusals in the log. So failed attempts with tokens are
-not hidden among requests without one."""
+"""Refusals are throttled separately if this many leading characters of their reasons differ, so
+that failed token attempts are not hidden among requests without a token.
+"""
 
 AUDIT_MODULE: Final = "cluster.gateway.access_control"
-"""The `module` of audit lines, by which operators filter them; docs/security.md promises it."""
+"""The `module` field of audit lines. Operators filter by it, as documented in docs/security.md."""
 
 UNKNOWN_TOPIC: Final = "an unknown topic"
-"""Stands for invented topics in the audit log, which never contains text of a client."""
+"""Replaces unknown topic names in the audit log, which must never contain client-supplied text."""
 
 OLD_CLIENT: Final = (
     "this cluster admits only clients with an identity, and this client runs a release without "
@@ -81,9 +82,9 @@ class Principal:
     """The principal behind one connection or HTTP request.
 
     Attributes:
-        claim: the credentials that it has shown.
+        claim: the credentials that it presented.
         remote: its address, `host:port`.
-        is_old: whether its release knows no identities.
+        is_old: whether it runs a release that predates identities.
         session_secret: proves that it may resume its session; empty if it has none.
     """
 
@@ -104,13 +105,13 @@ class Principal:
         self._wall_ms: Final = wall_ms
         self._identity: Identity = UNRESTRICTED
         self._version = -1
-        """The version of the rules by which `_identity` was found; -1: it has to be looked up."""
+        """The version of the rules that `_identity` was resolved with, or -1 to force a lookup."""
         self._until_ms = 0
-        """The wall clock at which it has to be looked up again; 0: only if the rules change."""
+        """The wall clock time at which `_identity` expires, or 0 if only rule changes affect it."""
 
     @property
     def identity(self) -> Identity:
-        """Its identity by the current rules.
+        """The principal's identity under the current rules.
 
         Raises:
             Unauthorized: its credentials are no longer valid.
@@ -129,7 +130,7 @@ class Principal:
 
     @property
     def name(self) -> str:
-        """The name of its identity; empty if it has none, or none that is still valid."""
+        """The identity's name, or "" if the principal is anonymous or no longer authenticated."""
         try:
             return "" if self.claim == ANONYMOUS else self.identity.name
         except Unauthorized:
@@ -137,20 +138,20 @@ class Principal:
 
     @property
     def shown_as(self) -> str:
-        """The name of its identity, or else its address without the port."""
+        """The identity's name, or else the remote address without the port."""
         return self.name or place_of(self.remote)
 
     @property
     def traced_as(self) -> str:
-        """Its address, preceded by the name of its identity if it has one."""
+        """The remote address, prefixed with the identity's name if there is one."""
         return f"{name}@{self.remote}" if (name := self.name) else self.remote
 
     @property
     def tenant(self) -> str:
-        """The name under which it shares what the node keeps for clients; see `buffer_limit`.
+        """The name that this principal's buffered bytes are charged to; see `buffer_limit`.
 
-        Where there are identities, all anonymous clients share as one. Credentials that are no
-        longer valid count for their last identity.
+        On a node with identities, all anonymous clients are one tenant. A principal whose
+        credentials are no longer valid is charged to its last identity.
         """
         if self.claim == ANONYMOUS:
             return self.counts_as if self._authority.is_open else "anonymous"
@@ -158,7 +159,7 @@ class Principal:
 
     @property
     def counts_as(self) -> str:
-        """The name under which it shares limits: its identity, or its address without one."""
+        """The name that quotas are charged to: the identity, or the address if anonymous."""
         identity = self.identity
         return place_of(self.remote) if self.claim == ANONYMOUS else f"identity {identity.name}"
 
@@ -184,23 +185,23 @@ class Principal:
 
 
 class AccessControl:
-    """The gatekeeper of a node.
+    """Access control for one node, and the client accounting that all its ports share.
 
     Attributes:
         authority: resolves identities.
-        usages: connections and requests of each identity at this node, over the whole gateway.
-        kept: the bytes that the node keeps for clients.
-        busiest_clients: the recent requests of each client, at all ports.
-        turns: decides when the requests of a connection begin, at all ports.
+        usages: the connections and requests of each identity, across all ports.
+        kept: the memory budget for client buffers.
+        busiest_clients: the recent requests of each client, across all ports.
+        turns: schedules the requests of all connections.
 
     Args:
-        node_id: for the audit log.
+        node_id: the node's name in the audit log.
         identities: the identities that the node knows.
-        environment: clocks and random numbers.
-        registry: for metrics of refusals.
-        threads: whether verifiers may run in threads; never under virtual time.
-        kept: see above; None: one for a node with plenty of memory.
-        plugin_failures: records the errors of the token verifier.
+        environment: provides clocks and random numbers.
+        registry: receives the refusal metrics.
+        threads: whether verifiers may run in threads. This must be false under virtual time.
+        kept: the client buffer budget. The default suits a node with plenty of memory.
+        plugin_failures: records the token verifier's errors.
     """
 
     def __init__(
@@ -236,14 +237,14 @@ class AccessControl:
         self._questions: Final = Questions(self._refusals.labels("too_many"))
 
     def node_credential(self) -> NodeCredential | None:
-        """The credential that this node shows when it dials others; None if it has none."""
+        """Return the credential that this node presents to peers, or None if it has none."""
         authority = self.authority
         if authority.is_open:
             return None
         new_nonce = partial(self._environment.entropy, NONCE_BYTES)
         return NodeCredential(new_nonce, authority.keys, authority.admits_old_peers)
 
-    # ------------------------------------------------------------------ who comes in
+    # ------------------------------------------------------------------ authentication
 
     async def admit(
         self, names: tuple[str, ...], remote: str, hello: Hello, ask: Ask
@@ -253,7 +254,7 @@ class AccessControl:
         Args:
             names: the names in its certificate.
             remote: its address.
-            hello: introduces it.
+            hello: its handshake message.
             ask: sends it a challenge, and returns its proof.
 
         Returns:
@@ -288,9 +289,9 @@ class AccessControl:
         """Authenticate an HTTP request.
 
         Args:
-            token: of the request; empty if there is none.
-            names: the names in its certificate.
-            remote: its address.
+            token: the request's token, or "" if it has none.
+            names: the names in the client's certificate.
+            remote: the client's address.
 
         Raises:
             Unauthorized: the credentials are invalid or missing.
@@ -315,7 +316,7 @@ class AccessControl:
         return principal
 
     def _claim_of_old(self, hello: Hello, names: tuple[str, ...]) -> Claim:
-        """The claim of a release that cannot prove its identity."""
+        """Return the claim of a dialler whose release cannot prove its identity."""
         rules = self.authority.rules
         assert rules is not None, "asked only where there are identities"
         if hello.role == ROLE_PEER:
@@ -336,14 +337,14 @@ class AccessControl:
         return self.authority.covered_claim(proof.hint, proof.answer, talk)
 
     async def _claim_of_token(self, token: str, remote: str) -> Claim:
-        """The claim of a client that has sent a token. Only unknown tokens go to the verifier.
+        """Return the claim for a client's token. Only unknown tokens go to the verifier.
 
         Raises:
-            DeniedError: the verifier does not know it either, or it is malformed. Malformed tokens
-                never reach the verifier, which may put them into a request of its own.
-            Overloaded: the verifier was not asked, as too many attempts from this address have
+            DeniedError: the token is malformed. Such tokens never reach the verifier, which might
+                embed them in a request of its own.
+            Overloaded: the verifier was not asked, because too many attempts from this address have
                 failed.
-            Unavailable: the verifier does not answer, or too many tokens wait for it.
+            Unavailable: the verifier failed, or too many tokens are waiting for it.
         """
         authority = self.authority
         now = self._environment.now()
@@ -360,7 +361,7 @@ class AccessControl:
         with self._questions.asking(place_of(remote)):
             try:
                 found = await whose_token(verifier, token, self._limiter)
-            except VerifierFailed as failure:  # the client may have given up by now
+            except VerifierFailed as failure:  # log it, since the client may have left
                 self._log_refusal("unknown", "log in", remote, failure.for_log)
                 self._plugin_failures.record(PluginKind.VERIFIER, failure.for_log, now)
                 raise Unavailable(str(failure)) from None
@@ -374,7 +375,7 @@ class AccessControl:
         return claim
 
     def _refused(self, text: str, remote: str, *, has_tried: bool) -> Unauthorized | Overloaded:
-        """Count and log a refusal; returns the error for the client."""
+        """Count and log a refusal, and return the error for the client."""
         now = self._environment.now()
         pause_s = self._attempts.pause_s(remote, now)
         if has_tried:
@@ -383,17 +384,17 @@ class AccessControl:
         self._log_refusal("unknown", "log in", remote, text)
         return _too_many(pause_s) if pause_s and has_tried else Unauthorized(text)
 
-    # ------------------------------------------------------------------ what it may do
+    # ------------------------------------------------------------------ authorisation
 
     def check(
         self, principal: Principal, what: str, permission: Permission, keys: Iterable[bytes] = ()
     ) -> None:
-        """Check that an operation is allowed, and write changes of the cluster to the audit log.
+        """Check that an operation is allowed, and audit it if it changes the cluster.
 
         Args:
             principal: the principal that requests it.
-            what: name of the operation for the audit log; never a key.
-            permission: what it requires.
+            what: the operation's name for the audit log. It must not be a key.
+            permission: the permission that it requires.
             keys: the keys that it affects.
 
         Raises:

@@ -11,12 +11,12 @@ from cluster.gateway.access.access_control import Principal
 
 
 class ClientSlots:
-    """The places for clients at one node.
+    """The client connection slots of one node.
 
     Args:
-        node_id: for messages to refused clients.
-        places: most clients that may be connected.
-        usages: connections and requests of each identity at this node.
+        node_id: the node's name in refusal messages.
+        places: the maximum number of connected clients.
+        usages: the connections and requests of each identity at this node.
     """
 
     def __init__(self, node_id: str, places: int, usages: Usages) -> None:
@@ -24,23 +24,23 @@ class ClientSlots:
         self._places: Final = places
         self._usages: Final = usages
         self._taken: Final[dict[int, tuple[str, InFlight]]] = {}
-        """By connection number: the name that its usage counts for, and its requests."""
+        """Maps each connection number to the name that it is charged to and its requests."""
         self._account_without_place: Final = FairAccount()
 
     def __len__(self) -> int:
         return len(self._taken)
 
     def __getitem__(self, number: int) -> InFlight:
-        """The requests in flight on a connection that has a place."""
+        """Return the requests in flight on a connection that has a slot."""
         return self._taken[number][1]
 
     def account_of(self, number: int) -> FairAccount:
-        """The account on which a connection takes its turns; those without a place share one."""
+        """Return a connection's scheduling account. Connections without a slot share one."""
         taken = self._taken.get(number)
         return self._account_without_place if taken is None else taken[1].usage.account
 
     def take(self, number: int, principal: Principal) -> str | None:
-        """Give a connection a place; returns None, or the reason for a refusal."""
+        """Give a connection a slot. Return None on success, or else the reason for refusing."""
         if number in self._taken:
             return None
         if len(self._taken) >= self._places:
@@ -60,7 +60,7 @@ class ClientSlots:
         return None
 
     def leave(self, number: int) -> None:
-        """Free the place of a connection that has ended, if it had one."""
+        """Free a closed connection's slot, if it had one."""
         name, flight = self._taken.pop(number, ("", None))
         if flight is not None:
             flight.end()

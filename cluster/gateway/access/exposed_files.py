@@ -1,4 +1,4 @@
-"""Warns of files about access that every user of this machine can read or change."""
+"""Warns about security-related files that every user of this machine can read or change."""
 
 import os
 import shlex
@@ -7,24 +7,24 @@ from pathlib import Path
 
 
 def exposure(option: str, path: str, *, is_secret: bool = True) -> str:
-    """A warning if every user of this machine can change a file, or read a secret one.
+    """Return a warning if a file is world-writable, or is a world-readable secret.
 
     Args:
         option: the option that names the file.
-        path: of the file.
-        is_secret: whether the file gives access to those who read it.
+        path: the file's path.
+        is_secret: whether reading the file is enough to gain access.
 
     Returns:
-        One line with the command that mends it; empty if there is nothing to warn of.
+        One line that includes the command to fix it, or "" if there is no problem.
     """
     if os.name != "posix":
         return ""
     try:
         mode, folder = Path(path).stat().st_mode, Path(path).resolve().parent
-        # Every user may write to the folder, and no sticky bit protects its files.
+        # Anyone can replace a file in a world-writable folder without the sticky bit.
         is_replaceable = folder.stat().st_mode & (stat.S_IWOTH | stat.S_ISVTX) == stat.S_IWOTH
     except OSError:
-        return ""  # the file was removed a moment ago
+        return ""  # the file was removed since it was read
     if mode & stat.S_IWOTH or is_replaceable:
         rights = "rw" if is_secret else "w"
         command = f"chmod o-{rights} {shlex.quote(path)}"

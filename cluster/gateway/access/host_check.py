@@ -1,23 +1,23 @@
-"""Protects nodes without authentication from web pages.
+"""Protects nodes without authentication from malicious web pages.
 
-**DNS rebinding.** A web page can make its own host name point to a machine near its reader. The
-browser then takes that node for the page's own server, and lets the page read its answers. The
-attack shows in the `Host` header: it contains a name that can be owned on the web.
+**DNS rebinding.** A web page can point its own host name at a machine in the visitor's network. The
+browser then treats that node as the page's own server, and lets the page read its responses. The
+`Host` header reveals the attack, because it contains a publicly registrable name.
 
-This check only affects browsers that are connected to the node directly. Programs, probes, and
-proxies that forward requests of browsers may use any name. A browser is recognised by two headers
-that no page can remove. A third header, which no page can forge, means that the browser has loaded
-the page over TLS; a proxy may then have forwarded the request without TLS.
+This check affects only browsers that connect to the node directly. Programs, probes and proxies may
+use any name. A browser is recognised by `Connection` and `Accept-Language`, which a page cannot
+remove. `Sec-Fetch-Mode`, which a page cannot forge, shows that the browser loaded the page over
+TLS, even if a proxy then forwarded the request without it.
 
-**Embedding.** A web page can load any address as a script, an image or a frame. It cannot read the
-answer, but can find out whether there was one. Browsers say in two further headers that they do so
-(`is_embedded`), if they consider the connection safe, as within one machine. In other cases they
-obey the headers of the answer, see `http.server.http_exchange`.
+**Embedding.** A web page can load any URL as a script, image or frame. It cannot read the response,
+but can detect whether there was one. Browsers announce embedding in `Sec-Fetch-*` headers
+(`is_embedded`), but only to trustworthy origins such as localhost. Otherwise, protection relies on
+response headers; see `http.server.http_exchange`.
 
-**Downloads.** Those headers do not apply to an answer that the browser cannot show and saves as a
-file instead. A web page notices that its frame or window stays empty, so it could tell a binary
-value from an absent key. Therefore what a browser opens is always something that it can show
-(`is_opened`).
+**Downloads.** Those response headers do not apply when the browser saves a response as a file. A
+page can detect that its frame or window stays empty, and so distinguish a binary value from an
+absent key. Browser navigations (`is_opened`) therefore always get a response that the browser can
+display.
 """
 
 import ipaddress
@@ -34,15 +34,16 @@ PRIVATE: Final = (
     ".localhost", ".test", ".local", ".internal", ".home.arpa", ".svc",
     ".lan", ".home", ".corp", ".intranet", ".private",
 )  # fmt: skip
-"""Endings of names that cannot be owned on the web. The last ones have long been used in networks
-of companies and homes (RFC 6762, appendix G)."""
+"""Domain suffixes that cannot be registered publicly. The last ones are commonly used in company
+and home networks (RFC 6762, appendix G).
+"""
 
 
 class WebNames:
-    """The names under which browsers may use one node.
+    """The host names through which browsers may access one node.
 
     Args:
-        config: contains the names of the node, and further allowed ones.
+        config: provides the node's own names and any additional allowed hosts.
     """
 
     def __init__(self, config: Config) -> None:
@@ -56,9 +57,9 @@ class WebNames:
         self._own: Final = frozenset(each.lower().removesuffix(".") for each in own)
 
     def foreign(self, scheme: str, headers: Headers) -> str:
-        """The name that a browser uses, if a web page could own it; empty otherwise.
+        """Return the host name that a browser used if an attacker could own it, or else "".
 
-        With TLS, the browser has checked a certificate for that name, which no other page can have.
+        TLS requests always pass, because the browser has verified the certificate for that name.
         """
         if scheme != "http" or not _is_from_browser(headers):
             return ""
@@ -66,11 +67,10 @@ class WebNames:
         return "" if self._is_safe_name(name) else name[:HOST_CHARS_MAX]
 
     def is_own_page(self, scheme: str, headers: Headers) -> bool:
-        """Whether a request comes from a page that the browser has loaded from this node.
+        """Whether a request comes from a page that the browser loaded from this node.
 
-        Browsers name the origin of the page, which no page can forge. It has to be the host that
-        the request is for, and without TLS that host needs a name that no web page can have: else
-        the page could be one whose name points here by now.
+        The `Origin` header, which a page cannot forge, must match the request's host. Without TLS,
+        that host must also be a name that an attacker cannot own, to rule out DNS rebinding.
         """
         origin, host = headers.get("origin", ""), headers.get("host", "").lower()
         if not host or origin.lower().partition("://")[2] != host:
@@ -82,17 +82,16 @@ class WebNames:
         return scheme == "https" or self._is_safe_name(_host_name(headers))
 
     def _is_safe_name(self, name: str) -> bool:
-        """Whether no web page can have this name, or it is one of this node."""
+        """Whether this name belongs to the node, or cannot be registered publicly."""
         return (
             "." not in name or name.endswith(PRIVATE) or name in self._own or _is_ip_address(name)
         )
 
 
 def is_embedded(headers: Headers) -> bool:
-    """Whether a page of another site embeds the answer, as an image, a script or a frame.
+    """Whether a page from another site is embedding the response as an image, script or frame.
 
-    Links that a user opens there, and requests of scripts, are no danger: the page learns nothing
-    about their answers.
+    Followed links and CORS requests are harmless, since the page learns nothing about the response.
     """
     if headers.get("sec-fetch-site", "none") in ("none", "same-origin"):
         return False
@@ -100,15 +99,15 @@ def is_embedded(headers: Headers) -> bool:
 
 
 def is_opened(headers: Headers) -> bool:
-    """Whether a browser opens this in a window or frame, be it for its user or for a web page.
+    """Whether this is a browser navigation in a window or frame, started by a user or a page.
 
-    All browsers send this header then, with and without TLS, and with nothing else.
+    All browsers send this header with navigations, with or without TLS, and with no other requests.
     """
     return "upgrade-insecure-requests" in headers
 
 
 def _host_name(headers: Headers) -> str:
-    """The host that a request is for, without its port."""
+    """Return the request's host name, without the port."""
     host = headers.get("host", "").lower()
     before_port, _, port = host.rpartition(":")
     name = before_port if port.isdecimal() else host
@@ -116,9 +115,9 @@ def _host_name(headers: Headers) -> str:
 
 
 def _is_from_browser(headers: Headers) -> bool:
-    """Whether a browser sent the request, on its own connection without TLS.
+    """Whether a browser sent the request directly, over a connection without TLS.
 
-    The `Connection` header only applies to one connection, and proxies write it differently.
+    `Connection` is a hop-by-hop header, and proxies write it differently from browsers.
     """
     return (
         headers.get("connection") == "keep-alive"
@@ -128,7 +127,7 @@ def _is_from_browser(headers: Headers) -> bool:
 
 
 def _is_ip_address(name: str) -> bool:
-    """Whether a name is an IP address, which cannot point to another machine."""
+    """Whether a name is an IP address, which cannot be rebound to another machine."""
     try:
         ipaddress.ip_address(name.removeprefix("[").removesuffix("]"))
     except ValueError:

@@ -1,4 +1,4 @@
-"""Reads the file of identities (`--auth-file`) when a node starts and whenever the file changes."""
+"""Loads the identity file (`--auth-file`) when a node starts and whenever the file changes."""
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -36,10 +36,10 @@ class IdentityFile(Identities):
     """The identities in a file.
 
     Args:
-        path: of the file. It may name the file with the secrets relative to its own folder.
+        path: the file's path. Its `secret_file` is resolved relative to the file's folder.
 
     Raises:
-        ConfigError: a file is invalid; one line that names the place.
+        ConfigError: a file is invalid. The one-line message says where.
     """
 
     def __init__(self, path: str) -> None:
@@ -48,20 +48,20 @@ class IdentityFile(Identities):
         self.reload()
 
     def paths(self) -> Sequence[str]:
-        """The files to read again when they change."""
+        """Return the files to watch for changes."""
         rules = self.authority.rules
         return [self._path] if rules is None else [self._path, self._beside(rules.secret_file)]
 
     def reload(self) -> None:
-        """Read the files again and apply them; raises as `read`."""
+        """Read the files again and apply them. Raises the same errors as `read`."""
         put_in_force = self.read()
         put_in_force()
 
     def read(self) -> Callable[[], None]:
         """Read the files again, without applying them yet.
 
-        This may take seconds, if there are thousands of tokens or a new verifier has to be created.
-        Call it in a thread while other tasks run.
+        This can take seconds if there are thousands of tokens or a new verifier must be created, so
+        call it in a thread once the node is running.
 
         Returns:
             A function that applies the new content.
@@ -90,15 +90,15 @@ class IdentityFile(Identities):
         return put_in_force
 
     def _beside(self, name: str) -> str:
-        """Resolve a file name relative to the folder of the file of identities."""
+        """Resolve a file name relative to the identity file's folder."""
         return str(Path(self._path).parent / with_home(name))
 
 
 def identities_of(config: Config) -> Identities:
-    """Read the identities that the options of a node name.
+    """Load the identities from the node's `--auth-file`, if it has one.
 
     Raises:
-        ConfigError: their file is invalid.
+        ConfigError: the file is invalid.
     """
     return Identities() if config.auth_file is None else IdentityFile(config.auth_file)
 

@@ -1,8 +1,8 @@
-"""Parses the file of identities, and the answers of a token verifier.
+"""Parses the identity file, and the results of a token verifier.
 
-docs/security.md describes the file. It is parsed strictly, so that nothing is open by accident:
-unknown, empty or contradictory entries are refused in one line that names the place. No message
-contains a secret.
+docs/security.md describes the file. Parsing is strict, so that nothing is left open by accident: an
+unknown, empty or contradictory entry causes a one-line error that gives its location. No error
+message contains a secret.
 """
 
 import datetime as dt
@@ -24,21 +24,21 @@ from cluster.parsing.plugin_classes import CLASS_NAME
 from cluster.parsing.toml import TomlError, parse_toml
 
 ENTRIES_MAX: Final = 10_000
-"""Most tokens, and most certificate names."""
+"""The maximum number of tokens, and of certificate names."""
 PREFIXES_MAX: Final = 100
-"""Most key prefixes of one identity."""
+"""The maximum number of key prefixes per identity."""
 
 _ENTRY: Final = re.compile(r"(token|identity)\[([0-9]+)\](\.|: )")
 
 Moment = NewType("Moment", int)
-"""Milliseconds since the epoch, 0 for never; in TOML a date, or a date and time with a zone."""
+"""Milliseconds since the epoch, or 0 for never. In TOML, it is a date or a zoned date-time."""
 Seconds = NewType("Seconds", int)
 """A `Moment` that is given in seconds since the epoch."""
 Prefix = NewType("Prefix", bytes)
 
 
 def _text(pattern: str, meaning: str, **more: Any) -> Any:
-    """A text field that has to match a pattern."""
+    """Declare a string field that must match a pattern."""
 
     def check(_: Any, field: "attrs.Attribute[str]", value: str) -> None:
         if not re.fullmatch(pattern, value) or not value.isprintable():
@@ -64,7 +64,7 @@ class _Grant:
     request_bytes_max: int | None = _optional_limit()
 
     def of(self, name: str) -> Identity:
-        """The identity with this name, these permissions and these limits."""
+        """Return an identity with this name and the entry's permissions and limits."""
         given = {each.name: getattr(self, f"{each.name}_max") for each in attrs.fields(Quota)}
         quota = Quota(**{name: limit for name, limit in given.items() if limit is not None})
         return Identity(name, frozenset(self.scopes), tuple(self.key_prefixes or ()), quota)
@@ -119,11 +119,11 @@ class _File:
 
 
 def parse_rules(text: str, read_secrets: Callable[[str], str]) -> Rules:
-    """Parse the file of identities.
+    """Parse the identity file.
 
     Args:
-        text: of the file.
-        read_secrets: returns the text of the file with the secrets of the nodes, given its name.
+        text: the file's contents.
+        read_secrets: returns the contents of the cluster secret file, given its name.
 
     Raises:
         RulesError: the file is invalid; no entry is skipped silently.
@@ -134,7 +134,7 @@ def parse_rules(text: str, read_secrets: Callable[[str], str]) -> Rules:
             if isinstance(found.get(each), dict):
                 raise RulesError(f"[{each}]: write [[{each}]], since there can be several")
         if found.get("anonymous") == {}:
-            del found["anonymous"]  # an anonymous principal without permissions is the same as none
+            del found["anonymous"]  # an empty section is the same as none
         file = structure(_CONVERTER, found, _File)
     except TomlError as error:
         raise RulesError(str(error)) from None
@@ -166,26 +166,26 @@ def parse_rules(text: str, read_secrets: Callable[[str], str]) -> Rules:
 
 
 def parse_verified(row: Mapping[str, Any]) -> tuple[Identity, int]:
-    """Parse the answer of a verifier about a token.
+    """Parse a verifier's result for a token.
 
     Returns:
-        The identity, and when it expires in milliseconds since the epoch; 0 for never.
+        The identity, and its expiry in milliseconds since the epoch, or 0 if it has none.
 
     Raises:
-        RulesError: the answer is invalid.
+        RulesError: the result is invalid.
     """
     try:
         found = structure(_CONVERTER, _with_plain_texts(row), _VerifierAnswer)
     except FieldError as error:
         raise RulesError(str(error)) from None
     for name, value in row.items():
-        if value is None and name != "expires":  # None for key_prefixes would open all keys
+        if value is None and name != "expires":  # key_prefixes=None would allow all keys
             raise RulesError(f"{name} is None; leave it out if there is no limit")
     return found.of(found.id), found.expires or 0
 
 
 def _with_plain_texts(parsed: Any) -> Any:
-    """Convert every text to a plain `str`: enumeration members and XML texts are subclasses."""
+    """Convert `str` subclasses, such as enum members and XML text nodes, to plain `str`."""
     match parsed:
         case str():
             return str.__str__(parsed)
@@ -197,7 +197,7 @@ def _with_plain_texts(parsed: Any) -> Any:
 
 
 def _place(entry: re.Match[str]) -> str:
-    """Name an entry by its number, counted from 1."""
+    """Format an entry's location for an error message, numbering entries from 1."""
     table, index = entry.group(1, 2)
     return f"[[{table}]] {int(index) + 1}: "
 

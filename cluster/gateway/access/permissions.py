@@ -1,7 +1,7 @@
-"""The permissions for each request, control topic and HTTP endpoint, in one table.
+"""The permissions that each request, control topic and HTTP endpoint requires.
 
-docs/reference/access.md has this table, too; a test compares them. Anything that is missing here
-requires all permissions, so that nothing new is open by accident.
+A test compares these tables with docs/reference/access.md. Anything that is not listed requires all
+permissions, so that nothing new is left open by accident.
 """
 
 import enum
@@ -25,7 +25,7 @@ class Keys(enum.Enum):
     ONE = enum.auto()
     """The one key that the request names."""
     SOME = enum.auto()
-    """A list of keys, reduced to those that the principal may see."""
+    """A set of keys, restricted to those that the principal may access."""
     ALL = enum.auto()
     """All keys. Identities that may see only some keys are refused."""
 
@@ -66,17 +66,17 @@ REQUESTS: Final[Mapping[type[Any], frozenset[Scope]]] = {
     op.Delete: _WRITES,
     op.Touch: _WRITES,
     op.Expire: _WRITES,
-    op.Atomic: _BOTH,  # they return the value of the key
+    op.Atomic: _BOTH,  # atomic operations return the key's value
     op.Settled: frozenset(),
     op.Inquiry: frozenset(),
     op.CallReport: frozenset(),
-    Follow: _READS,  # and a permission for all keys
+    Follow: _READS,  # also requires access to all keys
     op.DirectWrite: _WRITES,
     op.DirectRead: _READS,
     op.Poll: _READS,
     op.DirectMissed: _WRITES,
 }
-"""Requests of clients for data. Permissions are checked for each of their keys."""
+"""The scopes for clients' data requests. Permissions are checked for each key in a request."""
 
 TOPICS: Final[Mapping[str, Permission]] = {
     "status": KNOWN,
@@ -119,7 +119,7 @@ TOPICS: Final[Mapping[str, Permission]] = {
     "cancel": _needs(ADMIN, changes=True),
     "faults": _needs(ADMIN, changes=True),
 }
-"""Control topics, and the HTTP endpoints that show them."""
+"""The permissions for control topics, and for the HTTP endpoints that expose them."""
 
 PAGES: Final[Mapping[tuple[str, str], Permission]] = {
     ("GET", "/healthz"): OPEN,
@@ -149,10 +149,10 @@ PAGES: Final[Mapping[tuple[str, str], Permission]] = {
 
 
 def permission_of_topic(topic: str) -> Permission:
-    """The permission for a control topic."""
+    """Return the permission that a control topic requires."""
     return TOPICS.get(topic, EVERYTHING)
 
 
 def permission_of_page(method: str, path: str, topic: str) -> Permission:
-    """The permission for an HTTP endpoint; `topic` is empty if it has none."""
+    """Return the permission that an HTTP endpoint requires. `topic` is "" if it has none."""
     return permission_of_topic(topic) if topic else PAGES.get((method, path), EVERYTHING)

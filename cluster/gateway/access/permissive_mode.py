@@ -1,7 +1,7 @@
 """Permissive mode: reports what a node still accepts without TLS or authentication.
 
-A cluster on its way to TLS or identities accepts both for a while. Until that ends, the status,
-doctor and metrics of a node report it.
+A cluster that is migrating to TLS or identities temporarily accepts unprotected connections too.
+Until that ends, the node reports it in `status`, `doctor` and its metrics.
 """
 
 from collections.abc import Sequence
@@ -13,17 +13,17 @@ from cluster.core.telemetry.metrics import Registry
 from cluster.net.tls.certificates import Certificates
 
 HOSTS_MAX: Final = 10
-"""Most hosts that are named; further ones are only counted."""
+"""The maximum number of hosts to list by name. Further hosts are only counted."""
 
 
 class PermissiveMode:
     """The permissive mode of one node.
 
     Args:
-        config: options of the node.
+        config: the node's options.
         authority: resolves identities.
-        certificates: TLS of its connections; None if it has none.
-        registry: for the metric.
+        certificates: the node's TLS configuration, or None if it does not use TLS.
+        registry: receives the metric.
     """
 
     def __init__(

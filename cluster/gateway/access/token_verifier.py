@@ -1,8 +1,8 @@
-"""Calls a token verifier: a class of the operator that knows tokens which are not in the file.
+"""Calls the token verifier, a plug-in class that checks tokens that are not in the identity file.
 
-It is created once, with the options of `[verifier]`. Its method `verify(token)` returns the
-identity as a mapping with the fields of a `[[token]]` (`id`, `scopes`, `key_prefixes`; `expires` in
-seconds since 1970), or None. The method may be slow and may block: it runs in a thread.
+It is created once, with the options in `[verifier]`. Its `verify(token)` method returns None, or
+the identity as a mapping with the fields of a `[[token]]` (`id`, `scopes`, `key_prefixes`, and
+`expires` in seconds since 1970). The method runs in a thread, so it may block.
 """
 
 from collections.abc import Iterator, Mapping
@@ -22,22 +22,24 @@ from cluster.parsing.plugin_errors import kind_of, places_of
 from cluster.plugins import TokenVerifier
 
 VERIFY_TIMEOUT_S: Final = 3.0
-"""Longest wait for a verifier. A client that gives up sooner names the verifier by itself."""
+"""The timeout for a verifier. A client that times out sooner also blames the verifier."""
 VERIFIED_MS: Final = 5 * 60 * 1000
-"""Milliseconds for which a verified token is accepted if the verifier names no expiry. Then the
-verifier is asked again, since the token may have been revoked."""
+"""How long a verified token is accepted if the verifier gives no expiry. The verifier is then asked
+again, since the token may have been revoked.
+"""
 VERIFIED_AT_ONCE_MAX: Final = 8
 QUESTIONS_MAX: Final = 24
 QUESTIONS_OF_PLACE_MAX: Final = 16
-"""Most tokens that wait for a verifier, in total and from one address; further ones are refused.
-HTTP handles 32 requests at once, so a verifier that hangs does not block all others."""
+"""The maximum number of tokens waiting for a verifier, in total and per address. Both are below the
+32 concurrent HTTP requests, so a hung verifier cannot block all other requests.
+"""
 
 
 class VerifierFailed(Exception):
-    """A verifier has raised, hung or given an invalid answer. The text is for the client.
+    """A verifier raised, hung or returned an invalid result. The message is for the client.
 
     Attributes:
-        for_log: the same with file and line, which a stranger must not learn.
+        for_log: the message with the source file and line, which clients must not see.
     """
 
     def __init__(self, what: str, place: str = "") -> None:
@@ -46,10 +48,10 @@ class VerifierFailed(Exception):
 
 
 class Questions:
-    """Counts the tokens that wait for a verifier, by the address they come from.
+    """Counts the tokens that are waiting for a verifier, per client address.
 
     Args:
-        refused: counts the tokens that were refused for lack of room.
+        refused: counts the tokens that were refused because too many were waiting.
     """
 
     def __init__(self, refused: Counter) -> None:
@@ -94,16 +96,16 @@ async def whose_token(
     """Ask a verifier about a token.
 
     Args:
-        verifier: to ask.
+        verifier: the verifier to call.
         token: the token.
-        limiter: of threads; None calls it without a thread, as under virtual time.
+        limiter: limits the worker threads. If None, as under virtual time, no thread is used.
 
     Returns:
-        The identity, and when it expires in milliseconds since the epoch (0 if the verifier did not
-        say); None if the token is unknown.
+        The identity and its expiry in milliseconds since the epoch (0 if the verifier gave none),
+        or None if the token is unknown.
 
     Raises:
-        VerifierFailed: it raised, did not return in time, or its answer was invalid.
+        VerifierFailed: the verifier raised, timed out or returned an invalid result.
     """
     if limiter is None:
         return _ask(verifier, token)
@@ -122,8 +124,8 @@ def _ask(verifier: TokenVerifier, token: str) -> tuple[Identity, int] | None:
         except RulesError as error:
             failure = VerifierFailed(f"gave an invalid answer: {str(error).replace(token, MASK)}")
     except BaseException as error:  # noqa: BLE001 - the code of others; its text may hold the token
-        places = places_of(error)[1:]  # without this function
-        ends = dict.fromkeys(places[-1:] + places[:1])  # the innermost is often in a library
+        places = places_of(error)[1:]  # skip this function's frame
+        ends = dict.fromkeys(places[-1:] + places[:1])  # the innermost is often a library frame
         failure = VerifierFailed(f"raised {kind_of(error)}", ", called from ".join(ends))
     raise failure
 

@@ -1,18 +1,18 @@
-"""New connections wait here for their turn, so that they cannot crowd out open ones.
+"""Queues new connections for their turn, so that they cannot crowd out established ones.
 
-A Redis client closes its connection when a command times out, and opens another. That costs the
-node as much as ten commands. If it opened all such connections in the order of their arrival, a
-busy node would work only for clients that have left meanwhile, and never recover. So opening takes
-turns like one client (`turns`). Once connections have to wait, the newest mostly go first, and
-those whose clients have left are dropped unopened.
+When a command times out, a Redis client closes its connection and opens another, which costs the
+node as much as ten commands. A busy node that opened these in arrival order would work only for
+clients that have already left, and never recover. All new connections therefore share the turns of
+one client (see `turns`). Under a backlog, the newest usually go first, and those whose clients have
+left are dropped without being opened.
 
 Turns are not enough for ordered databases. Their commands take many cycles on two nodes, and each
 new connection both slows those cycles and adds a command. So while these databases are congested,
 opening gets only a small share of the node's time, and the excess load waits here.
 
-A node cannot tell whether a client has closed its connection, or only its sending side. And some
-clients send commands and leave at once. So a single command is refused only when it is overdue, as
-on an open connection, and a pipeline is kept much longer. Both are told that they are refused.
+A node cannot tell whether a client has closed its connection or only its sending side, and some
+clients send commands and leave immediately. A single command is therefore refused only when it is
+overdue, as on an open connection, and a pipeline is kept much longer. Both get an error reply.
 """
 
 import enum
@@ -28,35 +28,37 @@ from cluster.core.telemetry.metrics import Counter
 from cluster.gateway.scheduling.turns import ClientTurns
 
 OPENING_WORK: Final = 2 * TURN_WORK
-"""The work of one connection, from its handshake to its end."""
+"""The work units charged for setting up and closing one connection."""
 IN_ORDER_S: Final = 0.25
-"""Connections are opened in the order of their arrival while none has waited longer than this."""
+"""Connections are opened in arrival order as long as none has waited longer than this."""
 OLDEST_EVERY: Final = 4
-"""After that, one in this many is the oldest, so that none waits for ever."""
+"""Under a backlog, one in this many openings takes the oldest connection, to prevent starvation."""
 LEFT_AFTER_S: Final = 1.0
 REFUSED_AFTER_S: Final = 10.0
-"""A connection that its client has closed is dropped after the first of these waits if it has no
-commands or an overdue one, and else after the second."""
+"""A connection that its client has closed is dropped after `LEFT_AFTER_S` if it has no commands or
+a single overdue one, and otherwise after `REFUSED_AFTER_S`.
+"""
 PAUSE_FACTOR: Final = 10
 PAUSE_MAX_S: Final = 0.5
-"""A congested port pauses after each opening, for this multiple of the time that the node then
-needed to become idle. A node that only waits for a disk or a distant peer thus hardly pauses."""
+"""After each opening, a congested port pauses for `PAUSE_FACTOR` times as long as the node took to
+become idle. A node that is only waiting for a disk or a distant peer therefore hardly pauses.
+"""
 DROPPED_AT_ONCE: Final = 64
 FIRST_BYTES: Final = 16 * 1024
-"""Most bytes that are read to find the end of a connection."""
+"""Reading ahead to detect a closed connection stops after this many bytes."""
 
 
 class FirstBytes(enum.Enum):
-    """What a client has sent on a connection that is not opened yet."""
+    """What a client has sent on a connection that has not been opened yet."""
 
     GREETING = enum.auto()
-    """No more than libraries send to open a connection."""
+    """Only the setup commands that client libraries send when they connect."""
     COMMAND = enum.auto()
     PIPELINE = enum.auto()
 
 
 class NewStream(Protocol):
-    """A connection of which nothing was read yet; see `TcpStream`."""
+    """A connection from which nothing has been consumed yet; see `TcpStream`."""
 
     @property
     def remote(self) -> str: ...  # noqa: D102
@@ -77,16 +79,16 @@ class _Arrival:
 
 
 class Arrivals:
-    """The new connections of one port; see the module.
+    """The queue of new connections at one port; see the module docstring.
 
     Args:
-        turns: of the node.
+        turns: the node's scheduler.
         free_places: returns how many more connections the port may have open.
-        given_up: counts the connections that are dropped.
-        classify: returns what the bytes of a connection are.
-        refusal: the answer to commands that are dropped.
+        given_up: counts the dropped connections.
+        classify: classifies the bytes that a connection has sent.
+        refusal: the reply to dropped commands.
         on_refused: called with the address and the bytes of a client whose commands are dropped.
-        is_congested: returns whether the open connections already bring too much work.
+        is_congested: returns whether the open connections already cause too much work.
     """
 
     def __init__(
@@ -111,7 +113,7 @@ class Arrivals:
         self._waiting: Final = deque[_Arrival]()
         self._has_waiting = trio.Event()
         self._listeners: Final = trio.lowlevel.ParkingLot()
-        """The tasks that wait for room."""
+        """The tasks that are blocked in `wait_for_room`."""
         self._opened = 0
 
     @property
@@ -127,7 +129,7 @@ class Arrivals:
             await self._listeners.park()
 
     def add(self, stream: NewStream, serve: Callable[[], None], drop: Callable[[], None]) -> None:
-        """Take a new connection. Exactly one of the two functions is called, now or later."""
+        """Add a new connection. Exactly one of `serve` and `drop` is called, now or later."""
         if not self._waiting and self._turns.line.room > 0 and not self._is_congested():
             self._turns.use(self._place, OPENING_WORK)
             serve()
@@ -136,7 +138,7 @@ class Arrivals:
         self._has_waiting.set()
 
     async def run(self) -> NoReturn:
-        """Give the connections that wait their turns, until cancelled. Then drop them."""
+        """Open queued connections in turn until cancelled, and then drop the rest."""
         try:
             while True:
                 await self._has_waiting.wait()
@@ -160,7 +162,7 @@ class Arrivals:
         await trio.sleep(min(PAUSE_FACTOR * (trio.current_time() - began), PAUSE_MAX_S))
 
     def _take_turn(self, now: float) -> None:
-        """Drop the oldest connections as far as their clients have left, and open one."""
+        """Drop abandoned connections from the head of the queue, then open one connection."""
         self._turns.use(self._place, OPENING_WORK)
         waiting = self._waiting
         for _ in range(DROPPED_AT_ONCE):
@@ -182,7 +184,7 @@ class Arrivals:
     def _dismiss_if_left(self, arrival: _Arrival, now: float) -> bool:
         """Return whether to drop a connection because its client has given up.
 
-        Its commands are refused then. Otherwise the bytes that were read go back into the stream.
+        If so, its commands are refused. Otherwise, the bytes that were read are put back.
         """
         waited_s = now - arrival.since
         if waited_s < LEFT_AFTER_S:
@@ -197,7 +199,7 @@ class Arrivals:
         return False
 
     def _refuse_if_due(self, arrival: _Arrival, received: bytes, now: float) -> bool:
-        """Refuse the commands of a closed connection if that is due; returns whether to drop it."""
+        """Refuse a closed connection's commands if they are overdue. Return whether to drop it."""
         sent = self._classify(received)
         if sent is FirstBytes.GREETING:
             return True
@@ -212,11 +214,11 @@ class Arrivals:
 
 
 def _first_bytes(stream: NewStream) -> tuple[bytes, bool]:
-    """Read what has arrived; returns it, and whether the client has closed the stream after it."""
+    """Return the bytes that have arrived, and whether the client then closed the stream."""
     received = b""
     while len(received) < FIRST_BYTES:
         data = stream.receive_now(FIRST_BYTES)
-        if not data:  # None: no more has arrived; empty: the stream is closed
+        if not data:  # None means no data yet, and b"" means closed
             return received, data is not None
         received += data
     return received, False

@@ -1,16 +1,15 @@
-"""One budget for the bytes that a node keeps for its clients, whatever their port.
+"""One memory budget for all the bytes that a node buffers for clients, across all ports.
 
-Some bytes can wait for room (`keeping`): a large message is received, and a large answer encoded,
-once there is room for the whole of it. These take half of the budget at most, and share it as a
-`SharedCapacity`.
+A *transfer* can wait for room (`keeping`): a large message is received, or a large reply encoded,
+only once there is room for all of it. Transfers use at most half of the budget, and share it
+through a `SharedCapacity`.
 
-Other bytes cannot wait, such as the messages for a subscriber or the commands of a transaction. A
-client holds them in a `Reservation`. Reservations may take all that is left. Beyond that, the
-tenant that holds the most makes room: it loses its largest reservation. One that has stalled counts
-many times.
+Other bytes cannot wait, such as a subscriber's messages or a transaction's commands. A client holds
+them in a `Reservation`, and reservations may use the rest of the budget. When it is exceeded, the
+tenant that holds the most loses its largest reservation. Stalled reservations are weighted more.
 
-Ordered databases keep to their parts of the budget by themselves (`redis.core.ordered.budget`).
-What they use is not left for reservations.
+Ordered databases enforce their own share of the budget (`redis.core.ordered.budget`). What they use
+is not available to reservations.
 """
 
 import enum
@@ -29,58 +28,60 @@ from cluster.core.telemetry.metrics import Registry
 
 KEPT_BYTES_MAX: Final = 64 << 20
 KEPT_VALUES_MAX: Final = 64
-"""Most bytes of things that can wait for room: the larger of this many, and this many values of the
-largest size."""
+"""Transfers are limited to the larger of this many bytes and this many maximum-size values."""
 
 BUDGET_BYTES_MAX: Final = 2 << 30
 """The budget of a node that has plenty of memory."""
 
 REFERENCE_BYTES: Final = 160
-"""Memory that each reservation of shared bytes takes beside them."""
+"""The memory overhead of each reservation's reference to shared bytes."""
 
 STALLED_FACTOR: Final = 16
-"""A reservation that has stalled counts this many times, by itself and for its tenant."""
+"""The weight of a stalled reservation, both on its own and in its tenant's total."""
 
 STALLED_MESSAGES_BYTES: Final = 32 << 20
-"""Most bytes of messages for a subscriber that has stalled, however much room the node has."""
+"""The maximum bytes queued for a stalled subscriber, however much memory is free."""
 
 SPARED_SHARE: Final = 8
-"""Reservations may take this part of the budget even while pinned ones take all of it."""
+"""Reservations are guaranteed the budget divided by this, even if pinned ones use all of it."""
 ORDERED_EIGHTHS: Final = 3
-"""They may take up to so many eighths more while ordered databases use that. These always work on
-one large command, and its answer must not be lost for its own replicas."""
+"""That guarantee grows by what ordered databases use, up to this many eighths of the budget. They
+always process one large command, and its own buffers must not displace its reply.
+"""
 
 BUGGIFIED_RATE: Final = 0.01
-"""How often a reservation that grows finds the budget used up, if buggify chooses that."""
+"""The probability that buggify simulates an exhausted budget when a reservation grows."""
 
 _TRANSFER: Final = "transfer"
-"""The kind of loss of something that had waited for its room."""
+"""The `losses` label for an evicted transfer."""
 
 REMEDY: Final = "give the node more memory, or raise --client-memory-max"
 
 LEAST_S: Final = 0.25
-"""How long something is kept in any case."""
+"""The minimum time for which a new transfer or reply is protected from eviction."""
 USUAL_S: Final = 5.0
 USUAL_BYTES_PER_S: Final = 1 << 20
-"""A client is slow after `USUAL_S`, and another second for each `USUAL_BYTES_PER_S` bytes. Others
-then get the room even if they belong to the same tenant."""
+"""A transfer is slow after `USUAL_S`, plus one second per `USUAL_BYTES_PER_S` bytes. It can then be
+evicted even by transfers of the same tenant.
+"""
 
 LOOK_AGAIN_S: Final = 0.25
-"""How often something that waits for room looks whether others have become slow."""
+"""How often a waiting transfer checks whether others have become slow."""
 TURN_S: Final = 1.0
-"""After this wait for room, newcomers of the same tenant no longer pass. Those of other tenants do
-not either, if the tenant that waits has no room at all."""
+"""Once a transfer has waited this long, new transfers of the same tenant cannot overtake it. Nor
+can those of other tenants, if the waiting tenant holds no memory at all.
+"""
 WOKEN: Final = 8
-"""How many of those that have waited for longest are looked at when room becomes free."""
+"""The number of longest-waiting transfers that are considered when memory is freed."""
 
 
 @attrs.frozen(eq=False)
 class Kept:
-    """Something that is kept.
+    """A transfer that holds part of the budget.
 
     Attributes:
-        due: the time from which it makes room for any newcomer; see `SharedCapacity`.
-        end: called if others get its room.
+        due: the time after which any new transfer may evict it; see `SharedCapacity`.
+        end: called if it is evicted.
     """
 
     due: float
@@ -89,7 +90,7 @@ class Kept:
 
 @attrs.define(eq=False)
 class _Waiting:
-    """Something that waits for room."""
+    """A transfer that is waiting for room."""
 
     tenant: str
     since: float
@@ -97,7 +98,7 @@ class _Waiting:
 
 
 class Held(enum.StrEnum):
-    """What a reservation consists of."""
+    """The kind of data in a reservation."""
 
     ANSWERS = "answers"
     MESSAGES = "messages"
@@ -115,11 +116,11 @@ class SharedBytes:
 
 
 class Reservation:
-    """Bytes of one client that cannot wait for room. `KeptBytes.reservation` creates it.
+    """One client's buffered bytes that cannot wait for room. `KeptBytes.reservation` creates it.
 
     Attributes:
-        size_bytes: how many there are, including those that it shares.
-        is_pinned: whether the node works on them, so that their loss would free nothing.
+        size_bytes: its size, including shared bytes.
+        is_pinned: whether the node is processing the bytes, so that eviction would free nothing.
         began_at: when it was last empty.
     """
 
@@ -138,8 +139,8 @@ class Reservation:
         self._progressed_at = 0.0
 
     def grow(self, size_bytes: int) -> bool:
-        """Hold more bytes, at the cost of others if need be. Returns False if there is no room."""
-        if self.kind is Held.TRANSACTION:  # in all others, progress makes a reservation smaller
+        """Reserve more bytes, evicting others if necessary. Return False if there is no room."""
+        if self.kind is Held.TRANSACTION:  # other kinds make progress by shrinking
             self.note_progress()
         self.add(size_bytes)
         if self._kept.make_room(self):
@@ -149,19 +150,19 @@ class Reservation:
         return False
 
     def add(self, size_bytes: int) -> None:
-        """Count bytes held already. The next reservation that grows makes room for them."""
+        """Count bytes that are already in memory. The next `grow` makes room for them."""
         self._own_bytes += size_bytes
         self._count(size_bytes, size_bytes)
 
     def shrink(self, size_bytes: int) -> None:
-        """Hold fewer bytes. A reservation that was cleared stays empty."""
+        """Release bytes. A reservation that was cleared stays empty."""
         size_bytes = min(size_bytes, self._own_bytes)
         self._own_bytes -= size_bytes
         self._count(-size_bytes, -size_bytes)
         self.note_progress()
 
     def share(self, shared: SharedBytes) -> None:
-        """Count bytes that other reservations may refer to as well; as `add`."""
+        """Like `add`, but for bytes that other reservations may also refer to."""
         assert shared not in self._shared, "a reservation refers to them once"
         self._shared[shared] = None
         shared.holders += 1
@@ -169,7 +170,7 @@ class Reservation:
         self._count(size_bytes, size_bytes if shared.holders == 1 else REFERENCE_BYTES)
 
     def unshare(self, some: Iterable[SharedBytes]) -> None:
-        """Hold these shared bytes no longer, as far as it still does."""
+        """Release those of the shared byte strings that this reservation still holds."""
         size_bytes = freed_bytes = 0
         for shared in some:
             if shared in self._shared:
@@ -181,22 +182,22 @@ class Reservation:
         self.note_progress()
 
     def clear(self) -> None:
-        """Hold nothing any more."""
+        """Release all bytes."""
         if self.size_bytes:
             self.unshare(list(self._shared))
             self.shrink(self._own_bytes)
 
     def note_progress(self) -> None:
-        """Note that the client has not stalled."""
+        """Record that the client has made progress, which resets the stall timer."""
         self._progressed_at = trio.current_time()
 
     def has_stalled(self, now: float) -> bool:
-        """Whether the client has made no progress for `USUAL_S`. Subscriptions need none."""
+        """Whether the client has made no progress for `USUAL_S`. Subscriptions never stall."""
         return self.kind is not Held.SUBSCRIPTIONS and now >= self._progressed_at + USUAL_S
 
     @staticmethod
     def bytes_of(some: Collection["Reservation"]) -> int:
-        """The memory that these reservations take together; what they share counts once."""
+        """Return the total memory of these reservations, counting shared bytes once."""
         shared = set[SharedBytes]().union(*(each._shared for each in some))  # noqa: SLF001
         own_bytes = sum(each._unshared_bytes() for each in some)  # noqa: SLF001
         return own_bytes + sum(len(each.data) for each in shared)
@@ -206,7 +207,7 @@ class Reservation:
 
     @contextmanager
     def pinned(self) -> Iterator[None]:
-        """Let no other reservation have its room during the block. It may still fail to grow."""
+        """Protect the reservation from eviction during the block. It may still fail to grow."""
         self.is_pinned = True
         try:
             yield
@@ -215,7 +216,7 @@ class Reservation:
             self.note_progress()
 
     def _count(self, more_bytes: int, more_in_budget: int) -> None:
-        """Change its size, and the use of the budget, in which shared bytes count only once."""
+        """Adjust the reservation's size and the budget usage, which counts shared bytes once."""
         if not self.size_bytes:
             self.began_at = self._progressed_at = trio.current_time()
         self.size_bytes += more_bytes
@@ -223,16 +224,16 @@ class Reservation:
 
 
 class KeptBytes:
-    """The bytes that one node keeps for clients; see the module.
+    """The budget for one node's client buffers; see the module docstring.
 
     Args:
-        value_bytes_max: the largest value.
-        budget: returns the most bytes that may be kept now.
+        value_bytes_max: the maximum value size.
+        budget: returns the current budget in bytes.
         buggify: see `Environment.buggify`.
 
     Attributes:
-        waiting_max: most bytes of things that can wait for room, if the budget is large enough.
-        losses: how often a client has lost a reservation or could not enlarge it, by kind.
+        waiting_max: the maximum total size of transfers, if the budget is large enough.
+        losses: the number of evictions and failed attempts to grow, by kind.
     """
 
     def __init__(
@@ -248,15 +249,15 @@ class KeptBytes:
             self.waiting_max, due=lambda kept: kept.due, end=self._end, least_s=LEAST_S
         )
         self._waiting: Final[dict[_Waiting, None]] = {}
-        """What waits for room, oldest first."""
+        """The transfers that are waiting for room, oldest first."""
         self._reservations: Final[dict[Reservation, None]] = {}
-        """Those that are not empty."""
+        """The non-empty reservations."""
         self._held_bytes = 0
         self._ordered_bytes = 0
         self.losses: Final = Counter[str]()
 
     def add_metrics(self, registry: Registry) -> None:
-        """Publish the budget and its use in the metrics of a node."""
+        """Register metrics for the budget and its use."""
         registry.gauge(
             "hypercache_dist_client_memory_bytes",
             "Client memory: partial commands, transactions, subscriptions, unread replies and "
@@ -275,7 +276,7 @@ class KeptBytes:
 
     @property
     def size(self) -> int:
-        """How many bytes are kept now, without those of ordered databases."""
+        """The bytes currently buffered, excluding those of ordered databases."""
         return self._capacity.taken + self._held_bytes
 
     @property
@@ -284,24 +285,24 @@ class KeptBytes:
         return self._capacity.taken + self._held_bytes + self._ordered_bytes
 
     def note_ordered(self, size_bytes: int) -> None:
-        """Count the bytes that ordered databases use from now on."""
+        """Record how many bytes ordered databases currently use."""
         self._ordered_bytes = size_bytes
 
     @property
     def free_bytes(self) -> int:
-        """How many more bytes can be kept without a loss for any client; negative: too many are."""
+        """The unused part of the budget. It is negative if the budget is exceeded."""
         return self.budget() - self.used_bytes
 
     def has_room(self, tenant: str, size_bytes: int) -> bool:
-        """Whether something can be kept without a wait, and without an end for others."""
+        """Whether a transfer of this size can start without waiting or evicting others."""
         has_turn = not self._waiting or self._has_turn(tenant)
         fits = self._capacity.taken + size_bytes <= self._capacity_bytes()
         return has_turn and fits and size_bytes <= self.free_bytes
 
     def enter(self, tenant: str, size_bytes: int, end: Callable[[], None]) -> Kept | None:
-        """Keep bytes from now on, at the cost of others if need be; None if there is no room.
+        """Start a transfer, evicting others if necessary. Return None if there is no room.
 
-        `end` is called if others get their room later.
+        `end` is called if this transfer is evicted later.
         """
         now = trio.current_time()
         kept = Kept(now + USUAL_S + size_bytes / USUAL_BYTES_PER_S, end)
@@ -321,7 +322,7 @@ class KeptBytes:
         kept.end()
 
     def leave(self, kept: Kept) -> None:
-        """Keep something no longer."""
+        """Finish a transfer and release its bytes."""
         self._capacity.leave(kept)
         self._wake()
 
@@ -332,9 +333,9 @@ class KeptBytes:
         size_bytes: int,
         on_loss: Callable[[trio.CancelScope], None] = trio.CancelScope.cancel,
     ) -> AsyncIterator[trio.CancelScope]:
-        """Wait for room, and keep something during the block.
+        """Wait for room, and hold `size_bytes` for a transfer during the block.
 
-        If others get its room, `on_loss` is called with the scope of the block.
+        If the transfer is evicted, `on_loss` is called with the block's cancel scope.
         """
         with trio.CancelScope() as scope:
             end = partial(on_loss, scope)
@@ -367,7 +368,7 @@ class KeptBytes:
             each.freed.set()
 
     def _has_turn(self, tenant: str, own: _Waiting | None = None) -> bool:
-        """Whether a newcomer, or one that waits, need not let others go first; see `TURN_S`."""
+        """Whether a new or waiting transfer may go ahead of the other waiters; see `TURN_S`."""
         overdue_if_since = trio.current_time() - TURN_S
         for other in islice(self._waiting, WOKEN):
             if other is own or other.since > overdue_if_since:
@@ -384,14 +385,14 @@ class KeptBytes:
         """Create an empty reservation.
 
         Args:
-            kind: what it consists of.
-            tenant: returns the identity or address that its bytes count for.
-            end: called if others get its room. It is empty by then, and its bytes are to be freed.
+            kind: the kind of data that it holds.
+            tenant: returns the identity or address that its bytes are charged to.
+            end: called if it is evicted. It is already cleared, and `end` must free the data.
         """
         return Reservation(self, kind, tenant, end)
 
     def count(self, reservation: Reservation, more_bytes: int) -> None:
-        """Note that a reservation has changed, and all of them together by this many bytes."""
+        """Record that a reservation has changed the total usage by `more_bytes`."""
         self._held_bytes += more_bytes
         if reservation.size_bytes:
             self._reservations[reservation] = None
@@ -399,7 +400,7 @@ class KeptBytes:
             self._reservations.pop(reservation, None)
 
     def make_room(self, grown: Reservation) -> bool:
-        """End other reservations until the budget is kept; False if the grown one is next."""
+        """Evict reservations to meet the budget. Return False if `grown` would be evicted next."""
         feigns_shortage = self._buggify("clients_run_out_of_memory", BUGGIFIED_RATE)
         if not feigns_shortage and self.free_bytes >= 0:
             return True
@@ -413,13 +414,13 @@ class KeptBytes:
         return True
 
     async def watch_stalled(self) -> None:
-        """Look for stalled reservations until cancelled: else only new bytes end them."""
+        """Periodically evict stalled reservations, which otherwise only new bytes would do."""
         while True:
             await trio.sleep(USUAL_S)
             self._drop_stalled()
 
     def _drop_stalled(self) -> None:
-        """End stalled reservations that are too large, or for which the budget is now too small."""
+        """Evict stalled reservations that are too large, or that no longer fit in the budget."""
         now = trio.current_time()
         stalled = [
             each for each in self._reservations if not each.is_pinned and each.has_stalled(now)
@@ -432,11 +433,12 @@ class KeptBytes:
     def _losers(
         self, tenant: str, grown: Reservation | None = None, *, spares: bool = True
     ) -> Iterator[Reservation]:
-        """Yield the reservations that make room for a tenant, while reservations cause the excess.
+        """Yield the reservations to evict for a tenant, in order.
 
-        The caller drops each one before it takes the next. Answers that are being read stay for
-        their own tenant, which would only repeat the work. `grown` is the reservation that needs
-        the room. With `spares`, reservations keep their least share of the budget.
+        The caller must drop each one before taking the next. A tenant's replies that are still
+        being read are not evicted for that same tenant, which would only repeat the work. `grown`
+        is the reservation that needs the room. With `spares`, reservations keep their guaranteed
+        share.
         """
         now = trio.current_time()
         pinned = {each for each in self._reservations if each.is_pinned and each is not grown}
@@ -471,7 +473,7 @@ class KeptBytes:
                 filter(lightest_first.__getitem__, lightest_first), key=weights.__getitem__
             )
             loser = lightest_first[heaviest].pop()
-            if loser.size_bytes:  # else it has ended with another reservation of its client
+            if loser.size_bytes:  # it may have been cleared along with its client's others
                 loser_factor = factor(loser)
                 before_bytes = self._held_bytes
                 yield loser
@@ -488,11 +490,11 @@ class KeptBytes:
 
     @contextmanager
     def making(self, tenant: str, scope: trio.CancelScope) -> Iterator[Reservation]:
-        """Hold answers that cannot be made again during the block.
+        """Provide a reservation during the block for replies that cannot be regenerated.
 
         Args:
-            tenant: the identity or network address that the bytes count for.
-            scope: cancelled if others get their room.
+            tenant: the identity or network address that the bytes are charged to.
+            scope: cancelled if the reservation is evicted.
         """
         reservation = self.reservation(Held.ANSWERS, lambda: tenant, scope.cancel)
         try:
@@ -502,6 +504,6 @@ class KeptBytes:
 
 
 def _weight_of(some: Collection[Reservation], now: float) -> int:
-    """How much the reservations of one tenant count when room has to be made."""
+    """Return the eviction weight of one tenant's reservations."""
     stalled = [each for each in some if each.has_stalled(now)]
     return Reservation.bytes_of(some) + Reservation.bytes_of(stalled) * (STALLED_FACTOR - 1)

@@ -1,8 +1,8 @@
-"""Gives the connections of all ports their turns, by the rule in `core.scheduling.fair_queue`.
+"""Schedules the turns of connections on all ports, using `core.scheduling.fair_queue`.
 
-The next cycle begins when the node is idle: when no task can run, and no connection has received
-anything. So peers and begun work come first. One of the tasks that wait in the line watches for
-that moment; while the line is empty, nothing runs here.
+The next cycle begins when the node is idle, meaning that no task can run and no connection has
+received anything. Peers and work in progress therefore have priority. One of the waiting tasks
+watches for that moment, so nothing runs here while the queue is empty.
 """
 
 import enum
@@ -29,16 +29,17 @@ from cluster.wire.client_messages import BUSY, DEGRADED, DISTANT
 WAIT_SECONDS: Final = "hypercache_dist_request_wait_seconds"
 SHED_TOTAL: Final = "hypercache_dist_requests_shed_total"
 PORTS: Final = ("websocket", "redis", "http")
-"""The values of the label `port` of these two metrics."""
+"""The values of the `port` label of the two metrics above."""
 
 
 BUSY_WAIT_S: Final = 0.05
 BUSY_S: Final = 1.0
-"""Clients take a node for late after `BUSY_WAIT_S`. If one has waited that long for its first turn,
-the node tells all clients for `BUSY_S` that it is busy."""
+"""Clients consider a node late after `BUSY_WAIT_S`. If a connection has waited that long for its
+first turn, the node reports itself as busy to all clients for `BUSY_S`.
+"""
 
 SAMPLED_EVERY: Final = 17
-"""Requests for each sample of waiting time and client. A prime keeps step with no usual load."""
+"""One request in this many is sampled. A prime avoids aliasing with periodic workloads."""
 
 CLIENTS_FULL: Final = (
     "hypercache_dist_clients_full_total",
@@ -47,46 +48,46 @@ CLIENTS_FULL: Final = (
 
 
 class CountedClient(Protocol):
-    """The client whose requests a turn has."""
+    """The client that a turn's requests are attributed to."""
 
     @property
     def shown_as(self) -> str:
-        """The name of its identity, or else its address without the port."""
+        """The identity's name, or else the remote address without the port."""
 
 
 class _State(enum.Enum):
     WAITING = enum.auto()
     KEEPING_TIME = enum.auto()
-    """It waits, too, and begins the next cycle when the node is idle."""
+    """The task is waiting, and also begins the next cycle when the node is idle."""
     CALLED = enum.auto()
     LEFT = enum.auto()
-    """It was cancelled; its entry is still in the line."""
+    """The task has stopped waiting. If it was cancelled, its entry may still be in the queue."""
 
 
 @attrs.define(eq=False)
 class _Waiter:
-    """A task in the line; `woken` is set when it is no longer `WAITING`."""
+    """A queued task. `woken` is set when it is called or becomes the timekeeper."""
 
     state: _State = _State.WAITING
     woken: trio.Event = attrs.field(factory=trio.Event)
 
     def wake(self, state: _State) -> None:
-        """Give it another state."""
+        """Change the state and wake the task."""
         self.state = state
         self.woken.set()
 
 
 class ClientTurns:
-    """The turns of one node.
+    """The scheduler for one node's client connections.
 
     Args:
-        node_id: for the text of refusals.
-        environment: knows when the node is idle.
-        registry: for metrics of waits and refusals.
-        busiest: gets samples of the clients that have had turns.
+        node_id: the node's name in refusal messages.
+        environment: provides the clock, and detects when the node is idle.
+        registry: receives the metrics for waits and refusals.
+        busiest: receives samples of the clients that have had turns.
 
     Attributes:
-        line: the connections that wait, and the room of the present cycle.
+        line: the waiting connections, and the work budget left in the current cycle.
     """
 
     def __init__(
@@ -97,10 +98,10 @@ class ClientTurns:
         self._environment: Final = environment
         self._busiest: Final = busiest
         self._has_timekeeper = False
-        """Whether a waiter is `KEEPING_TIME`; one is whenever any is `WAITING`."""
+        """Whether a waiter is `KEEPING_TIME`. There is always one while any task is `WAITING`."""
         self._peer_flags = self._stuck_flags = 0
         self._flags = 0
-        """Both combined, since each frame to a client needs them."""
+        """The union of both sets of flags, precomputed because every frame to a client needs it."""
         self._busy_until: float | None = None
         self._unsampled = 0
         """Requests since the last sample."""
@@ -123,9 +124,9 @@ class ClientTurns:
         ).labels()
 
     async def wait(self, account: FairAccount, place: LinePlace, *, is_again: bool = False) -> None:
-        """Wait in the line for a turn; see `FairLine.enter`. This is always a checkpoint.
+        """Queue for a turn; see `FairLine.enter`. This is always a checkpoint.
 
-        One waiting task is the timekeeper: it begins each cycle, until its own turn has come.
+        One waiting task is the timekeeper, which begins each cycle until its own turn comes.
         """
         began = self._environment.now()
         waiter = _Waiter()
@@ -142,7 +143,7 @@ class ClientTurns:
                 await self._wait_until_idle()
                 self._begin_cycle(self._environment.now() - ended_at)
         except BaseException:
-            place.next_start = next_start  # it has had no turn
+            place.next_start = next_start  # undo the charge for the turn that it never got
             raise
         finally:
             was_timekeeper = waiter.state is _State.KEEPING_TIME
@@ -170,7 +171,7 @@ class ClientTurns:
             self._appoint_timekeeper()
 
     def _appoint_timekeeper(self) -> None:
-        """Let the first waiter keep the time, if there is one."""
+        """Make the first waiter the timekeeper, if there is one."""
         line = self.line
         while line and line.first.state is _State.LEFT:
             line.drop_first()
@@ -179,12 +180,12 @@ class ClientTurns:
             line.first.wake(_State.KEEPING_TIME)
 
     def set_health(self, *, is_degraded: bool, is_distant: bool) -> None:
-        """Note what the failure detector has observed about this node."""
+        """Record what the failure detector has observed about this node."""
         self._peer_flags = (DEGRADED if is_degraded else 0) | (DISTANT if is_distant else 0)
         self._flags = self._peer_flags | self._stuck_flags
 
     def set_stuck(self, *, is_stuck: bool) -> None:
-        """Note whether an essential actor is stuck, which also makes this node degraded."""
+        """Record whether an essential actor is stuck, which also makes this node degraded."""
         self._stuck_flags = DEGRADED if is_stuck else 0
         self._flags = self._peer_flags | self._stuck_flags
 
@@ -197,14 +198,14 @@ class ClientTurns:
         return self._flags
 
     def use(self, place: LinePlace, work: int) -> None:
-        """Count the work of a turn."""
+        """Charge a turn's work to the current cycle."""
         place.last_work = work
         self.line.room -= work
 
     def note_begun(
         self, port: str, client: CountedClient, requests: int, arrived_at: float
     ) -> None:
-        """Count requests that begin now, and have waited since they arrived."""
+        """Count requests that are starting now, and sample their queueing time."""
         self._unsampled += requests
         if self._unsampled >= SAMPLED_EVERY:
             now = self._environment.now()
@@ -215,7 +216,7 @@ class ClientTurns:
     def note_refused(
         self, port: str, client: CountedClient, requests: int, arrived_at: float
     ) -> None:
-        """Count requests that are refused since they have waited too long, and log their client."""
+        """Count requests that were shed after queueing too long, and log their client."""
         now = self._environment.now()
         name = client.shown_as
         self._shed[port].value += requests
@@ -229,7 +230,7 @@ class ClientTurns:
         )
 
     def refusal(self) -> Overloaded:
-        """Return the error of a request that has waited too long."""
+        """Return the error for a request that has waited too long."""
         text = (
             f"{self._node_id} is overloaded, and the request has waited too long: "
             "nothing was done; send fewer requests, or try again later"
