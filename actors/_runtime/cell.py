@@ -50,7 +50,7 @@ class Running(Protocol):
     def shorten_grace(self, deadline: float) -> None: ...
 
 
-class Host(Protocol):
+class CellHost(Protocol):
     """An `ActorSystem`, as its cells and their incarnations see it."""
 
     trace: TraceLog
@@ -91,7 +91,7 @@ class Cell(Recipient):
     )  # fmt: skip
 
     def __init__(
-        self, system: Host, spec: ChildSpec, path: str, launch: Callable[["Cell"], Running]
+        self, system: CellHost, spec: ChildSpec, path: str, launch: Callable[["Cell"], Running]
     ) -> None:
         super().__init__(path, spec.mailbox, system.trace, system.dead_letters)
         self._rng: random.Random | None = None

@@ -183,8 +183,6 @@ def _http(wiring: Wiring, gateway: GatewayParts) -> HttpActor:
         client.cache, config.value_max_bytes, config.read_consistency, config.write_consistency
     )
     app = make_app(_control_with_standby(wiring, gateway), data, wiring.node)
-    assert wiring.node.refs.http is not None, "the HTTP port is enabled"
-    wiring.node.member_changes.add(wiring.node.refs.http)
     return HttpActor(
         app,
         client,

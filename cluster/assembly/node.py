@@ -159,7 +159,6 @@ class Node:
             self.identities,
             emit_span,
             threads=threads,
-            has_http=bool(http_listeners),
             plugin_failures=self._plugins.failures,
             journal=found,
             trace=trace,

@@ -74,7 +74,6 @@ class Wiring:
         find_actor: Callable[[str], Ref[Any]],
         table: RecordTable,
         threads: bool,
-        has_http: bool,
         plugin_failures: PluginFailures,
         journal: FoundJournal | None = None,
         machine: MachineMemory | None = None,
@@ -82,7 +81,6 @@ class Wiring:
         self.config: Final = config
         self.boot: Final = boot
         self.threads: Final = threads
-        self._has_http: Final = has_http
         self._plugin_failures: Final = plugin_failures
         self.registry: Final = Registry()
         self.events: Final = EventLog()
@@ -165,7 +163,6 @@ class Wiring:
             "hint_queue": config.no_hints,
             "journal": not self._has_journal,
             "history": not self.threads,  # simulated nodes keep no metric history
-            "http": not self._has_http,
             "resp": not config.resp_addresses,
         }
         return frozenset(name for name, is_off in optional.items() if is_off)

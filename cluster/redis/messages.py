@@ -17,7 +17,6 @@ from cluster.redis.core.ordered.runtime.flows import Absentees, RollCall
 from cluster.redis.core.ordered.transactions import EventsCommitted, Transaction, TransactionOutcome
 from cluster.services.inboxes import StoreToOrdered, StoreToRedisPort
 from cluster.services.messages.front_door import CloseSlowClient, Replies
-from cluster.services.messages.peers import PeerUp
 from cluster.services.node_context import NodeContext
 
 
@@ -221,13 +220,7 @@ ToOrdered: TypeAlias = (
 )
 
 ToRedisPort: TypeAlias = (
-    StoreToRedisPort
-    | PeerUp
-    | Replies
-    | CloseSlowClient
-    | TransactionsEnded
-    | CheckClients
-    | AnswerTopic
+    StoreToRedisPort | Replies | CloseSlowClient | TransactionsEnded | CheckClients | AnswerTopic
 )
 
 

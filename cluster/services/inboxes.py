@@ -57,10 +57,10 @@ from cluster.services.messages.peers import (
     PeerNews,
     PeerProgress,
     PeersReset,
-    PeerUp,
     ReplyOverdue,
     SeedsFound,
     SeedStandsFor,
+    SubscribeToMembers,
 )
 from cluster.services.messages.rebalancer import (
     LookUpRoots,
@@ -251,7 +251,8 @@ ToPeers: TypeAlias = (
     | SeedStandsFor
     | SeedsFound
     | RingChanged
-    | Republish[PeerUp]
+    | Republish[PeerNews]
+    | SubscribeToMembers
     # Requests.
     | GetIntroduction
     | GetMembers
@@ -308,7 +309,6 @@ class NodeRefs:
     ordered: Ref[StoreToOrdered]
     resp: Ref[StoreToRedisPort] | None
     control: Ref[ChannelsHeard]
-    http: Ref[MembersChanged] | None
     history: Ref[GetHistory] | None
 
     @classmethod

@@ -1,4 +1,4 @@
-"""The actors that have subscribed to a node's ring and membership changes."""
+"""The list of subscribers that a publishing actor keeps."""
 
 from typing import Final, Generic, TypeVar
 
@@ -10,15 +10,11 @@ News = TypeVar("News")
 class Subscribers(Generic[News]):
     """The receivers of one kind of message.
 
-    This belongs to the node, so that subscriptions survive a crash of the publisher. It holds only
-    refs: all state still travels as messages.
+    Only the publisher uses it. The assembly creates it, so that subscriptions survive a crash.
     """
 
     def __init__(self) -> None:
         self._refs: Final[dict[str, Ref[News]]] = {}
-
-    def __bool__(self) -> bool:
-        return bool(self._refs)
 
     def add(self, ref: Ref[News]) -> None:
         """Subscribe an actor. This replaces any earlier subscription with the same path."""

@@ -2,16 +2,16 @@
 
 from typing import Final
 
-from actors import Context, Ref, TraceLog
+from actors import Context, TraceLog
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.types import NodeId
 from cluster.services.hops import carry_to_peer
+from cluster.services.inboxes import NodeRefs
 from cluster.services.messages.link import Outgoing
-from cluster.services.messages.peers import MembersChanged, PeerDown, PeerNews, PeersReset, PeerUp
+from cluster.services.messages.peers import PeerDown, PeerNews, PeersReset, PeerUp
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
-from cluster.services.node_context import NodeContext
 from cluster.wire.client_messages import FrameHeader
 
 
@@ -26,10 +26,9 @@ class FollowedPeers:
         self._trace: Final = trace
         self.up: Final[dict[NodeId, PeerUp]] = {}
 
-    def subscribe(self, ctx: Context[PeerNews], node: NodeContext) -> None:
+    def subscribe(self, ctx: Context[PeerNews], refs: NodeRefs) -> None:
         """Receive a `PeerUp` for each peer that is reachable now, and then all changes."""
-        node.peer_changes.add(ctx.ref)
-        node.refs.peers.tell_control(Republish(ctx.ref))
+        refs.peers.tell_control(Republish(ctx.ref))
 
     def add(self, peer: PeerUp) -> None:
         """Add a peer that has become reachable, or update its link."""
@@ -51,12 +50,6 @@ class FollowedPeers:
             peer.link.hand_over(outgoing)
 
 
-def subscribe_to_members(ref: Ref[MembersChanged | PeerUp], node: NodeContext) -> None:
-    """Receive the member list now and after each change. The first follows a `PeerUp` per peer."""
-    node.member_changes.add(ref)
-    node.refs.peers.tell_control(Republish(ref))
-
-
 def header_of(view: RingSpec | None) -> FrameHeader:
     """Return a frame header for the given ring (or for no ring), without a clock reading."""
     if view is None:
@@ -76,10 +69,9 @@ class FollowedRing:
         self.view: RingView | None = None
         self.header = header_of(None)
 
-    def subscribe(self, ctx: Context[RingChanged], node: NodeContext) -> None:
+    def subscribe(self, ctx: Context[RingChanged], refs: NodeRefs) -> None:
         """Receive a `RingChanged` for the current ring, if there is one, and for each later one."""
-        node.ring_changes.add(ctx.ref)
-        node.refs.ring_keeper.tell_control(Republish(ctx.ref))
+        refs.ring_keeper.tell_control(Republish(ctx.ref))
 
     def use(self, view: RingView) -> None:
         """Switch to a new ring."""

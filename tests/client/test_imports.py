@@ -20,7 +20,7 @@ CLIENT = {
     "cluster.client.machine": ["call_log", "node_time", "operation", "statistics", "trace_context"],
     "cluster.client.drivers": ["host", "loops", "time_check"],
     "cluster.client.near": ["fresh_reads", "options", "outcomes"],
-    "cluster.core": ["backoff", "values"],
+    "cluster.core": ["backoff", "types", "values"],
     "cluster.core.messages": ["operations"],
     "cluster.core.storage": ["clock", "record"],
     "cluster.core.telemetry": ["calls", "spans"],
@@ -45,7 +45,7 @@ OTHERS = [
 ]  # fmt: skip
 """Modules that a program without trio does not need."""
 
-MODULES_MAX = 116
+MODULES_MAX = 117
 """The most modules of this project in a client without trio. Each delays the start of every
 program.
 """

@@ -19,13 +19,14 @@ def census(monkeypatch):
     """Apply the recipe. Return a function that reads the new actor's state on a node."""
     section = PAGE.read_text().partition("### Adding an actor")[2].partition("\n### ")[0]
     module, line = re.findall(r"```python\n(.*?)```", section, re.DOTALL)
+    line = line.replace("census", "recipe")  # a reader may have added the real one
     assembly = inspect.getsource(repair_actors.repair_spec)
     names = dict(vars(repair_actors))
-    exec(module + assembly.replace("    return ", f"    {line}    return "), names)  # noqa: S102
+    exec(module + assembly.replace("    return ", f"    {line}    return "), names)
     monkeypatch.setattr(node, "repair_spec", names["repair_spec"])
 
     def state(life):
-        actor = life.node.system.cell("census").current._behaviour
+        actor = life.node.system.cell("recipe").current._behaviour
         return actor.ring.header.epoch, sorted(actor.peers.up)
 
     return state
@@ -37,10 +38,10 @@ async def test_a_new_actor_follows_the_ring_and_the_peers_across_crashes(census)
     async with memory_cluster(3) as cluster:
         n1 = cluster["n1"]
         assert census(n1) == (1, ["n2", "n3"])
-        for crashed in ("census", "ring_keeper", "peers"):
+        for crashed in ("recipe", "ring_keeper", "peers"):
             n1.node.system.crash(crashed)
             await trio.sleep(10)
             assert census(n1) == (1, ["n2", "n3"])
-        await cluster["n3"].kill()
+        cluster.kill("n3")
         await trio.sleep(10)
         assert census(n1) == (1, ["n2"])

@@ -15,7 +15,7 @@ from cluster.services.node_context import NodeContext
 
 OPTIONAL = (
     *("failure_detector", "anti_entropy", "hint_queue"),
-    *("history", "resp", "http", "journal"),
+    *("history", "resp", "journal"),
 )
 
 

@@ -7,7 +7,7 @@ client can connect from then on. A node that starts again in the same process ke
 """
 
 import socket
-from typing import Final, TypeAlias, assert_never
+from typing import Final, TypeAlias
 
 import trio
 from starlette.applications import Starlette
@@ -19,8 +19,7 @@ from cluster.gateway.own_client import HttpDataClient
 from cluster.management.http.server.server import BACKLOG, CONNECTIONS_MAX, HttpServer
 from cluster.net.tcp.bind import open_port
 from cluster.net.tls.certificates import Certificates
-from cluster.services.messages.peers import MembersChanged, PeerUp
-from cluster.services.messages.republish import Republish
+from cluster.services.messages.peers import MembersChanged, SubscribeToMembers
 
 HEALTH_CHECKS: Final = ("/healthz", "/readyz")
 """Paths that are served even if there is no room for a connection."""
@@ -35,11 +34,10 @@ async def open_http(address: str) -> list[socket.socket]:
     return await open_port(address, BACKLOG, "HTTP", "--http")
 
 
-HttpMessage: TypeAlias = MembersChanged | PeerUp
-_Context: TypeAlias = Context[HttpMessage]
+_Context: TypeAlias = Context[MembersChanged]
 
 
-class HttpActor(Behaviour[HttpMessage]):
+class HttpActor(Behaviour[MembersChanged]):
     """Serves one application. Accepts `MembersChanged`.
 
     Args:
@@ -58,7 +56,7 @@ class HttpActor(Behaviour[HttpMessage]):
         app: Starlette,
         client: HttpDataClient,
         *listeners: socket.socket,
-        peers: Ref[Republish[PeerUp]],
+        peers: Ref[SubscribeToMembers],
         events: EventLog,
         registry: Registry,
         connections_max: int = CONNECTIONS_MAX,
@@ -77,18 +75,12 @@ class HttpActor(Behaviour[HttpMessage]):
         """Start the server; if it fails, this actor crashes."""
         ctx.start_task(self._client.run, name="client")
         ctx.start_task(self._serve, name="server")
-        self._peers.tell_control(Republish(ctx.ref))
+        self._peers.tell_control(SubscribeToMembers(ctx.ref))
 
-    def receive(self, ctx: _Context, message: HttpMessage) -> None:
+    def receive(self, ctx: _Context, message: MembersChanged) -> None:
         """Tell the client which members this node reaches."""
         del ctx
-        match message:
-            case MembersChanged():
-                self._client.follow(message.members)
-            case PeerUp():
-                pass  # `Republish` brings these, too
-            case _:
-                assert_never(message)
+        self._client.follow(message.members)
 
     async def stopping(self, ctx: _Context) -> None:
         """Let requests finish, for a limited time."""

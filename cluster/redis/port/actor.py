@@ -61,7 +61,7 @@ from cluster.services.messages.front_door import (
     GetClients,
     Replies,
 )
-from cluster.services.messages.peers import ChannelsHeard, MembersChanged, PeerProgress, PeerUp
+from cluster.services.messages.peers import ChannelsHeard, MembersChanged, PeerProgress
 from cluster.services.messages.replicator import GetSlowRequests
 from cluster.services.running_time import sleep_running
 
@@ -206,8 +206,6 @@ class RedisActor(Behaviour[ToRedisPort]):
                 )
             case AnswerTopic():
                 self._answer_topic(ctx, message)
-            case PeerUp():
-                pass  # `Republish` brings these, too
             case _:
                 assert_never(message)
 

@@ -39,9 +39,9 @@ from cluster.services.messages.peers import (
     MembersChanged,
     PeerProgress,
     PeerUp,
+    SubscribeToMembers,
 )
 from cluster.services.node_context import NodeContext
-from cluster.services.subscriptions import subscribe_to_members
 from cluster.wire.client_messages import FrameHeader
 
 CHECK_S: Final = 1.0
@@ -148,10 +148,10 @@ class Publisher:
         self._unchecked_from = -inf
         """Its listeners may lack messages from this time on, and no earlier ones."""
 
-    async def run(self, port: Ref[MembersChanged | PeerUp]) -> None:
+    async def run(self, port: Ref[MembersChanged]) -> None:
         """Watch deadlines and listeners until cancelled; `port` passes its mail on to `take`."""
         async with trio.open_nursery() as self._nursery:
-            subscribe_to_members(port, self._node)
+            self._node.refs.peers.tell_control(SubscribeToMembers(port))
             self._nursery.start_soon(self._watch)
             self._nursery.start_soon(self.events.run)
             while True:

@@ -122,6 +122,13 @@ class MembersChanged:
 
 
 @attrs.frozen
+class SubscribeToMembers:
+    """Asks for a `MembersChanged` now and after each change."""
+
+    to: Ref[MembersChanged]
+
+
+@attrs.frozen
 class GetMembers(Request[Members]):
     """Asks `peers` for every member that this node knows, itself included, sorted by id."""
 

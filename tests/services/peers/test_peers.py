@@ -20,7 +20,7 @@ from cluster.services.messages.peers import (
 )
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import MemberMet, RingChanged
-from cluster.services.peers.peers import INTRODUCE_INTERVAL_S, Peers
+from cluster.services.peers.peers import INTRODUCE_INTERVAL_S, Peers, PeerSubscribers
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.messages import MembersUpdate
 from tests.services.context import context_of
@@ -41,17 +41,19 @@ class World:
             log=self.log,
         )
         self.registry = context.registry
+        subscribers = PeerSubscribers()
         self.harness = Harness(
             Peers(
                 context,
                 lambda _: OWN,
                 seeds,
                 lambda _: object(),
+                subscribers,
                 clock_offset_max_ms=500,
             ),
             path="/n1/peers",
         )
-        context.peer_changes.add(self.ref("subscriber"))
+        subscribers.news.add(self.ref("subscriber"))  # as after a crash
         self.harness.start()
 
     def current_time(self):
@@ -184,7 +186,7 @@ def test_peer_events_are_sent_on_the_unbounded_control_lane():
     for event in (world.up, lambda: world.deliver(LinkDown("h2:1", "lost"))):
         event()
         lanes = [e.control for e in world.harness.world.told if isinstance(e.message, PEER_EVENTS)]
-        assert lanes == [True] * 5, "one for each subscriber"
+        assert lanes == [True]
     world.up()
     world.deliver(Republish(world.ref("replicator")))
     assert [each.control for each in world.harness.world.told] == [True]
