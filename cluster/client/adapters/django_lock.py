@@ -106,7 +106,7 @@ class DjangoLock:
         """Release the lock, or raise `LockNotOwnedError` if it has expired or was deleted."""
         token = self._token()
         was_owned = self._release(_encoded(token))
-        if self.local.token is token:  # without `thread_local`, it may be a successor's by now
+        if self.local.token is token:  # without `thread_local`, another thread may hold it now
             self.local.token = None
         self._check(was_owned)
 

@@ -55,7 +55,7 @@ APART_S: Final = 0.05
 
 
 def is_lock(stored: Any) -> bool:
-    """Whether a stored value is that of a Django lock."""
+    """Return whether a stored value is a Django lock."""
     return type(stored) is bytes and stored.startswith(FIXED_LEASE_PREFIX)
 
 
@@ -112,11 +112,11 @@ class FrameworkStore:
     def client(self) -> Cache:
         """The client. If there is none, this raises the reason."""
         if isinstance(client := self._client, ClusterError):
-            raise copy.copy(client)  # else its traceback would grow with each call
+            raise copy.copy(client)  # a copy, or its traceback would grow with each call
         return client
 
     def use(self, client: Cache | ClusterError) -> None:
-        """Replace the client, or the reason why there is none."""
+        """Set the client, or the error that calls raise while there is none."""
         self._client = client
         self._start_removing()
 
@@ -312,7 +312,7 @@ class FrameworkStore:
                     start += 1  # the owners of the next key may answer
                     break
         self._is_removing.release()
-        if not driver.is_closed:  # another old value may have been noted just now
+        if not driver.is_closed:  # another key may have been added just now
             self._start_removing()
 
     def _try_to_remove(self, key: str) -> bool:

@@ -133,7 +133,7 @@ class HitCounter:
         try:
             self._queue.enter(turn)
             await driver.sleep(0)  # let a burst of tasks join before the timeout starts
-            # A strict hit skips the queue. A timeout raises, so it cannot pass uncounted.
+            # A strict hit does not wait its turn: a timeout raises, so it never passes uncounted.
             if self._rule.strict or turn.is_set() or await turn.wait(QUEUED_S_MAX):
                 await self._send(cache, batch, own_cost)
             else:
@@ -184,7 +184,7 @@ class HitCounter:
         # The record's own stamp is a ballot, which can be ten seconds older than this increment.
         reached_ms = driver.core.session.clock >> COUNTER_BITS
         if (expiry_of(record) - reached_ms) / MS_PER_S > self._rule.per_s + CLOCK_MARGIN_S:
-            warn(_TWO_WINDOWS)  # the longer one may be in another process
+            warn(_TWO_WINDOWS)  # the longer window may come from another process
             record = await self._shorten(cache, record, deadline)
         total = amount_of(record)
         if total > self._rule.limit:  # a refusal reports when the window ends

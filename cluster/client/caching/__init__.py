@@ -266,7 +266,7 @@ class _Results:
         self._cache = cache
         self._options = options
         self._ignored_class = ignored_class_of(function, options.ignore)
-        """Empty once the warning about subclasses has been logged."""
+        """The class whose `self` or `cls` is ignored. Cleared after the subclass warning."""
         self._codec = ResultCodec(function)
         self._keys: CallKeys | None = None
         self.key_of: Callable[..., Key]
@@ -406,7 +406,7 @@ class _Results:
             return value
 
         for loader in (load, refresh):
-            vars(loader)["__wrapped__"] = self._function  # names it in the log
+            vars(loader)["__wrapped__"] = self._function  # lets the log name the function
         try:
             return Loading(
                 key,

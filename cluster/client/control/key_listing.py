@@ -250,12 +250,12 @@ def _is_covered(ring: Any, answers: Mapping[str, Any]) -> bool:
 
 
 def _counting_keys(ring: Any, answer: Mapping[str, Any]) -> list[bytes]:
-    """Return the keys of an answer, without those of replicas that do not vote."""
+    """Return the keys in an answer, excluding those from non-voting replicas."""
     keys: list[Any] = answer["keys"]
     types = set(map(type, keys))
     if types == {str}:  # a fast path for `bytes_of`
         keys = [*map(str.encode, keys)]
-    elif types != {bytes}:  # a node gets its own keys as bytes
+    elif types != {bytes}:  # a node's own keys already arrive as bytes
         keys = [*map(bytes_of, keys)]
     if answer.get("epoch") != ring["epoch"] or not (answer["recovering"] or ring.get("change")):
         return keys

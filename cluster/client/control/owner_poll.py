@@ -11,7 +11,7 @@ from cluster.client.control.key_listing import AskOwner
 from cluster.errors import ClusterError, Timeout
 
 HEDGE_S: Final = 0.25
-"""How long the first owners may take before the spare ones are asked as well."""
+"""How long to wait for the first owners before also querying the rest."""
 PATIENCE_S: Final = 1.0
 """The default time to wait for the remaining owners once enough have answered."""
 HUNG_S: Final = 10.0

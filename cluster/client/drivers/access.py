@@ -56,7 +56,7 @@ class ClientAccess:
 
     @property
     def is_opaque(self) -> bool:
-        """Whether the identity comes from a token function or, possibly, an `SSLContext`."""
+        """Whether the identity may come from a token function or an `SSLContext` certificate."""
         return callable(self.token) or getattr(self.tls, "is_context", False)
 
     def credential(self, entropy: Callable[[int], bytes]) -> "Credential":

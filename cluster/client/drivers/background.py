@@ -142,7 +142,7 @@ class _StopSignal:
         self.wake()
 
     def wake(self) -> None:
-        """End the thread's current pause, or else its next one."""
+        """End the thread's current pause, or its next one if it is busy."""
         if os.getpid() != self._process:  # the thread and its sockets belong to the parent
             return
         with self._lock, suppress(BlockingIOError):  # a full buffer will wake it anyway

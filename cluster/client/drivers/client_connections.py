@@ -468,7 +468,7 @@ class ClientConnections:
     def _end(
         self, address: str, reason: str, code: int = CLOSE_NORMAL, at: float | None = None
     ) -> None:
-        """Close a connection from this side."""
+        """Close a connection, and report that to the core."""
         channel = self._channels.pop(address, None)
         if channel is not None:
             self._hang_up(address, channel, code, reason)

@@ -88,7 +88,7 @@ class _Block(AbstractContextManager["_Block"]):
 
 
 class _AsyncioConnection(asyncio.Protocol):
-    """A connection to an address, which passes its events to `ClientConnections`."""
+    """An asyncio protocol that passes one connection's events to `ClientConnections`."""
 
     def __init__(self, driver: "AsyncioDriver", address: str) -> None:
         self._connections = driver.connections
@@ -227,7 +227,7 @@ class AsyncioDriver:
         self.core.submit(operation)
         if not self._is_send_scheduled and self.core.actions.dirty:
             self._is_send_scheduled = True
-            self._loop.call_soon(self._settle)  # sends the requests of other tasks, too
+            self._loop.call_soon(self._settle)  # deferred, to batch other tasks' requests
         elif self.core.actions.wake_at < self._wakes_at:
             self.set_timer()  # the queued operation may have the earliest deadline
         if operation.done:
@@ -288,7 +288,7 @@ class AsyncioDriver:
         if asyncio.get_running_loop() is not self._loop:
             if not self._loop.is_closed():
                 raise self._elsewhere()
-            self._closed = f"{_CLOSED}: its event loop has ended"  # and closed its sockets
+            self._closed = f"{_CLOSED}: its event loop has ended"  # sockets ended with it
             return
         self._closed = f"{_CLOSED}: connect again"
         self.connections.close(_CLOSED)

@@ -205,7 +205,7 @@ class ThreadsDriver:
 
     def run(self, operation: BatchOperation, name: str = "") -> Awaitable[None]:
         """Run an operation, blocking until every key has an outcome."""
-        if host.process_id() != self._process:  # a lock or an iterator from before a fork
+        if host.process_id() != self._process:  # called by a lock or iterator created before a fork
             raise WrongContext(_FORKED)
         if self._holds_lock():
             raise WrongContext(_NESTED)
@@ -337,7 +337,7 @@ class ThreadsDriver:
 
     def forked(self) -> None:
         """Close silently in a forked process: the parent continues to use the session."""
-        self._lock, self._holds_lock = _new_lock()  # a thread of the parent may hold the old one
+        self._lock, self._holds_lock = _new_lock()  # a parent thread may hold the old lock
         self._ending = _Ending.FORKED
         self._sockets.close()
 
@@ -406,7 +406,7 @@ class ThreadsDriver:
         self._end_change()
 
     def _watch_new_probe(self) -> None:
-        """Wake `watch` once for each probe that a caller leaves unanswered."""
+        """Wake `watch` once for each probe that is still unanswered when a call returns."""
         probed_at = self._connections.core.awaited_probe_at
         if probed_at > self._watched_probe_at:
             assert not self._holds_lock(), "a signal handler takes the locks in the opposite order"
@@ -569,4 +569,4 @@ class _Uninterrupted:
     """A `Block` for threads, which cannot be cancelled."""
 
     def cancel(self) -> None:
-        """Do nothing: the error is raised at the end of the block."""
+        """Do nothing. `LockLost` is raised at the end of the block instead."""

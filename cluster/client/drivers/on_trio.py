@@ -227,7 +227,7 @@ class TrioDriver:
             "'spawn' or by trio.run_process"
         )
         if in_trio:
-            self.core.calls.on_call = lambda _: None  # the parent reports them
+            self.core.calls.on_call = lambda _: None  # the parent reports its own calls
             self.core.calls.pending.clear()
             self._connections.close("this process was forked")
 

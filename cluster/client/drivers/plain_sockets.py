@@ -163,7 +163,7 @@ class PlainSockets:
         return bool(self._found or polled.next_attempt_at <= host.now() or polled.poll.poll(0))
 
     def _to_poll(self) -> _Polled:
-        """Collect the events to wait for."""
+        """Build a poll set for the current connections."""
         changes = self._changes  # first, since another thread may make a change meanwhile
         poll = select.poll() if hasattr(select, "poll") else SelectPoll()
         by_descriptor: dict[int, _SocketConnection] = {}

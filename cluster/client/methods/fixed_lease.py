@@ -121,7 +121,7 @@ class FixedLease(Lease):
     def release_soon(self) -> None:
         """Release the lock in the background, unless a release is finished or in progress."""
         if not (self._is_released or self._has_begun_release):
-            self._may_be_released = True  # the caller may try again, and find it gone
+            self._may_be_released = True  # if the caller retries, the lock may already be gone
             self._release_later()
 
     @property

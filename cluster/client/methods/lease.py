@@ -146,7 +146,7 @@ class Lease:
             driver.rng.getrandbits(LEASE_OWNER_BITS) or 1
         )  # 0 denotes a reservation
         self._ends_at = -inf
-        """Until when this client may use the lease, on the client's clock."""
+        """When this client must stop using the lease, on the client's clock."""
         self._last_stamp = b""
         """The lease's last known stamp, or empty if this client has not seen one."""
         self._may_be_marked = False
@@ -329,7 +329,7 @@ class Lease:
         while self.token is None and not await over.wait(delay_s) and self._now() <= until:
             delay_s = PAUSE_MAX_S
             with suppress(ClusterError):  # without the lease, others may run their blocks too
-                if await self.try_take() and over.is_set():  # `leave` may have come too early
+                if await self.try_take() and over.is_set():  # `leave` ran before we got it
                     await self._delete(self._call_timeout_s)
         return self.is_held
 
@@ -526,7 +526,7 @@ class Lease:
             return None
 
     def _end_of(self, asked_at: float) -> float:
-        """Return until when a lease may be used, given when its write was sent."""
+        """Return when the holder must stop using a lease that was requested at `asked_at`."""
         return asked_at + self._ttl_s - CLOCKS_APART_S
 
     async def _ask(

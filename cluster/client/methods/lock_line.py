@@ -199,7 +199,7 @@ class LockLine:
 
     @property
     def _clock_stands_still(self) -> bool:
-        """Whether the nodes' clock has hardly moved, although this waiter has joined the line."""
+        """Whether the nodes' clock has barely advanced although `PATIENCE_S` has passed."""
         advanced_ms = (self._driver.core.session.clock - self._drawn_at_clock) >> COUNTER_BITS
         return self._is_out_of_patience and advanced_ms < STANDS_STILL_MS
 

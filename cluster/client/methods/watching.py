@@ -105,7 +105,7 @@ class KeyWatch(AsyncIterator[Entry | None]):
             return b""
         if end_s := expires_at(record):
             if rec.stamp_of(record) < self._marker and expires_at(self._marker) == end_s:
-                return b""  # it has expired by the clock of another node
+                return b""  # another node's clock has already expired it
             left_s = end_s - cluster_time_s(self._driver)
             self._due_at = min(self._due_at, self._driver.now() + left_s)
         return rec.version(record)

@@ -49,12 +49,12 @@ class FreshReads:
 
 
 def begin_fresh_reads(label: Hashable) -> None:
-    """Begin a block where no `with` statement is possible."""
+    """Begin a `FreshReads` block where a `with` statement cannot be used."""
     FreshReads(label).__enter__()
 
 
 def end_fresh_reads(label: Hashable) -> None:
-    """End this context's latest block with a label, if there is one."""
+    """End the latest block with this label in the current context, if there is one."""
     for block in reversed(_open_blocks()):
         if block.label == label:
             block.__exit__()

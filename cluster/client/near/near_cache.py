@@ -241,7 +241,7 @@ class BaseNearCache(ABC, Generic[S]):
         """Cache a quorum answer, at most until the key expires."""
 
     def _life_s(self, record: bytes | None) -> float:
-        """Return the seconds from the request until a record that was just read expires."""
+        """Return the remaining lifetime in seconds of a record that was just read."""
         if not has_value(record) or not (expiry_ms := expiry_of(record)):
             return inf
         # The nodes' time is read after the request was sent, so the result errs on the short side.
@@ -332,11 +332,11 @@ class NearCache(BaseNearCache[NearStore]):
             return ABSENT
         try:
             value = (decode or self._decode)(record)
-        except InvalidValue:  # the read from the nodes raises the error
+        except InvalidValue:  # let the read from the nodes raise the error
             return MISSED
         if type(value) in KEPT_DECODED and getsizeof(value) <= entry.size:
             entry.value = value
-            entry.record = None  # in this order, since other threads read them
+            entry.record = None  # set last, since other threads read without a lock
         return value
 
     def _missed(self, entry: NearEntry, now: float) -> Any:

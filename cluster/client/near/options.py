@@ -19,7 +19,7 @@ LEASE_S_MAX: Final = 86_400.0
 ENTRIES: Final = 10_000
 BYTES: Final = 32 * 1024 * 1024
 ABSENT_SHARE: Final = 5
-"""An absent key is cached for the lease divided by this, unless `absent` is given."""
+"""By default, a key's absence is cached for the lease divided by this."""
 
 
 @attrs.frozen

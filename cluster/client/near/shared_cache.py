@@ -85,7 +85,7 @@ class SharedCache(BaseNearCache[_Request]):
         self._file_check_at = self._usable_at = -inf
         self._store = self._open()
         self._view: RingView | None = None
-        """None while nothing may be served."""
+        """The ring view, or None while no entry may be served."""
         self._check_at = -inf
         """When to check whether a poll is due."""
         self._due_key = b""
@@ -262,7 +262,7 @@ class SharedCache(BaseNearCache[_Request]):
             return ABSENT
         try:
             return (decode or self._decode)(record)
-        except InvalidValue:  # the read from the nodes raises the error
+        except InvalidValue:  # let the read from the nodes raise the error
             return MISSED
 
     def statistics(self) -> NearStatistics:

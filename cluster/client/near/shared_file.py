@@ -52,14 +52,14 @@ _F_OFD_SETLK: Final = 37
 
 
 class SharedFile:
-    """The `TableMemory` of a table in a file; threads and forked children may share it.
+    """`TableMemory` backed by a file, which threads and forked children may share.
 
     Args:
         identity: processes share a file if they pass the same identity and size, and have the same
             user, boot, clock and network namespace. It may contain secrets, since only its digest
             is stored.
-        size: bytes of the file; see `memory_size`.
-        directory: a file system in memory; None: `DIRECTORY`.
+        size: the file size in bytes; see `memory_size`.
+        directory: a memory-backed file system. Defaults to `DIRECTORY`.
 
     Raises:
         OSError: this is not Linux, there is not enough space, or the directory is not private.
@@ -128,7 +128,7 @@ class SharedFile:
 
 
 class _Descriptor:
-    """An open file that is closed with its last reference, so never while a thread uses it."""
+    """A file descriptor that closes with its last reference, and thus never while in use."""
 
     def __init__(self, path: Path, flags: int = 0) -> None:
         self.number: Final = os.open(path, os.O_RDWR | flags, 0o600)
@@ -188,7 +188,7 @@ def _map(file: _Descriptor, size: int) -> mmap.mmap:
 
 
 def _check_space(file: _Descriptor, size: int) -> None:
-    """Refuse a file that leaves too little space. A failing allocation briefly takes all of it."""
+    """Reject a file that leaves too little space, as a failed allocation briefly uses it all."""
     space = os.fstatvfs(file.number)  # first, since another process may be allocating this file
     missing = size - os.fstat(file.number).st_blocks * 512
     reserve = min(RESERVE_BYTES, space.f_blocks * space.f_frsize // 4)  # 0 without a size limit
@@ -230,7 +230,7 @@ def _join(home: Path) -> _Descriptor:
 
 
 def _create(home: Path) -> Path:
-    """Install a directory with an empty file. The result is missing if another process won."""
+    """Create a directory with an empty file. If another process won, the path does not exist."""
     name = _random_name()
     draft = home.with_name(name)
     draft.mkdir(0o700)

@@ -99,7 +99,7 @@ class _Cursor(NamedTuple):
 
 
 class _Cursors:
-    """A copy of the shared cursors. It remains true as it gets older, and only causes misses."""
+    """A snapshot of the shared cursors. A stale snapshot is safe, and only causes misses."""
 
     def __init__(self, view: RingView, state: bytes) -> None:
         self.view: Final = view
@@ -212,7 +212,7 @@ class SharedStore:
         self._table.hints[_CLEARED] = self._rng.getrandbits(64) | 1
 
     def last_clear(self) -> int:
-        """Return a random id of the last `clear`, or 0. Damage looks like another `clear`."""
+        """Return the random id of the last `clear`, or 0. Corruption acts like another `clear`."""
         return self._table.hints[_CLEARED]
 
     def note(
@@ -343,7 +343,7 @@ def _merge(held: _Entry | None, result: _Entry, ticket: Ticket, current: Ticket)
 
 
 def _is_older(record: bytes, other: bytes) -> bool:
-    """Whether stamps prove this order. Ballots do not, since a register can be purged."""
+    """Return whether stamps prove `record` older. Ballots do not, as registers can be purged."""
     return b"" < record[:STAMP_BYTES] < other[:STAMP_BYTES] and not is_ballot(other)
 
 

@@ -54,7 +54,7 @@ Change = Callable[[bytes | None, Ticket], bytes | None]
 
 
 def memory_size(wanted: int) -> int:
-    """Return the nearest size that a table can have."""
+    """Round a size down to whole words, but to no less than `SIZE_MIN`."""
     return max(SIZE_MIN, wanted - wanted % _WORD)
 
 
@@ -114,7 +114,7 @@ class SharedTable:
         self._last_state: tuple[int, bytes] = (-1, b"")
 
     def get(self, hashed: int) -> bytes | None:
-        """Return the entry of a hash, or None."""
+        """Return the entry for a hash, or None."""
         fence, body = self._read_bucket(self.bucket_of(hashed))
         return self._find(hashed, fence, body)[1]
 
@@ -146,7 +146,7 @@ class SharedTable:
         self._words[self.bucket_of(hashed) // _WORD] = 0
 
     def bucket_of(self, hashed: int) -> int:
-        """Return the position of the bucket of a hash, which also identifies its lock."""
+        """Return the offset of a hash's bucket, which also identifies its lock."""
         return _BUCKETS_AT + hashed % self._buckets * _BUCKET_BYTES
 
     def read_state(self) -> bytes | None:
@@ -197,7 +197,7 @@ class SharedTable:
         return True
 
     def _find(self, hashed: int, fence: int, body: bytes) -> tuple[int, bytes | None]:
-        """Return the position of a hash's slot in a body or -1, and its entry if that is intact."""
+        """Return a hash's slot offset in the body (or -1), and its entry if that is intact."""
         wanted, slot_at = hashed.to_bytes(_WORD), -1
         while (slot_at := body.find(wanted, slot_at + 1, _SLOTS_BYTES)) >= 0:
             if not slot_at % _SLOT.size:

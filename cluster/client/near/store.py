@@ -48,7 +48,7 @@ use, which matters for eviction.
 
 @attrs.frozen
 class Asked:
-    """The time at which a request was sent."""
+    """When a request was sent, by the clock and by the event counters."""
 
     at: float
     sequence: int = 0
@@ -239,7 +239,7 @@ class NearStore:
         self.end((key,))
 
     def cleared(self, prefix: bytes, now: float) -> None:
-        """Remove the entries with a prefix, and cache no answer to a request sent until now."""
+        """Remove the entries with a prefix, and stop caching answers to earlier requests."""
         self._distrusted_until = [max(now, each) for each in self._distrusted_until]
         self.end(key for key in list(self.entries) if key.startswith(prefix))
 

@@ -134,7 +134,7 @@ class CallKeys:
         return f"{name}({digest(text) if len(text) > TEXT_CHARS_MAX else text})"
 
     def _result_key(self, call: Arguments) -> tuple[str, tuple[Any, ...], Details]:
-        """Return the key, the parameter values if they are known, and what the key leaves out."""
+        """Return the key, the parameter values if known, and the `Details` that the key omits."""
         name = self.identity.name + self.identity.suffix()
         values = self._values_of(*call) if self._wrapper is None else ()
         with Details() as details:
@@ -214,7 +214,7 @@ class CallKeys:
         """
         try:
             call = self._signature.bind(*args, **kwargs)
-        except TypeError:  # only the wrapper knows what they mean
+        except TypeError:  # only the wrapper can interpret these arguments
             return self._text_as_given(args, kwargs), [], set()
         given = set(call.arguments)
         call.apply_defaults()

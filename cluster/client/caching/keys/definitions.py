@@ -172,7 +172,7 @@ def _parts_of_object(value: Any) -> list[Any]:
         return [getattr(value, "__module__", None), reduced]
     parts = [list(part) if isinstance(part, Iterator) else part for part in reduced]
     if not reducer and all(getattr(kind, hook) is getattr(object, hook) for hook in _PICKLE_HOOKS):
-        del parts[2]  # the state consists of the attributes
+        del parts[2]  # drop the state, which only repeats the attributes
     return [*parts, _without_bookkeeping(kind, attributes_of(value))]
 
 
@@ -183,7 +183,7 @@ def _without_bookkeeping(kind: type, attributes: Mapping[str, Any]) -> dict[str,
 
 
 def changes_no_result(kind: type) -> bool:
-    """Whether a class is a logger or a cache client, which are left out of keys."""
+    """Return whether a class is a logger or cache client. Keys ignore their instances."""
     is_ours = any(base.__module__.startswith("cluster.client.") for base in kind.__mro__)
     return (is_ours and hasattr(kind, "get_or_load")) or issubclass(kind, logging.Logger)
 

@@ -163,7 +163,7 @@ def _no_text(kind: type) -> InvalidKey:
 
 
 def bases_of(kind: type) -> dict[str, type]:
-    """Return a class and its base classes by their full names, the nearest first."""
+    """Map the full names of a class and its bases to those classes, in MRO order."""
     return {f"{base.__module__}.{base.__qualname__}": base for base in kind.__mro__}
 
 
@@ -381,7 +381,7 @@ def mark_of_redefinition(function: Any) -> str:
 
 
 def _text_of_definition(function: Any) -> str:
-    """Return a text for the code and the variables of a function and of its wrappers."""
+    """Describe the code and variables of a function and its wrappers."""
     layers = layers_of(function)
     texts = [
         _texts_of_body(layer, layers) if type(layer) is FunctionType else text_of(layer)
@@ -392,7 +392,7 @@ def _text_of_definition(function: Any) -> str:
 
 
 def _texts_of_body(function: FunctionType, above: list[Any]) -> list[str]:
-    """Return texts for the code of a function, and for the values that it uses."""
+    """Describe a function's code and the values that it uses."""
     texts = [text_of_code(function.__code__)]
     # The cached function's own defaults are covered by its arguments, but a wrapper's are not.
     if above or hasattr(function, "__wrapped__"):

@@ -59,7 +59,7 @@ class FunctionIdentity:
         self._function, _, _ = parts_of(function)
         named = named_part_of(function)
         self._script = script_of(named)
-        # Without `wraps`, all functions with one decorator have the name of its wrapper.
+        # Without `wraps`, every function with the same decorator gets the wrapper's name.
         named = named_part_of(hidden_function_of(self._function))
         names = [f"{module}.{named.__qualname__}" for module in module_names_of(named)]
         self.group_name = names[0] if script_of(named) else name_of(named)

@@ -114,7 +114,7 @@ def is_importable(kind: type) -> bool:
 
 
 def is_class_identified_by_name(kind: type) -> bool:
-    """Whether no other class has the full name of this one, in any process."""
+    """Return whether a class's full name identifies it in every process."""
     if kind.__flags__ & _IMMUTABLE_TYPE:
         return True
     has_module = imported_name(kind.__module__) != NAMELESS

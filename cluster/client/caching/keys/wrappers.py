@@ -22,7 +22,7 @@ _WITH_VARIABLE: Final = frozenset((*dis.haslocal, *dis.hasfree))
 
 
 def functions_inside(function: Any) -> list[Any]:
-    """Return a callable and all that it wraps, also through decorators that lack `wraps`."""
+    """Return a callable and everything that it wraps, even through decorators without `wraps`."""
     found: dict[int, Any] = {}
     pending = [parts_of(function)[0]]
     while pending:
@@ -87,7 +87,7 @@ def _steps_of(wrapper: Any) -> Iterator[_Step]:
     for each in dis.get_instructions(code):
         if each.is_jump_target:  # a branch may have chosen another function
             yield "jump target", None
-        name = each.opname.replace("_BORROW", "")  # an optimization, with the same meaning
+        name = each.opname.replace("_BORROW", "")  # an optimized variant of the same instruction
         if each.opcode not in _WITH_VARIABLE:
             yield name, each.arg
             continue

@@ -134,7 +134,7 @@ _ANYTHING: Final = Expected(object)
 
 
 def expected_of(function: Callable[..., Any]) -> Expected:
-    """Return what a function, a method or another callable object is declared to return."""
+    """Return the resolved return annotation of a function, method or callable object."""
     unbound, _, _ = parts_of(function)
     inner = inspect.unwrap(unbound)
     if isinstance(inner, type):
@@ -156,7 +156,7 @@ def _outer_variables(function: Any) -> dict[str, Any]:
 
 
 def _expected_fields(kind: type) -> dict[str, Expected]:
-    """Return the types of the fields of a class, by name."""
+    """Map a class's field names to their types."""
     return {
         field.name: _resolve(field.annotation, _names_around(kind, field))
         for field in fields_of(kind)
@@ -183,7 +183,7 @@ def _is_required(kind: Any, field: DeclaredField) -> bool:
 
 
 def _expected_inside(kind: type) -> Iterator[Expected]:
-    """Yield the types of the fields of a class, and the arguments of its generic base classes."""
+    """Yield a class's field types, and the type arguments of its generic bases."""
     yield from _expected_fields(kind).values()
     for base in kind.__mro__:
         of_pydantic = vars(base).get("__pydantic_generic_metadata__", {}).get("args", ())

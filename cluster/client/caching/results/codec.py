@@ -63,7 +63,7 @@ class ResultCodec(LoadCodec):
         self._undeclared: Final = set[type]()
         """The scalar types that the function has returned in violation of its annotation."""
         self._fits: Final = dict[bytes, bool]()
-        """Whether a usable plain result fits the annotation, by the digest of its body."""
+        """Maps the digest of each usable plain result to whether it matches the annotation."""
 
     @cached_property
     def _expected(self) -> Expected:

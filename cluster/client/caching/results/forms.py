@@ -257,7 +257,7 @@ def _build_named_tuple(kind: Any, parts: list[Any]) -> Any:
 
 
 def _parts_of_model(slots: list[MemberDescriptorType], model: Any) -> list[Any]:
-    """Return the attributes of an object by name, and the values of its slots by number."""
+    """Return an object's attributes by name, and its slot values by index."""
     attributes = dict(vars(model)) if type(model).__dictoffset__ else {}
     attributes.pop(_GENERIC_ALIAS, None)
     if ATTRS_HASH in attributes:

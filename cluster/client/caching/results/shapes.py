@@ -102,7 +102,7 @@ def annotations_of(owner: Any) -> Mapping[str, Any]:
 
         try:
             return annotationlib.get_annotations(owner)
-        except Exception as error:  # they may be written for type checkers alone
+        except Exception as error:  # annotations may use names that only type checkers know
             if is_of_signal_handler(error):
                 raise
             return annotationlib.get_annotations(owner, format=annotationlib.Format.STRING)

@@ -170,7 +170,7 @@ class _TreeWriter:
 
 
 def _remedy(kind: type) -> str:
-    """Return the advice in the error about a result of this type that cannot be stored."""
+    """Return advice for a result type that cannot be stored."""
     if hasattr(kind, "get_secret_value"):
         return "every client could read the secret. Leave it out of the result"
     if issubclass(kind, Awaitable):

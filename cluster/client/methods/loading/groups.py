@@ -145,7 +145,7 @@ class Groups:
         return bytes(await self._calls.delete(key, consistency=Consistency.LINEARIZABLE))
 
     def _request(self, member: Loading, suffix: str = "", *, has_value: bool = True) -> Loading:
-        """Return the request for the group key, or with a suffix for a membership key."""
+        """Return the load request for the group key or, given a suffix, for a membership key."""
         calls, key = self._calls, f"{member.group}{suffix}"
 
         def token_after(stamp: bytes) -> bytes:

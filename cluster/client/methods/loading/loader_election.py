@@ -41,10 +41,10 @@ VAIN_LOADS_MAX: Final = 2
 """A caller stops waiting after this many loaders have finished without storing a value."""
 
 QUICK_LOAD_S: Final = 0.1
-"""A loader is quick if it returns a value that can be stored within this time."""
+"""A loader counts as quick if it returns a storable value within this many seconds."""
 
 CLAIM_WAIT_S: Final = 1.0 + CLOCKS_APART_S
-"""Seconds, plus network time, that a claimer has to store its value or take the lease."""
+"""How long a claimer has to store its value or take the lease, excluding network time."""
 
 _STEPS_MAX: Final = 3
 """The maximum number of requests under a claim: joining a group deletes, claims and stores."""

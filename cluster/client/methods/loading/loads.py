@@ -249,7 +249,7 @@ class Loads:
             try:
                 loaded = await self._call(flight)
             except Exception as error:
-                has_successor = self._driver.now() >= flight.overdue_at  # it would share the claim
+                has_successor = self._driver.now() >= flight.overdue_at  # it reuses our claim
                 if not has_successor and not is_of_signal_handler(error):
                     await miss.abandon()
                 raise

@@ -46,7 +46,7 @@ class StoredValue:
 
 
 class StoredValues:
-    """Reads and stores the values of one client's loads."""
+    """Reads and stores loaded values for one client."""
 
     def __init__(self, calls: "DataCache", statistics: LoadStatistics) -> None:
         self._calls: Final = calls
@@ -210,7 +210,7 @@ class StoredValues:
 
 
 def remember(known: set[AnyStr], item: AnyStr) -> None:
-    """Add an item to a set, which is emptied when it is full."""
+    """Add an item to a bounded set, clearing the set first if it is full."""
     if len(known) >= REMEMBERED_MAX:
         known.clear()
     known.add(item)
