@@ -26,6 +26,7 @@ RENAMED = {
         **dict.fromkeys(MOVED_MEASUREMENTS, "other-measurements"),
     },
     "docs/cached-functions": {"what-a-function-may-return": "return-values"},
+    "docs/internals/checkers": {"usefulness": "availability"},
     "docs/chaos/illnesses": {"what-a-cell-plays": "how-a-cell-runs"},
     "docs/chaos/reports": {
         "reads-and-writes": "reads-writes-and-locks",

@@ -4,7 +4,7 @@ Safety: clients work while steps overlap. Then every fault ends except one: if t
 outcast, that node stays cut off or paused. Liveness: the other nodes form a core with a majority of
 the replicas of every key, and in it every operation must succeed within a time limit, also in a
 burst on one key. Finally all faults end, the cluster comes to rest, and all promises are checked.
-Then come the `trials` of usefulness.
+Then come the availability `trials`.
 
 A step that has become impossible, such as the pause of a node that has crashed, is skipped: a plan
 that is being shrunk must stay playable whatever is missing. A step is also skipped if it would

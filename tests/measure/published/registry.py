@@ -66,7 +66,9 @@ RELEASE = {
 """Measured together for each release. They feed the benchmarks page, the roadmap and the README."""
 
 OCCASIONAL = {
-    "applications": Benchmark(60, "python tests/redis/applications/run.py", programs=REDIS),
+    "applications": Benchmark(
+        60, "python tests/redis/applications/run.py", render=tables.applications, programs=REDIS
+    ),
     "eviction": Benchmark(2, f"{MEASURE}.eviction", render=tables.eviction),
     "growth": Benchmark(
         6,

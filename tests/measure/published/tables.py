@@ -157,3 +157,9 @@ def cache_cells(row):
 def near_caches(output):
     rows = [cache_cells(row) for row in output["rows"]]
     yield [*rows[0]], [row.values() for row in rows]
+
+
+def applications(output):
+    """Join the tables that the applications print as they finish."""
+    found = tables_in(output)
+    return [(found[0][0], [row for _, rows in found for row in rows])]
