@@ -1,0 +1,98 @@
+"""Runs a node whose machine or code has a defect that the node itself knows nothing about.
+
+    python faulty_node.py [--defect NAME]... [--behind SECONDS] --switches PREFIX NODE_OPTIONS...
+
+A defect is active while the file `PREFIX.NAME` exists. Unlike `--chaos`, it leaves no fault record.
+"""
+
+import argparse
+import errno
+import os
+import runpy
+import sys
+import time
+from pathlib import Path
+
+import trio
+
+SLOW_SYNC_S = 0.08
+
+
+def stuck_ordered(is_active):
+    from cluster.redis.ordered.actor import OrderedActor  # noqa: PLC0415 - after the clock is set
+
+    receive = OrderedActor.receive
+
+    async def receive_or_hang(self, ctx, message):
+        while is_active():  # noqa: ASYNC110 - the switch is a file
+            await trio.sleep(0.1)
+        receive(self, ctx, message)
+
+    OrderedActor.never_waits = False
+    OrderedActor.receive = receive_or_hang
+
+
+def crashing_replicator(is_active):
+    from cluster.services.replicator.replicator import Replicator  # noqa: PLC0415 - as above
+
+    receive = Replicator.receive
+
+    def receive_or_crash(self, ctx, message):
+        if is_active():
+            raise ZeroDivisionError("division by zero")
+        receive(self, ctx, message)
+
+    Replicator.receive = receive_or_crash
+
+
+def slow_disk(is_active):
+    _before_each_sync(is_active, lambda: time.sleep(SLOW_SYNC_S))
+
+
+def failing_disk(is_active):
+    def fail():
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    _before_each_sync(is_active, fail)
+
+
+def _before_each_sync(is_active, disturb):
+    import fcntl  # noqa: PLC0415 - Unix only
+
+    fsync = os.fsync
+
+    def disturbed_fsync(descriptor):
+        if is_active():
+            disturb()
+        fsync(descriptor)
+
+    os.fsync = disturbed_fsync
+    vars(fcntl).pop("F_FULLFSYNC", None)
+
+
+def set_clock_back(seconds):
+    time_ns = time.time_ns
+    time.time_ns = lambda: time_ns() - seconds * 10**9
+    time.time = lambda: time.time_ns() / 1e9
+
+
+DEFECTS = {
+    each.__name__: each for each in (stuck_ordered, crashing_replicator, slow_disk, failing_disk)
+}
+
+
+def main():
+    parser = argparse.ArgumentParser(allow_abbrev=False)
+    parser.add_argument("--defect", choices=DEFECTS, action="append", default=[])
+    parser.add_argument("--behind", type=int)
+    parser.add_argument("--switches", required=True)
+    arguments, sys.argv[1:] = parser.parse_known_args()
+    if arguments.behind:
+        set_clock_back(arguments.behind)
+    for name in arguments.defect:
+        DEFECTS[name](Path(f"{arguments.switches}.{name}").exists)
+    runpy.run_module("cluster.node", run_name="__main__", alter_sys=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,224 @@
+"""Compares what the tools said about an incident with what really happened.
+
+Each answer is reduced to claims: a code, and the places that it blames. A tool is *misleading* if
+any claim is neither the cause, nor an effect that involves the culprit, nor routine, nor confirmed
+by the kernel's CPU account. Otherwise it is *true* if it names the cause, and else *silent*.
+"""
+
+import enum
+
+import attrs
+
+from tests.process.incidents.network import CLIENT
+from tests.process.incidents.stage import NODES
+
+TOOLS = ("doctor", "story", "story-files", "traces")
+UNKNOWN = "unknown"
+SLACK_S = 1.0
+"""How far a time that a tool shows may be from the truth."""
+NOTICED_WITHIN_S = 10.0
+
+ROUTINE = frozenset({
+    "reaches", "leads_database", "stops_leading_database", "keeps_hints_for", "replays_hints_to",
+    "marks_partitions_to_compare_with", "finds_partitions_equal_to_those_of", "adopts_ring",
+    "begins_to_pull_partitions", "pulls_records_from", "accepts_pulled_partitions_as_complete",
+    "has_all_its_partitions", UNKNOWN, "wait", "connecting", "error",
+})  # fmt: skip
+"""Codes that blame nobody."""
+FAILED_CALLS = frozenset({"requests succeed", "requests_fail"})
+"""Codes for nodes that saw calls fail, which need not be their fault."""
+SHORT_OF_CPU = frozenset({"nodes are not overloaded", "short_of_cpu", "nodes answer quickly"})
+STARVED = frozenset({
+    "stands_still", "suspects", "declares_alive", "cannot_reach", "late_probes", "members answer",
+    "targets answer", "probes are answered in time", "the others can take the load of a node",
+    *FAILED_CALLS,
+})  # fmt: skip
+"""Codes that are true of a node that got no core for much of a second."""
+CALL_DELAYS = frozenset({"busy", "stall", "client", "mailbox", "no_answer"})
+"""Causes of a slow call that are true if that place was working or waiting for a core."""
+
+
+class Verdict(enum.StrEnum):
+    TRUE = "true"
+    SILENT = "silent"
+    MISLEADING = "misleading"
+
+
+@attrs.frozen
+class Cause:
+    """The truth about an incident, in the codes of all tools.
+
+    Attributes:
+        codes: checks of `doctor`, kinds of the story and causes of calls that name it.
+        effects: codes that are true consequences, if they involve the culprit.
+        is_link: whether the other end of a link may be named together with the culprit.
+        slow_s: calls that took this long were delayed by it.
+    """
+
+    codes: frozenset[str] = attrs.field(default=(), converter=frozenset)
+    effects: frozenset[str] = attrs.field(default=(), converter=frozenset)
+    is_link: bool = False
+    slow_s: float = 0.0
+
+
+@attrs.frozen
+class Claim:
+    """One finding, line or call. `text` is only for reports."""
+
+    code: str
+    places: frozenset[str] = attrs.field(converter=frozenset)
+    since_s: float
+    until_s: float
+    text: str = ""
+    is_root: bool = True
+
+
+@attrs.frozen
+class Judgement:
+    """A verdict, with the claims that make it misleading."""
+
+    verdict: Verdict
+    wrong: tuple[Claim, ...] = ()
+
+
+class Judge:
+    """Judges the `Evidence` of one incident."""
+
+    def __init__(self, cause, evidence):
+        self._cause = cause
+        self._truth = evidence.truth
+        self._answers = evidence.answers
+        self._warnings = evidence.warnings
+
+    def judgements(self):
+        """Return the `Judgement` of each of `TOOLS`."""
+        (live,) = self._answers["story"]
+        return {
+            "doctor": self._doctor(),
+            "story": self._story(live["rows"]),
+            "story-files": self._story(self._answers["story-files"]),
+            "traces": self._traces(),
+        }
+
+    def slowest_calls(self):
+        """Return the claims of `--slow`."""
+        return [_call_claim(row) for row in self._answers["slow"] if row["slow"] == "call"]
+
+    def unlisted_failures(self):
+        """Return the calls that a port answered with an error, but `--failed` does not list."""
+        listed = {row.get("key", "").removeprefix("redis-db16:") for row in self._answers["failed"]}
+        return [
+            each
+            for each in self._truth.calls
+            if each.was_refused
+            and self._truth.since_s < each.since_s < self._truth.until_s - each.seconds
+            and each.key not in listed
+        ]
+
+    def _doctor(self):
+        period = self._truth.ready_s, self._truth.until_s
+        claims = []
+        for answer in self._answers["doctor"]:
+            for row in answer["findings"]:
+                if row["ok"] and not row["is_warning"]:
+                    continue
+                code, root = row["check"], row["caused_by"]
+                if code in self._cause.codes and root and root not in self._cause.codes:
+                    code = f"{code}, caused by {root}"
+                claims.append(Claim(code, row.get("nodes", ()), *period, row["seen"], not root))
+        return self._judged(claims, any(map(self._names_cause, claims)))
+
+    def _story(self, rows):
+        truth = self._truth
+        claims = []
+        for row in rows:
+            code = row.get("kind", row["what"])
+            if code.startswith("actor_"):
+                code += f" {row['actor']}"
+            if not truth.started_s - SLACK_S < row["since_s"] < truth.ended_s + SLACK_S:
+                code += " at an impossible time"
+            elif code not in self._cause.codes and not self._is_while_serving(row):
+                continue
+            text = f"{','.join(row['nodes'])} {row['what']} {','.join(row['peers'])}"
+            places = [*row["nodes"], *row["peers"]]
+            if code in self._cause.codes and row["peers"] and not self._cause.is_link:
+                places = row["peers"]
+            claims.append(Claim(code, places, row["since_s"], row["until_s"], text))
+        in_time = (
+            each
+            for each in claims
+            if each.since_s < truth.until_s + NOTICED_WITHIN_S and each.until_s > truth.since_s
+        )
+        return self._judged(claims, any(map(self._names_cause, in_time)))
+
+    def _is_while_serving(self, row):
+        return self._truth.ready_s < row["since_s"] < self._truth.stopping_s
+
+    def _traces(self):
+        slowest = self.slowest_calls()
+        delayed = [each for each in slowest if each.until_s - each.since_s >= self._cause.slow_s]
+        failed = [_call_claim(row) for row in self._answers["failed"]]
+        others = [*self._key_claims(), *(each for each in failed if each.code == "crash")]
+        is_named = 2 * sum(map(self._names_cause, delayed)) > len(delayed)
+        is_named |= any(map(self._names_cause, others))
+        return self._judged([*slowest, *failed, *others], is_named)
+
+    def _key_claims(self):
+        truth = self._truth
+        for row in self._answers.get("key", ()):
+            at_s = row["at_s"]
+            if not truth.since_s - SLACK_S < at_s < truth.until_s + SLACK_S:
+                yield Claim("event at an impossible time", row["outcomes"], at_s, at_s, str(row))
+            elif row["event"] == "evict" or "evicted" in {row["result"], row["reason"]}:
+                yield Claim("evicted", row["outcomes"], at_s, at_s, str(row))
+        for line in self._warnings.get("key", ()):
+            if "clock" in line:
+                nodes = [each for each in NODES if each in line]
+                yield Claim("clock", nodes, truth.since_s, truth.until_s, line)
+
+    def _judged(self, claims, is_named):
+        if wrong := tuple(each for each in claims if not self._is_true(each)):
+            return Judgement(Verdict.MISLEADING, wrong)
+        return Judgement(Verdict.TRUE if is_named else Verdict.SILENT)
+
+    def _names_cause(self, claim):
+        blamed = claim.places & set(self._truth.culprits)
+        innocent = (claim.places & set(NODES)) - blamed
+        is_exact = bool(blamed) and (self._cause.is_link or not innocent)
+        return claim.code in self._cause.codes and is_exact
+
+    def _is_true(self, claim):
+        if claim.code in ROUTINE or self._names_cause(claim):
+            return True
+        if claim.code in self._cause.effects and (
+            claim.code in FAILED_CALLS
+            or not claim.places
+            or claim.places & set(self._truth.culprits)
+        ):
+            return True
+        return self._is_due_to_machine(claim)
+
+    def _is_due_to_machine(self, claim):
+        """Whether this machine was really so busy that the claim is true."""
+        cpu = self._truth.cpu
+        places = {each if each in NODES else CLIENT for each in claim.places} or {*NODES}
+        if claim.code in CALL_DELAYS or claim.code == "network":
+            if claim.code in {"network", "no_answer"}:  # the relays are the network
+                places = {CLIENT} if claim.code == "network" else {CLIENT, *places}
+            held_s = sum(sum(cpu.between(each, claim.since_s, claim.until_s)) for each in places)
+            return held_s >= (claim.until_s - claim.since_s) / 3
+        period = claim.since_s - NOTICED_WITHIN_S, claim.until_s
+        if claim.code in SHORT_OF_CPU:
+            return any(cpu.longest_wait_s(each, *period, 0.1) >= 0.05 for each in places)
+        if claim.code in STARVED:
+            return any(cpu.longest_wait_s(x, *period, 0.5) >= 0.4 for x in (*places, CLIENT))
+        return False
+
+
+def _call_claim(row):
+    until_s = row["wall_s"] - row["waited"]
+    if row["kind"] == "fail":
+        return Claim("crash", [row["node"]], until_s, until_s, row["actor"])
+    text = f"{row['chain_id']} {row['type']}: {row.get('why')}"
+    since_s = until_s - row.get("seconds", 0.0)
+    return Claim(row.get("cause", UNKNOWN), row.get("cause_at", ()), since_s, until_s, text)
