@@ -253,7 +253,7 @@ class DigestResponder:
         )
 
     def _recovering(self, shared: Sequence[int]) -> bytes:
-        """Return a bitmap of the positions in `shared` that are recovering; empty if none is."""
+        """Return a bitmap of the recovering positions in `shared`, or b"" if there are none."""
         recovering = self._which_are_recovering()
         if not recovering:
             return b""

@@ -24,7 +24,7 @@ KeepReplaced: TypeAlias = Callable[[bytes, bytes, bytes], None]
 
 
 class OwnReplicas:
-    """The local replicas of one node."""
+    """Applies writes to one node's local replicas, and decides whether they vote."""
 
     def __init__(
         self,

@@ -46,9 +46,9 @@ class Effects:
     finished: list[PendingRequest] = attrs.field(factory=list)
     """Requests that have just been answered, for metrics and tracing."""
     delivered: list[PendingRequest] = attrs.field(factory=list)
-    """Background deliveries that have ended, successful or not."""
+    """Background deliveries that have ended, whether or not they succeeded."""
     missed: dict[NodeId, UnackedWrites] = attrs.field(factory=dict)
-    """Completed writes that an owner has missed, by owner."""
+    """The completed writes that each owner has missed."""
     doubtful: list[bytes] = attrs.field(factory=list)
     """Keys of writes that ended without completing, so their replicas may differ."""
     contention: dict[int, float] = attrs.field(factory=dict)

@@ -62,9 +62,7 @@ class RequestStage(Enum):
     WRITING = auto()
     """A set or delete is waiting for the owners' acks."""
     ASKING_FIRST = auto()
-    """Like WRITING, but some keys are written only after their owners have reported their
-    stamps.
-    """
+    """Like WRITING, but some keys first wait for their owners' highest stamps."""
     READING = auto()
     """A get is waiting for the records, and then for any expired registers to be sealed."""
     READING_VALUES = auto()
@@ -137,7 +135,7 @@ class PendingRequest:
 
     @property
     def chain(self) -> int:
-        """The request's trace id. Internal requests use their request id, which is unique."""
+        """The request's trace id. Internal requests use their request id."""
         return chain_of(self.session_id, self.request_id) if self.session_id else self.request_id
 
     @property

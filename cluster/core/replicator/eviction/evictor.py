@@ -102,7 +102,7 @@ PATIENCE_MS: Final = 2_000
 PAUSE_MS: Final = 50
 """Pause after a slice that evicted nothing."""
 EXHAUSTED_PAUSE_MS: Final = 500
-"""Pause if the limit is exceeded and no partition has anything to evict."""
+"""The longer pause used when the limit is exceeded and no partition has anything to evict."""
 
 DEADLINE_S: Final = 2.0
 """How long eviction markers are resent. Owners that miss them catch up through anti-entropy."""
@@ -288,7 +288,7 @@ class Evictor:
         if memory_limit.kept_for_resend != self._kept_bytes:
             self._kept_bytes = memory_limit.kept_for_resend
             self._kept_since_ms = wall_ms
-        elif not 0 <= wall_ms - self._kept_since_ms < PATIENCE_MS:  # or the clock was set back
+        elif not 0 <= wall_ms - self._kept_since_ms < PATIENCE_MS:  # also if the clock was set back
             memory_limit.kept_for_resend = 0
             self._kept_bytes = 0
 

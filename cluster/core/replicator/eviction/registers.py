@@ -116,7 +116,7 @@ class RegisterEvictions:
 
     @property
     def are_blocked(self) -> bool:
-        """Whether the table has registers or their markers, and no room for more such markers."""
+        """Whether the table has registers or their markers, and no room for further markers."""
         has_registers = self._share or self._marker_bytes or self._table.deleted_registers
         return bool(has_registers) and not self._has_room
 

@@ -184,7 +184,7 @@ class Acceptor:
             if not (are_unpromised and (held is None or record >= successor(held))):
                 blocking = self._blocking_ballot(key, record)
                 if blocking is not None:
-                    if blocking:  # a higher ballot
+                    if blocking:  # blocked by a higher ballot
                         against.append((at, blocking))
                     else:  # already stored, but it may have arrived without its ancestry
                         self._ancestries[key] = (record[:STAMP_BYTES], ancestries[at])

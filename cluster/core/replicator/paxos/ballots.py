@@ -71,11 +71,11 @@ class Ballots:
         return True
 
     def note_chosen(self, proposal: Proposal) -> None:
-        """Remember the ballot of a chosen record: its acceptors have promised the successor."""
+        """Remember a chosen record's ballot, because its acceptors have promised the successor."""
         self._written[proposal.key] = (proposal.ballot, proposal.ancestry)
         if len(self._written) > SUCCESSORS_MAX:
             drop_oldest(self._written)
 
     def ring_changed(self) -> None:
-        """Forget all successor ballots, since promises of the previous ring no longer count."""
+        """Forget all successor ballots, because promises from the previous ring no longer count."""
         self._written.clear()

@@ -87,7 +87,7 @@ class StepIntake:
     def _find_room(
         self, request: PendingRequest, route: Route, steps: Sequence[AtomicStep]
     ) -> list[AtomicStep]:
-        """Return the steps that fit into the local replica, and seek room elsewhere for others."""
+        """Return the steps that fit into the local replica. Pass the rest to `RoomElsewhere`."""
         fitting: list[AtomicStep] = []
         left: list[AtomicStep] = []
         for step in steps:
@@ -113,7 +113,7 @@ class StepIntake:
         return memory_limit.has_room_for([key], [record], Origin.CLIENT)
 
     def queue(self, steps: Sequence[AtomicStep]) -> None:
-        """Queue steps of one request, which then waits for them."""
+        """Queue one request's steps, and make the request wait for them."""
         self._open_steps.open(steps)
         for step in steps:
             self._queues.add(step)

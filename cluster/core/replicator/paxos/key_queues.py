@@ -214,7 +214,7 @@ class KeyQueues:
         return self.by_key[proposal.key].phase is KeyPhase.PAUSED
 
     def resume_due(self, now: float) -> Iterator[tuple[Proposal, float]]:
-        """Yield each proposal that is due for a new attempt, and when its pause began."""
+        """Yield each proposal whose pause has ended, with the time when the pause began."""
         while (resume_at := self.resume_at) is not None and resume_at <= now:
             _, _, paused_at, proposal = heapq.heappop(self._pauses)
             queue = self.by_key.get(proposal.key)

@@ -68,11 +68,11 @@ class Next(enum.Enum):
     PREPARE = "prepare"
     """Prepare a new ballot immediately."""
     AGAIN = "again"
-    """Prepare a ballot above `blocked_by`, after a pause: another proposer is active."""
+    """Back off because another proposer is active, then prepare a ballot above `blocked_by`."""
     LOOK = "look"
-    """Look again after a short pause: another proposer is active, and will finish soon."""
+    """Look again after a short pause, because another proposer should finish soon."""
     GIVE_WAY = "give way"
-    """Look again after a longer pause: another proposer is about to replace the expired value."""
+    """Look again after a longer pause, while another proposer replaces the expired value."""
     READ = "read"
     """Do an ordinary read, because the owners differ and none of them holds a register."""
     UNKNOWN = "unknown"
@@ -256,7 +256,7 @@ class Proposal:
         self._ask()
 
     def _ask(self) -> None:
-        """Forget the answers to the last attempt, and listen for new ones."""
+        """Discard the answers to the previous attempt, and start accepting new ones."""
         self.told = QuorumTally()
         self.accepted = QuorumTally()
         self.refused = set()
@@ -374,7 +374,7 @@ class Proposal:
         voted = self._voted(newest)
         if voted is not None:
             record, self.results = self._execute(voted, _ANY_BALLOT, wall_ms)
-            # A record below the lost ballot would leave the promises of that ballot open.
+            # A record below the abandoned ballot would leave that ballot's promises open.
             if record is None and voted >= self._lost_ballot:
                 return Next.DONE
         elif not is_all:
@@ -502,7 +502,7 @@ _REWRITING: Final = frozenset((Act.SET, Act.DELETE))
 """Steps that continue an ordinary write, which makes an `ADOPT` of that write unnecessary."""
 
 _YIELDING: Final = ENDINGS | {Act.ADOPT, Act.ADD}
-"""Steps that change nothing if a newer ordinary write has replaced the value that they wrote."""
+"""Steps that have no effect if a newer ordinary write has replaced their earlier attempt."""
 
 LOOKS_MAX: Final = 2
 """How many times a reader repeats its look before it prepares, which blocks any active writer."""

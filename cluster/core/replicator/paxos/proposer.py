@@ -281,5 +281,5 @@ def _are_reads(steps: Sequence[AtomicStep]) -> bool:
 
 
 def _always_write(steps: Sequence[AtomicStep]) -> bool:
-    """Whether any of these steps writes, whatever the key holds."""
+    """Return whether any step writes regardless of the stored record."""
     return any(step.act in _ALWAYS_WRITE for step in steps)

@@ -98,7 +98,7 @@ class PaxosRound(Round):
     answered: QuorumTally[None] = attrs.field(factory=QuorumTally)
     """The owners that have answered, with or without a vote. The proposals store the answers."""
     not_asked: Sequence[NodeId] = ()
-    """Owners that are asked only if the others are not enough."""
+    """The owners that a thrifty round has skipped so far."""
     is_over: bool = False
     """Whether all proposals have left the round. It may stay open for outstanding answers."""
     is_late: bool = False
@@ -246,7 +246,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             self._rounds.send(round_, asked)
         if self._settings.node_id in round_.owners:
             self._ask_self(round_)
-        # While only this node has accepted, no proposal can have a quorum yet.
+        # If only this node has accepted, no proposal can have a quorum yet.
         if not round_.accepts or need == 1 or len(round_.answered) != 1:
             self._go_on(round_)
 
@@ -349,7 +349,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
     def _count(
         self, round_: PaxosRound, answer: QuorumAnswer[None], against: Mapping[int, Stamp]
     ) -> None:
-        """Count an owner's answer to an accept; `against` has the blocking ballots by position."""
+        """Count an owner's answer to an accept. `against` maps positions to blocking ballots."""
         round_.was_refused |= bool(against)
         node = answer.node
         for at in round_.current(node):
@@ -538,7 +538,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         self.expire(round_)
 
     def expire(self, round_: PaxosRound) -> None:
-        """End the round. Owners that have not accepted a chosen record get it later."""
+        """End the round, and queue chosen records for the owners that have not accepted them."""
         self._rounds.close(round_)
         has_all = len(round_.answered) == len(round_.owners) and not round_.was_refused
         if has_all or not round_.accepts:

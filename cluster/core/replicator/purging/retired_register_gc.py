@@ -49,7 +49,7 @@ from cluster.core.types import NO_BOOT, BootId, NodeId, hash_of
 _LONG_AGO_MS: Final = 0
 _NEVER_COMPARED: Final = (NO_BOOT, _LONG_AGO_MS)
 _UNSETTLED_MS: Final = -1
-"""A time before any leaf was found equal."""
+"""A sentinel that is earlier than any time at which a leaf was found equal."""
 
 Leaf: TypeAlias = int
 """A leaf's index within its partition, from 0 to 255."""

@@ -209,7 +209,7 @@ class TombstoneGc:
         return not self._due_ms and not self._table.retired_registers.count
 
     def waiting(self, wall_ms: int) -> frozenset[int]:
-        """Return the partitions that need comparisons before something in them can be purged."""
+        """Return the partitions whose purging is waiting for comparisons."""
         due = (partition for partition, due_ms in self._due_ms.items() if due_ms <= wall_ms)
         return frozenset((*due, *self._table.retired_registers.partitions))
 

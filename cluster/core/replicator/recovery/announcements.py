@@ -57,7 +57,7 @@ class Announcements:
         self._version = 1
         self._boots_version = 1
         self._pressing = 1
-        """The last version that changed more than the progress of a ring change."""
+        """The latest version that contains more than a progress update for a ring change."""
         self.bits = 0
         """The bitmap of recovering partitions in the latest version."""
         self._unsynced = self._epoch = 0
@@ -144,7 +144,7 @@ class Announcements:
         return frozenset(node for node, peer in self._peers.items() if peer.heard >= known)
 
     def is_new(self, node: NodeId) -> bool:
-        """Whether a peer has confirmed no announcement in its current boot."""
+        """Return whether a peer has yet to confirm any announcement in its current boot."""
         return not self._peers[node].heard
 
     def unheard_boots(self, node: NodeId) -> list[tuple[NodeId, BootId]]:

@@ -57,7 +57,7 @@ class Announcer:
 
     @property
     def has_news(self) -> bool:
-        """Whether `refresh` may find a change, or a peer lacks an announcement."""
+        """Whether `refresh` may find a change, or a peer has an unconfirmed announcement."""
         return self._is_peer_behind or self._is_stale
 
     @property

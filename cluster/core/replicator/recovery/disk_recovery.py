@@ -76,9 +76,7 @@ class DiskRecovery:
         self._ceiling = 0
         """The ceiling that was loaded from the disk."""
         self._lost = self._lost_before = 0
-        """Partitions that may have lost writes, and a reading above those writes; see
-        `DiskNews`.
-        """
+        """Partitions that may have lost writes, and a reading above them; see `DiskNews`."""
         self._lost_at: Final[dict[NodeId, tuple[BootId, int]]] = {}
         """Each current owner's boot, and the `lost` bitmap that it has announced in this ring."""
         self._heard_in: Final[dict[NodeId, BootId]] = {}
@@ -139,7 +137,7 @@ class DiskRecovery:
         saved = SavedReplicas()
         if self._ledger.found.replicas:
             saved = SavedReplicas.from_row(self._ledger.found.replicas)
-        elif found.is_whole and found.is_closed:  # written by a release that saves no states
+        elif found.is_whole and found.is_closed:  # written by an older release, without states
             saved = SavedReplicas(
                 ((ReplicaState(found.boot, is_whole=True), self._voting.replicas.current),)
             )
@@ -240,7 +238,7 @@ class DiskRecovery:
         return saved.unsynced if saved.epoch == view.epoch else self._voting.replicas.target
 
     def news(self) -> DiskNews:
-        """Return the announcement about the journal."""
+        """Return the journal's state for this node's announcements."""
         saved = self._ledger.saved.state
         supersedes = saved.replicas.supersedes()
         return DiskNews(

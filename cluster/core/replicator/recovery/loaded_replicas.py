@@ -78,7 +78,7 @@ class LoadedReplicas:
 
     @property
     def whole(self) -> int:
-        """The whole replicas in the current table."""
+        """The replicas in the current table whose state has `is_whole` set."""
         return sum(bits for state, bits in self._states.items() if state.is_whole)
 
     @property

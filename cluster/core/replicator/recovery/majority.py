@@ -116,7 +116,7 @@ def decide(
     voters = [node for node in absent if node in reached or superseded.get(node, 0) <= boots[node]]
     forgetful = sum(may_have_forgotten(each) for n, each in present.items() if n not in covered)
     if len(voters) + forgetful < needed:
-        return MayVote()  # every majority includes a present owner that remembers its writes
+        return MayVote()  # every majority has a present owner that kept its writes
     if reached:
         return MustWait()  # never abandon the writes of a node that is known to be running
     if sum(not each.votes for each in present.values()) < needed:

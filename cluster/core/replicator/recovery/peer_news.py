@@ -46,7 +46,7 @@ class PeerNews:
         """The `needs_void` field of each peer's latest announcement."""
 
     def hear(self, sender: NodeId, boot: BootId, message: WarmBits) -> HeardNews:
-        """Learn the boots that a peer announces, and the partitions that it is recovering."""
+        """Record the boots and recovering partitions that a peer announces."""
         if not self._coordinator.routes.is_current(sender, boot):
             # The peer's new boot would mistake a confirmation for that of its own announcement.
             return _IGNORED

@@ -71,7 +71,7 @@ class ReplicaJudge:
         self._was_restored = True
 
     def acknowledge_loss(self) -> PossibleLoss | None:
-        """Return the possible loss so far, and stop reporting it."""
+        """Return the possible data loss recorded so far, and clear it."""
         loss = self.loss
         self.loss = None
         return loss

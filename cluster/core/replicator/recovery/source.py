@@ -87,9 +87,7 @@ class TransferSource:
         self._promised_in: Final = promised_in
         self._bytes_max: Final = min(bytes_max, PAGE_BYTES_MAX)
         self.refused = 0
-        """The number of refused requests, for example for a different ring or unowned
-        partitions.
-        """
+        """The number of refused requests, for any reason."""
         self.same = 0
         """The number of partitions skipped because the requester had an identical replica."""
 
@@ -198,7 +196,7 @@ class TransferSource:
         )
 
     def refuse(self, message: TransferRead, code: FailureCode) -> TransferReply:
-        """Answer with a refusal."""
+        """Count a refusal, and return a reply that carries its `code`."""
         self.refused += 1
         return TransferReply(message.request_id, self._boot, 0, b"", [], [], b"", [], code)
 
@@ -297,5 +295,5 @@ def _behind(
 
 
 def _bitmap(flags: Sequence[bool]) -> bytes:
-    """Return a bitmap with one bit for each flag; empty if none is set."""
+    """Return a bitmap with one bit per flag, or b"" if none is set."""
     return bitmap_of(sum(1 << at for at, flag in enumerate(flags) if flag))

@@ -34,9 +34,7 @@ BATCH_S: Final = 5.0
 
 PAUSE_S: Final = 0.1
 RETRY_S: Final = 2.0
-"""The usual delay between calls of `StrayWrites.advance`, and the delay after a batch has failed
-completely.
-"""
+"""The usual delay between `StrayWrites.advance` calls, and the delay after a failed batch."""
 
 PAIR_BYTES: Final = 64
 """Size of the tuple that holds a key and its record."""

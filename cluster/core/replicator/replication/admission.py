@@ -1,7 +1,7 @@
 """Admission: the checks before a client request starts, and the errors that they produce.
 
 A refused request has had no effect, and none of its data was sent to other nodes. A set is
-therefore checked for free memory first (`room_elsewhere`). Once a write has been sent, one owner's
+therefore checked for free memory first (`full_replica`). Once a write has been sent, one owner's
 refusal does not prove that it had no effect, because another owner may have accepted it.
 """
 

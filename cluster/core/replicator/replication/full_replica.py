@@ -145,7 +145,7 @@ class RoomElsewhere(RequestHandler[RoomRound], Generic[FollowUpT_contra]):
         self._fail_as_full(part.request, part.indices)
 
     def _fail_as_full(self, request: PendingRequest, indices: Sequence[int]) -> None:
-        """Fail keys of a write for which this node has no memory."""
+        """Fail keys as `FULL`, because this node has no memory for them."""
         memory_limit = self._replicas.memory_limit
         assert memory_limit is not None, "only a node with a limit is full"
         why = f"{self._settings.node_id} {memory_limit.why_full()}"

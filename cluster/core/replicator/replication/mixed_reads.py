@@ -108,7 +108,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         own = self._settings.node_id
         if own in round_.owners:
             self._read_own(round_)
-        # `_read_own` notes the boot only if the local replicas vote.
+        # `_read_own` records the boot only if the local replicas vote.
         has_lost_vote = own in round_.owners and own not in round_.boots
         if read.is_complete or has_lost_vote:
             self._finish(round_)
@@ -295,12 +295,12 @@ class MixedReads(RequestHandler[MixedReadRound]):
         self._answer_complete(round_)
         has_late_owner = self._rounds.repeat(round_, list(round_.waits))
         order = self._order(round_)
-        if round_.waits and not has_late_owner:  # ask only owners that would have answered by now
+        if round_.waits and not has_late_owner:  # ask only owners whose timeout has passed
             order = [node for node in order if self._rounds.is_past_timeout(round_, node)]
         self._ask(round_, round_.read.choose_more(order))
 
     def peer_down(self, node: NodeId) -> None:
-        """End the rounds that wait for this peer."""
+        """End the rounds that are waiting for an unreachable peer."""
         for round_ in self._rounds.of(MixedReadRound):
             if node in round_.waits:
                 self._finish(round_)

@@ -167,7 +167,7 @@ class RequestRound(Round):
         """Return how many owners of a key have given an answer that counts."""
 
     def join(self, request: "PendingRequest", indices: Sequence[int], size_bytes: int) -> None:
-        """Add some keys of a request, which then waits for this round."""
+        """Add some of a request's keys, and make the request wait for this round."""
         self.parts.append(request.open_part(len(self.keys), indices))
         self.size_bytes += size_bytes
         self.deadline = min(self.deadline, request.deadline)
@@ -445,7 +445,7 @@ class ReadRound(RequestRound):
     stamps_only: bool = False
     """Whether the round serves writes, which need only the highest stamp."""
     replicas: list[bytes | None] = attrs.field(factory=list)
-    """The local replicas of the keys; empty if this node has not answered."""
+    """The local record of each key. The list is empty if this node has not answered."""
     asked: dict[NodeId, float] = attrs.field(factory=dict)
     """When each owner was first asked, in seconds on the node's clock."""
     hedges: list[NodeId] = attrs.field(factory=list)
@@ -453,13 +453,13 @@ class ReadRound(RequestRound):
     answers: QuorumTally[_Replicas] = attrs.field(factory=QuorumTally)
     """The complete answers that count, including this node's."""
     begun: QuorumTally[_Replicas] = attrs.field(factory=QuorumTally)
-    """The first parts of answers that are too large for one reply."""
+    """Partial answers, from owners whose records did not fit into one reply."""
     found: list[bytes | None] = attrs.field(factory=list)
     """The newest record of each key, once enough owners have answered."""
     with_watermarks: Sequence[bytes | None] = ()
     """Like `found`, but including the eviction markers that watermarks imply."""
     left_out: LeftOut = attrs.field(factory=LeftOut)
-    """Empty unless a coordinator of release 0.2.0 is in the cluster; see `release_0_2`."""
+    """Empty unless the cluster has a coordinator on release 0.2.0; see `release_0_2`."""
 
     def may_answer(self, node: NodeId) -> bool:
         """Return False if the owner is known to be recovering its replicas."""
@@ -599,14 +599,14 @@ class ReadRound(RequestRound):
             node for node, replica in replicas.items() if _version_of(replica) == wanted
         )
         is_register = voteless or (newest and is_ballot(newest))
-        # A register is never written back: unless a quorum votes for it, Paxos has to decide.
+        # A register is never written back. If no quorum votes for it, Paxos must decide.
         if is_register and self.need >= self.write_quorum:
             voters = [node for node in holders if node not in voteless]
             if not self._is_at_quorum(voters):
                 outcome.unsettled.append(position)
                 return
         if not newest or self.need < self.write_quorum:
-            return  # the key is absent, or the level is ONE: nothing is written back
+            return  # nothing is written back for an absent key, or at ONE
         if is_watermark(newest) and any(map(has_value, replicas.values())):  # an owner evicted it
             outcome.evicted[position] = newest
         counted = self.left_out.counted(holders, newest) if self.left_out else holders

@@ -150,7 +150,7 @@ class ReadRepair:
             self._grow(queue, -queue.size_bytes)
 
     def ring_changed(self) -> None:
-        """Drop all repairs: the peers may no longer own the keys. Later reads find them again."""
+        """Drop all repairs, because the owners may have changed. Later reads find them again."""
         for node in list(self._queues):
             self.forget(node)
 

@@ -21,7 +21,7 @@ from cluster.core.types import NodeId
 SHARE: Final = 1 / 8
 SHARE_OF_DEVIATION: Final = 1 / 4
 DEVIATIONS: Final = 4.0
-"""The weights and the factor of RFC 6298."""
+"""The smoothing gains (alpha and beta) and the deviation multiplier (K) from RFC 6298."""
 
 
 @attrs.define(eq=False)
@@ -33,9 +33,7 @@ class _Slow:
     doubled: int = 0
     """How many times the timeout has doubled since the last valid sample."""
     silent_since: float | None = None
-    """When the current timeout period began, or None if nothing was resent since the last
-    sample.
-    """
+    """Start of the current timeout period, or None if nothing was resent since the last sample."""
 
 
 class ResendTimeouts:

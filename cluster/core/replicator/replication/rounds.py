@@ -257,7 +257,7 @@ class Rounds:
             self.look_again(round_)
 
     def ring_matches(self, node: NodeId) -> None:
-        """Resend to a node the messages that it refused while its ring was different."""
+        """Resend the messages that `node` refused while it had a different ring."""
         for round_ in list(self._open.values()):
             if round_.refused.get(node) == FailureCode.NOT_OWNER:
                 del round_.refused[node]
@@ -426,7 +426,7 @@ class RequestHandler(RoundHandler[RequestRoundT]):
     __slots__ = ()
 
     def expire(self, round_: RequestRoundT) -> None:
-        """Fail the requests that are past their deadline; end the round if no others are left."""
+        """Fail the requests that are past their deadline, and end the round if none remain."""
         due = [part for part in round_.parts if part.request.deadline <= self._time.now]
         self._settle(round_, self._time_out, due)
         left = [part.request.deadline for part in round_.parts if part.open]

@@ -39,7 +39,7 @@ class Shares:
                 positions[node].append(position)
         self.owners: Final = owners
         self.positions: Final = dict(positions)
-        """The share of each node."""
+        """The positions of the keys that each node owns."""
         self.nodes: Final = tuple(sorted(positions))
 
     def lacking(self, answered: Collection[NodeId], need: int) -> Iterator[int]:
@@ -48,7 +48,7 @@ class Shares:
         The keys are not scanned if too few nodes are missing for any key to be affected.
         """
         missing = [node for node in self.nodes if node not in answered]
-        spare = len(self.owners[0]) - need  # how many of its owners a key can do without
+        spare = len(self.owners[0]) - need  # how many owners of a key may be missing
         if len(missing) <= spare:
             return
         among_missing = set(missing).intersection
@@ -92,7 +92,7 @@ class MixedRead:
     def __init__(self, owners: Sequence[Owners], need: int) -> None:
         self.shares: Final = Shares(owners)
         self.asked: Final[dict[NodeId, list[int]]] = {}
-        """The keys that each node is asked for, in the order of its answers. Hedges add to them."""
+        """The keys assigned to each node, in the order in which it answers. Hedges append more."""
         self.covered: Final[dict[NodeId, int]] = {}
         """How many of its keys in `asked` each node has answered."""
         self.found: Final[list[bytes | None]] = [None] * len(owners)

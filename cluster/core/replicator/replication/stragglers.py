@@ -56,7 +56,7 @@ class Stragglers:
             self._stop_waiting(round_)
 
     def _stop_waiting(self, round_: WriteRound) -> None:
-        """End a completed round although an owner is still behind."""
+        """End a completed round even though an owner has not acknowledged it."""
         self._counters.rounds_let_go += 1
         self.end(round_)
 
@@ -69,7 +69,7 @@ class Stragglers:
         if self._kept.pop(round_.round_id, None) is not None:
             self._kept_bytes -= round_.size_bytes
         if not round_.tells_missed or round_.is_over:
-            return  # nothing is to be reported, or no owner lacks anything
+            return  # reporting is off, or every owner has the records
         if not round_.done:
             doubtful = [key for at, key in enumerate(round_.keys) if round_.is_open_at(at)]
             self._output.effects.doubtful.extend(doubtful)

@@ -71,9 +71,9 @@ class WriteVerdict(Enum):
     DONE = auto()
     WAIT = auto()
     RESTAMP = auto()
-    """No read has returned the guess or ever will: write it under a final stamp."""
+    """No read has returned the guess or ever will, so rewrite it under a final stamp."""
     REREAD = auto()
-    """The read must not return its record, which may be restamped: read the key again."""
+    """The record may still be restamped, so the read must not return it. Reread the key."""
     REGISTER = auto()
     """Continue at level LINEARIZABLE."""
 
@@ -113,7 +113,7 @@ def verdict(
     # would have had any higher completed write. Weaker levels need only `need` owners.
     if is_answered and votes.count(Said.HELD) >= min(need, len(current) - majority + 1):
         return WriteVerdict.DONE
-    # It is restamped only if a majority never held it, so that no read can return it.
+    # A guess is restamped only if a majority never held it, so that no read can return it.
     if votes.count(Said.REFUSED) < majority:
         return WriteVerdict.WAIT
     if joint is not None:  # the guess must also stay unreadable after the target owners take over

@@ -37,6 +37,6 @@ def write_backs(read: ReadRound, outcome: ReadOutcome, bytes_max: int) -> list[P
 def _wait_for(read: ReadRound, position: int, start: int) -> RequestPart:
     """Make a key's request wait for the write-back, in which the key has position `start`."""
     part, index = locate(read, position)
-    if not part.open:  # the request has timed out, and was answered
+    if not part.open:  # the request has already timed out
         return RequestPart(part.request, start, (index,), open=False)
     return part.request.open_part(start, (index,))

@@ -107,9 +107,7 @@ class Backlog:
         self._numbers: Final = count()
         self.waiting: dict[int, WaitingWrite] = {}
         self._queues: dict[tuple[int, bool], deque[int]] = {}
-        """Queues of write numbers, by (session id, is LINEARIZABLE). The first queue is served
-        next.
-        """
+        """Queues of write numbers, by (session id, is LINEARIZABLE), in serving order."""
         self._ends: list[tuple[float, int]] = []
         """A heap of (timeout, write number). Both here and in the queues, the number of a removed
         write is skipped when it reaches the front.
@@ -191,7 +189,7 @@ class Backlog:
                 if not self._claim(first.grows, memory_limit, is_linearizable=is_linearizable):
                     if not is_linearizable:
                         break  # the other queues wait too, so that none overtakes this write
-                    skipped[queue_key] = self._queues.pop(queue_key)  # it keeps its turn
+                    skipped[queue_key] = self._queues.pop(queue_key)  # the queue keeps its turn
                     continue
                 yield self._take(queue[0], memory_limit)
             queue.popleft()

@@ -72,7 +72,7 @@ class PaxosReplica:
         if replica.is_write_refused(keys) or self._replicas.is_above_ceiling(records):
             return None  # both conditions are brief, and the proposer will resend
         non_voting = replica.non_voting_in(keys)
-        if non_voting and not replica.answers(keys):  # the replica counts in no quorum
+        if non_voting and not replica.answers(keys):  # the replica counts for no quorum
             self._replicas.table.apply_many(keys, records)
             return RegisterAccepted(message.round_id, self._boot, higher=[], warming=non_voting)
         higher = self._acceptor.accept_many(keys, records, message.ancestries)
@@ -111,7 +111,8 @@ class PaxosReplica:
                 told = self._acceptor.promise_and_record(key)
             if told is None:  # too many promises are open
                 self._counters.register_prepares_refused += 1
-                # The keys so far are a valid partial answer: the proposer asks again for the rest.
+                # The keys so far are a valid partial answer, and the proposer will ask for the
+                # rest.
                 reply.refused = 0 if reply.records else FailureCode.OVERLOADED
                 return
             promised, held = told

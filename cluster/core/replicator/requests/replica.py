@@ -132,9 +132,7 @@ class Replica:
         self._voting: Final = voting
         self._boot: Final = self._settings.boot
         self.age_max_ms: Final = tombstone_ttl_ms // 2
-        """Maximum age of a client write in milliseconds. An older one could undo a purged
-        delete.
-        """
+        """Maximum age of a client write, because an older one could undo a purged delete."""
         self.counters: Final = ReplicaCounters()
 
     def write(
@@ -231,7 +229,7 @@ class Replica:
         counters.replica_records_behind += len(higher)
         forgotten = NO_STAMP
         if higher and origin in AWAITED:
-            # A record that this replica held before a newer one replaced it counts as acked.
+            # A record counts as acked if this replica held it before a newer one replaced it.
             higher, forgotten = self._replicas.table.overwritten.refused_among(
                 keys, records, higher
             )

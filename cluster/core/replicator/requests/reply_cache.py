@@ -11,8 +11,8 @@ A session keeps at most `OUTCOMES_MAX` outcomes, until `IDLE_S` after its connec
 an atomic operation left a key unchanged, a record above `KEPT_RECORD_BYTES_MAX` is not kept: a
 retry gets OVERLOADED for that key, and the client requests it again (`without_values`).
 
-Writes in progress are never forgotten, because a retry would then be executed again. Instead, new
-writes are refused while a session has too many in progress. A late copy of a settled write is
+New writes never displace writes in progress, whose retries must not be executed again. Instead,
+they are refused while a session has too many in progress. A late copy of a settled write is
 ignored, because it could undo the client's later writes. A write whose outcome may have been
 dropped for lack of space is refused (`forgotten_below`).
 

@@ -47,7 +47,7 @@ class UndecidedGuesses:
         """For each read in progress, its write round and the reading to exceed at each position."""
 
     def read(self, round_: WriteRound) -> None:
-        """Read the keys of a round that a quorum has answered without a decision."""
+        """Read the keys whose guesses are still undecided after a quorum has answered."""
         readings = round_.undecided_readings()
         if not readings:
             return
