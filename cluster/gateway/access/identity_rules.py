@@ -223,7 +223,7 @@ def _moment(value: Any, _: Any) -> int:
 def _seconds(value: Any, _: Any) -> int:
     if not (type(value) is int or type(value) is float) or not 0 <= value < math.inf:
         raise FieldError("expected a time in seconds since 1970, as in a JWT")
-    return round(value * 1000)
+    return max(1, round(value * 1000))  # as in `_moment`
 
 
 def _prefix(value: Any, _: Any) -> bytes:

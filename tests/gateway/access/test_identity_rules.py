@@ -194,3 +194,8 @@ def test_a_verifier_result_that_toml_could_not_express_is_refused():
             parse_verified({"id": "a", "scopes": scopes})
     with pytest.raises(RulesError, match=r"surrogates"):
         parse_verified({"id": "a", "scopes": ["read"], "key_prefixes": ["\ud800"]})
+
+
+def test_a_verified_token_that_expired_in_1970_is_not_permanent():
+    _, expires_ms = parse_verified({"id": "a", "scopes": ["read"], "expires": 0})
+    assert expires_ms == 1
