@@ -13,13 +13,13 @@ BUNDLE_KEYS_MAX: Final = 256
 DIRECT_BATCH_KEYS_MAX: Final = 1000
 """Keys per direct-path batch. A key costs an owner about half as much as it costs a coordinator."""
 DIRECT_SHARED_KEYS_MAX: Final = 64
-"""Average number of keys per node in a direct-path round that combines several operations."""
+"""Limit on the average keys per node in a direct-path round that combines several operations."""
 REDIS_REQUEST_KEYS_MAX: Final = 1000
 """Keys per request from the Redis port to its own node, and per batch of Redis commands."""
 LISTED_KEYS_MAX: Final = 1000
 """Keys per page of a key listing. With maximum-length keys, a page is 1 MiB."""
 LONG_PAGE_KEYS_MAX: Final = 5000
-"""Keys per page if the keys are short. Nodes of release 0.2.0 refuse pages this long."""
+"""Keys per page of a listing if the keys are short. Nodes of release 0.2.0 refuse this limit."""
 
 assert BUNDLE_KEYS_MAX <= ROUND_KEYS_MAX <= CLIENT_REQUEST_KEYS_MAX <= REQUEST_KEYS_MAX
 assert DIRECT_SHARED_KEYS_MAX <= DIRECT_BATCH_KEYS_MAX <= REQUEST_KEYS_MAX

@@ -5,8 +5,8 @@
   (`storage.scanning`).
 * **Never evicted**, and not covered by watermarks (`storage.memory.watermarks`).
 * **Always admitted**, because a database needs new pages before it can free old ones. Its leader
-  writes *room keys* to learn when to stop growing. Only an undersized node refuses reserved keys
-  (`storage.memory.limit`).
+  writes *room keys* to learn when to stop growing. A full node refuses only those, and an
+  undersized node refuses only the other reserved keys (`storage.memory.limit`).
 * **Saved to disk** before a node replies about them (`services.replicator.held_replies`).
 
 They never share a round with ordinary keys, which would otherwise wait for the disk or bypass the

@@ -259,7 +259,7 @@ class Comparison:
         Returns:
             The items of the next level that differ, and the items skipped because of the limit.
         """
-        most = self._limits.leaves  # valid at any level: each item has a differing leaf
+        most = self._limits.leaves  # each differing item has at least one differing leaf
         found: list[int] = []
         todo = deque(chunks_of(level, items))
         while todo and len(found) < most:

@@ -43,9 +43,9 @@ class PurgeAges:
     """The ages at which records may have been purged, in milliseconds."""
 
     tombstone_ms: int
-    """The age of a tombstone, counted from its stamp."""
+    """The purge age of a tombstone, counted from its stamp."""
     offset_ms: int
-    """The age of an expired record, counted from its expiry. Equals the maximum clock offset."""
+    """The purge age of an expired record, counted from its expiry: the maximum clock offset."""
     purges_early: bool = False
     """Whether this node purges tombstones early if the other owners do; see `tombstone_gc`."""
 

@@ -119,7 +119,7 @@ class RepairSchedule:
         self._paused_at = -math.inf
         """When this node last noticed that it had been paused."""
         self._was_at_limit = False
-        """Whether the last `begin` hit `SESSIONS_MAX`, so that delays do not imply a pause."""
+        """Whether the last `begin` hit `SESSIONS_MAX`. If so, a delay does not imply a pause."""
         self._checked_at = -math.inf
         self._peers: dict[NodeId, _ComparedPeer] = {}
         self._marks_of_unreachable: dict[NodeId, dict[int, None]] = {}

@@ -16,8 +16,8 @@ DEGRADED_S: Final = 30.0
 """How long a late answer counts as evidence that this node is degraded."""
 
 OUT_OF_TOUCH_S: Final = 10.0
-"""How long a running peer that is out of touch counts as evidence. Once contact resumes, this
-leaves time for enough probes to show whether the peer answers late."""
+"""How long an unresponsive peer counts as evidence that this node is degraded. Once contact
+resumes, this leaves time for enough probes to show whether the peer answers late."""
 
 WITNESSES_MIN: Final = 2
 """Minimum number of peers that must answer late or not at all. Trouble with a single peer does not

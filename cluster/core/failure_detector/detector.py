@@ -150,7 +150,7 @@ class Swim:
     def introduce(
         self, node_id: NodeId, boot: BootId, now: float, *, runs_detector: bool = False
     ) -> SwimOutput:
-        """Add a member, or record its later boot, and whether that boot answers probes."""
+        """Add a member or record its later boot. `runs_detector` means that it answers probes."""
         own_now = self._time(now)
         member = self.members.introduce(node_id, boot)
         if member is not None and runs_detector:

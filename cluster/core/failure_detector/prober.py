@@ -72,7 +72,8 @@ class Prober:
 
     def begin_interval(self, own_now: float) -> None:
         """Probe the members that are due in this interval."""
-        if self.degradation.holds_at(own_now):  # disconnected dead peers are not probed
+        # Dead peers without a connection are not probed, so renew their evidence here.
+        if self.degradation.holds_at(own_now):
             self.degradation.review(own_now)
         for member in [*self._regular(), *self._watched(), *self._next_dead()]:
             self.probe(member, own_now)

@@ -28,8 +28,8 @@ SLOW_FACTOR: Final = 2.0
 """A batch is slow if it takes longer than `SLOW_S` plus `SLOW_FACTOR` times the fastest batch."""
 
 REST_FACTOR: Final = 3.0
-"""Pause after a batch, as a multiple of its duration. Hints get a quarter of the time or less,
-unless `REST_MAX_S` shortens the pause."""
+"""Pause after a batch, as a multiple of its duration. The replay thus runs for at most a quarter of
+the time, unless `REST_MAX_S` shortens the pause."""
 
 DRAIN_S: Final = 8.0
 """The period over which a replay may be spread. It is short because anti-entropy waits only a

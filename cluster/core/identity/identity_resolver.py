@@ -201,7 +201,7 @@ class IdentityResolver:
     # ------------------------------------------------------------------ identification
 
     def identify(self, claim: Claim, wall_ms: int) -> tuple[Identity, int]:
-        """Return a claim's identity and its expiry time, or 0 if it lasts until the rules change.
+        """Return a claim's identity and expiry time. An expiry of 0 means until the rules change.
 
         Args:
             claim: the proven credential.

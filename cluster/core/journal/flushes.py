@@ -67,7 +67,7 @@ class VoidJournal(enum.Enum):
     """What to do with the journal that a node had when it became void."""
 
     QUARANTINED = "set aside"
-    """Quarantine the existing segments, which make up that journal."""
+    """Quarantine the existing segments, because they were written before the node became void."""
     KEEP = "keep"
     """Keep it, because the node has not recovered its replicas yet."""
     DELETE = "delete"

@@ -29,9 +29,9 @@ from cluster.core.storage.unsaved import Portion, Unsaved, next_portions
 from cluster.core.types import BootId, NodeId
 
 BEHIND_S: Final = 30.0
-"""A journal that lags by more than this prevents the owners from purging.
+"""If the journal lags by more than this, comparisons with this node no longer count.
 
-Comparisons with its node no longer count, so the node becomes void if tombstones pile up.
+The other owners then cannot purge, and the node becomes void if tombstones pile up.
 """
 
 BUSY_FLUSHES: Final = 120
@@ -153,7 +153,7 @@ class JournalLedger:
     def begin_flush(
         self, asked: BeginTurn, replicas: SavedReplicas, void: VoidJournal, now: float, wall_ms: int
     ) -> FlushStart:
-        """Start a flush by atomically collecting changed keys, partitions to compact and state."""
+        """Start a flush: atomically collect the state, changed keys and partitions to compact."""
         self.unsaved.failed()  # a successful flush would have been reported before this request
         quarantines = self._quarantines and not asked.has_quarantined
         if self.saved.flush < self._void_flush:
@@ -286,7 +286,7 @@ class ReplicasOnDisk(Protocol):
 
 
 class FlushAnswers:
-    """Answers the journal's requests. The journal calls it directly after the replicator stops.
+    """Answers the journal's requests for the replicator, and in its place once it has stopped.
 
     Attributes:
         is_open: whether the replicator has adopted all loaded state, so that flushes may start.
@@ -319,5 +319,5 @@ class FlushAnswers:
     def answer_open(
         self, question: JournalQuestion, now: float, wall_ms: int
     ) -> ChangesToSave | None:
-        """Answer the request left pending when the replicator stopped; None if it crashed on it."""
+        """Answer the stopped replicator's pending request; None if that request crashed it."""
         return self._answer if question is self._asked else self.answer(question, now, wall_ms)

@@ -25,18 +25,18 @@ from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.types import PERMILLE, hash_of, partition_shift
 
 KEPT_PERMILLE: Final = 900
-"""Eviction reduces the table to this fraction of the limit. It starts only above `HARD_PERMILLE`,
-so a node that restarts with the same limit evicts nothing."""
+"""Eviction reduces the table to this many thousandths of the limit. It starts only above
+`HARD_PERMILLE`, so a node that restarts with the same limit evicts nothing."""
 
 PASS_SHARE: Final = 10
 PASS_BYTES: Final = 32 << 20
 """In addition to a full table, a pass may use 1/`PASS_SHARE` of the limit plus `PASS_BYTES`."""
 
 KEPT_QUARTERS: Final = 3
-"""A pass that exceeds its budget defers partitions until it uses this many quarters of it."""
+"""A pass that exceeds its budget defers partitions until it is down to this many quarters."""
 
 UNCHECKED_SHARE: Final = 5
-"""Memory use is measured again only after replaying at least 1/`UNCHECKED_SHARE` of it."""
+"""Between two measurements of memory use, at least 1/`UNCHECKED_SHARE` as much is replayed."""
 
 SAMPLED_RECORDS: Final = 20_000
 """Approximate number of records to sample when choosing the age cutoff for eviction."""
@@ -117,7 +117,7 @@ class LoadedLimit:
         self._unchecked_max = max(self._room_bytes - held_bytes, held_bytes // UNCHECKED_SHARE)
 
     def _postpone_excess(self, held: Sequence[dict[bytes, bytes]]) -> int:
-        """Defer the last partitions to a later pass if necessary, and return the bytes left."""
+        """Defer the last partitions to a later pass if necessary; return the bytes still held."""
         held_bytes = sum(map(_bytes_of, held))
         if held_bytes <= self._room_bytes:
             return held_bytes

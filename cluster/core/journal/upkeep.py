@@ -27,8 +27,8 @@ SMALL_BYTES: Final = 4 << 20
 SPARE: Final = 4
 SPARE_BYTES_MAX: Final = 256 << 20
 """Extra space allowed while ordered databases are busy: `SPARE` times the table size, up to
-`SPARE_BYTES_MAX`. They replace pages constantly, and `LIMIT` would rewrite three bytes for each
-one."""
+`SPARE_BYTES_MAX`. They replace pages constantly, and staying within `LIMIT` would mean compacting
+three bytes for each byte replaced."""
 
 AGAIN_RECORDS: Final = 20_000
 AGAIN_BYTES: Final = 8 << 20

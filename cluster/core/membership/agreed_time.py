@@ -207,7 +207,7 @@ class AgreedTime:
 
 
 def _together(bases_ms: Sequence[float], offset_max_ms: int) -> Sequence[float]:
-    """Return the largest group of clocks within the allowed offset. The input must be sorted."""
+    """Return the largest group of these sorted clocks that differ by at most the offset."""
     ends = [bisect_right(bases_ms, lowest + offset_max_ms) for lowest in bases_ms]
     first = max(range(len(ends)), key=lambda at: ends[at] - at)
     return bases_ms[first : ends[first]]

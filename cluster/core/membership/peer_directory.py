@@ -40,7 +40,7 @@ FORGOTTEN_MAX: Final = 1024
 can be ignored. The oldest are dropped first."""
 
 BOOT_SLACK_MS: Final = 60_000
-"""How far a second-hand boot id may be ahead of this node's clock, plus the allowed clock
+"""How far a second-hand boot id may be ahead of this node's clock, in addition to the allowed clock
 offset."""
 
 
@@ -280,8 +280,8 @@ class PeerDirectory:
     def resolve_seed(self, seed: str, addresses: Sequence[str]) -> MembershipOutput:
         """Replace a seed with its resolved addresses, which exclude this node's own.
 
-        If the result is just the seed itself, it is dialled again, because it may have reached this
-        node only by chance.
+        A seed that resolves only to itself is dialled again even if it reached this node before,
+        because that may have happened by chance.
         """
         if seed in self._addresses_by_seed:
             self._addresses_by_seed[seed] = tuple(addresses[:MEMBERS_MAX])
@@ -397,7 +397,7 @@ class PeerDirectory:
 
     @property
     def own_seeds(self) -> list[str]:
-        """The seeds that resolve only to this node."""
+        """The seeds whose addresses all lead to this node."""
         return [
             seed
             for seed, addresses in self._addresses_by_seed.items()

@@ -77,7 +77,7 @@ class OwnTickets:
         self._by_node: Final[OrderedDict[NodeId, SentTickets]] = OrderedDict()
 
     def resume(self, node: NodeId, named: int) -> SentTickets | None:
-        """Return the tickets for a new connection, or None if `named` was sent by a copy."""
+        """Return the tickets for a new connection, or None if the node reported a copy's ticket."""
         sent = self._by_node.setdefault(node, SentTickets())
         self._by_node.move_to_end(node)
         if len(self._by_node) > 2 * MEMBERS_MAX:

@@ -24,8 +24,8 @@ KEY_LEVEL: Final = 3
 """The levels, named after what their replies list. The numbers are part of the protocol."""
 
 ITEMS_MAX: Final = {ROOT_LEVEL: 0, INNER_LEVEL: 64, LEAF_LEVEL: 128, KEY_LEVEL: 128}
-"""Maximum number of items per request at each level. For levels 1 and 2, their digests take a
-sixteenth of the smallest frame size."""
+"""Maximum number of items per request at each level. At levels 1 and 2, the digests in the reply
+take at most 16 KiB, a quarter of the smallest `--frame-max`."""
 RECORDS_MAX: Final = 256
 """Maximum number of records to request or push at once."""
 

@@ -58,8 +58,7 @@ class TransferReply:
         after: the last key sent from the incomplete partition; empty if none was sent.
         boots: the node boots that the source knows.
         refused: a `FailureCode`, or 0. If it is set, the other fields are meaningless.
-        removals: a token with which the source checks whether it can resume at `after`; otherwise
-            0.
+        removals: a token that shows whether the source can resume at `after`; 0 without `after`.
         promises: for each partition that starts in this page, its highest promised ballot (for
             owners that do not support `promised`), and any partition-wide promise (see `acceptor`).
         watermarks: for each completed partition with evictions: its number, whether its records

@@ -7,7 +7,7 @@ eviction removes a value at all owners and one full owner stops an ordered datab
 
 Example: n1 and n2 have 4 GiB, and n3 is started with 400 MiB by mistake. n3 evicts nothing, even
 while n2 restarts. Once n2 has been unreachable for `GONE_S`, writes need n3, so it starts evicting
-and the cache shrinks to its size. The timer restarts whenever n3 reaches no majority of the ring.
+and the cache shrinks to its size. The timer restarts whenever n3 cannot reach a ring majority.
 
 A node's *size* is its `--memory-max`, or else the highest value that fits its machine.
 

@@ -48,7 +48,7 @@ class Route:
     quorum: int
     """The size of a majority of the current owners, whether they are reachable or not."""
     reachable: int
-    """Number of current owners that are reachable and can vote, including this node."""
+    """Number of current owners that are reachable and can vote. This node may be one of them."""
     needed: tuple[int, ...]
     """Number of answers to wait for, indexed by consistency level."""
     serves: tuple[bool, ...]
@@ -100,7 +100,7 @@ class Routes:
         """Caches for `boots` and for the sum that clients compute from it; None when stale."""
         self._confirmed = True
         self.closed = 0
-        """A bitmap of the partitions that this node will own, but for which it refuses writes."""
+        """A bitmap of the partitions that this node will own, but still refuses writes for."""
 
     def set_view(self, view: RingView) -> None:
         """Switch to a new ring."""
@@ -159,7 +159,7 @@ class Routes:
     def boots(self) -> list[tuple[NodeId, BootId]]:
         """Return the sorted known boots of ring members, or of all nodes if there is no ring.
 
-        Answers from other nodes never count, so their boots invalidate nothing and are not shared.
+        Answers from non-members never count, so their boots invalidate nothing and are not shared.
         """
         if self._boots is None:
             view = self.view

@@ -211,7 +211,7 @@ class Pulls:
             source.queue.remove(partitions)
 
     def put_off(self, partitions: Iterable[int], now: float) -> None:
-        """Report partitions again later, because they wait for the clock, the disk or a source."""
+        """Defer the next report of partitions that wait for the clock, the disk or a source."""
         self._wanted.put_off(partitions, now)
 
     def to_report_again(self, now: float) -> list[Pulled]:

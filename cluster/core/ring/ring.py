@@ -31,7 +31,7 @@ _Joined: TypeAlias = tuple[tuple[tuple[NodeId, ...], ...], tuple[int, ...], tupl
 """Rows, groups and owner sets of a changing ring."""
 
 _JOINED: Final[deque[tuple[Table, Table, _Joined]]] = deque(maxlen=4)
-"""A cache of recent results, since planning a ring and then adopting it need the same tables."""
+"""Recent results of `_joining`. Planning a ring and then adopting it need the same ones."""
 
 _PARTITIONS_PER_STEP: Final = 512
 

@@ -51,7 +51,7 @@ def return_text(member: RingMember, wall_ms: int) -> str:
 
 
 def is_in_pause(member: RingMember, wall_ms: int) -> bool:
-    """Return whether the member returned or failed again within the last `RETURN_PAUSE_S`."""
+    """Return whether the member returned, or became void again, in the last `RETURN_PAUSE_S`."""
     return abs(wall_ms - member.pause_from_ms) < RETURN_PAUSE_S * 1000
 
 

@@ -44,17 +44,17 @@ LONG_AWAY_S: Final = 60.0
 this anyway, and a restart takes less."""
 
 SYNC_INTERVALS_MIN: Final = BURST_GAPS + 1
-"""The minimum for that wait in units of `--sync-interval`. A healthy member is compared by then."""
+"""The minimum of that wait in sync intervals. A healthy member is compared within this time."""
 
 COMPARED_MIN: Final = 0.5
-"""The fraction of a full comparison that shows that a member is not blocking purges."""
+"""A member whose comparisons add up to this fraction of all leaves is not blocking purges."""
 
 OTHERS_COMPARED_MIN: Final = 2.0
 """Full comparisons required with every other member during that wait. The margin avoids blaming a
 member when all comparisons are slow, or when this node is at fault."""
 
 LOOP_RESTARTS: Final = 3
-"""This many restarts without a steady boot count as a crash loop. An operator may need two."""
+"""This many restarts without a steady boot count as a crash loop. Maintenance may take two."""
 
 STEADY_S: Final = 120.0
 """How long a boot must run with all its replicas to be steady, so that retired registers can be
@@ -172,7 +172,7 @@ class _Peer:
             self.compared = compared
             self.pressed = None
         self.usual_bytes = min(self.usual_bytes, seen.marker_bytes)
-        # The total restarts after a void member returns.
+        # The running total is reset when a void member returns.
         self.compared = min(self.compared, compared)
 
     def _count_restarts(self, node: NodeId, seen: Observation) -> None:
@@ -250,7 +250,7 @@ class AbsenceWatch:
             for node in nodes
         }
         for node, peer in self._peers.items():
-            if node not in seen.compared:  # the node is void, and may return before any purge
+            if node not in seen.compared:  # a void node, which may return before any purge
                 self._peers[node] = _Peer(min(peer.usual_bytes, seen.marker_bytes))
                 continue
             peer.follow(node, seen)

@@ -9,8 +9,8 @@ wins a partition with probability weight / (sum of weights).
 
 A member's costs are stratified (a Latin hypercube) rather than drawn independently: its hashes rank
 the partitions, and each cost is derived from the rank. All members then have the same costs in
-different orders, so their loads vary far less. With 32 members and 3 replicas, the deviation is 5.5
-% of the mean instead of 10 %, and `bounded_load` has less to move.
+different orders, so their loads vary far less. With 32 members and 3 replicas, the deviation is
+5.5 % of the mean instead of 10 %, and `bounded_load` has less to move.
 
 Nodes with the same members must compute bit-identical tables on any machine. The logarithm is
 therefore computed with the four basic operations, which IEEE 754 rounds identically everywhere,
