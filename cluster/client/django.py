@@ -102,7 +102,7 @@ class Cache(BaseCache):
     def _store(self) -> FrameworkStore:
         try:
             return _location_of(self._nodes, self._options).begin_call()
-        except ConfigError as error:  # from a shared node, and names its directory
+        except ConfigError as error:  # from a shared node; the message names its directory
             raise ImproperlyConfigured(f"CACHES, LOCATION: {error}") from None
 
     @property

@@ -58,7 +58,10 @@ follows this suffix. Otherwise the limits `api` and `api:user` could share a cou
 
 
 class _Uses:
-    """Warns if a hit is both truth-tested and asked for `is_allowed`. `_use` is not a field."""
+    """Warns if a hit is both truth-tested and asked for `is_allowed`.
+
+    `_use` is in this base class so that it does not show up as a field of `Hit`.
+    """
 
     __slots__ = ("_use",)
 

@@ -46,12 +46,12 @@ LEFT_MIN_S: Final = 0.001
 """The timeout of a step when its call has no time left. Clients reject a timeout of 0."""
 
 OWN_S: Final = 0.5
-"""Clock skew allowance: a stamp this much older than an unanswered write may still be that
-write's.
+"""Clock skew allowance in seconds: an unanswered write may get a stamp up to this much older than
+the time at which it began.
 """
 
 APART_S: Final = 0.05
-"""Clock skew allowance: a stamp this much newer than a delete may still predate it."""
+"""Clock skew allowance: a value written before a delete may be stamped up to this much later."""
 
 
 def is_lock(stored: Any) -> bool:
@@ -104,7 +104,7 @@ class FrameworkStore:
         self._process = 0
         """The id of the process that `_old` belongs to."""
         self._old: dict[str, float] = {}
-        """Keys that may hold an old value, with the client time of the failed write or delete."""
+        """Maps keys that may hold an old value to the client time up to which values are old."""
         self._is_removing = threading.Lock()
         """Held by the thread that deletes old values."""
 
@@ -258,9 +258,10 @@ class FrameworkStore:
         self._forget(keys, begun_at + APART_S)
 
     def _forget(self, keys: Iterable[str], until: float) -> None:
-        """Stop tracking these keys, unless their failure time is later than `until`.
+        """Stop tracking these keys, except those whose time in `_old` is later than `until`.
 
-        After a later failure, an old value may still exist, or may even have just been written.
+        Those belong to a later failure, whose old value may still exist or may just have been
+        written.
         """
         for key in self._noted(keys):
             if self._old.get(key, inf) <= until:
@@ -309,7 +310,7 @@ class FrameworkStore:
                 if driver.now() > at + KEPT_S:
                     self._give_up(key)
                 elif not self._try_to_remove(key):
-                    start += 1  # the owners of the next key may answer
+                    start += 1  # start with the next key, whose owners may be reachable
                     break
         self._is_removing.release()
         if not driver.is_closed:  # another key may have been added just now

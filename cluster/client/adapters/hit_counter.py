@@ -71,7 +71,7 @@ class _Batch:
     done: OneShotEvent
     cost: int = 0
     start: int | ClusterError | None = None
-    """The position before its first hit, or the error. None until the sender finishes."""
+    """The position before its first hit, or the error. None while pending, or if abandoned."""
 
 
 class HitCounter:

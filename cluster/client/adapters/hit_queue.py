@@ -13,8 +13,8 @@ from cluster.client.drivers.base import OneShotEvent
 
 IN_FLIGHT_MAX: Final = 64
 OUTAGE_FAILURES: Final = 2 * IN_FLIGHT_MAX
-"""Consecutive failures that indicate an outage. One round may fail while a burst blocks the
-loop.
+"""The number of consecutive failures that indicates an outage. The first `IN_FLIGHT_MAX` may fail
+merely because a burst blocks the event loop.
 """
 QUEUED_S_MAX: Final = 5.0
 """Seconds after which a queued hit is refused."""

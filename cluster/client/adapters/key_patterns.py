@@ -21,7 +21,7 @@ class KeyPattern:
         encoded = pattern.encode()
         self._matches: Final = matcher(encoded)
         self._prefix: Final = fixed_prefix(encoded)
-        # Nodes use a different syntax for sets and escapes, so they filter only up to the first.
+        # Nodes have a different syntax for `[` and `\`, so they get only the part before those.
         self._filter: Final = re.sub(rb"(?s)[\[\\].*", b"*", encoded)
 
     def find(self, store: FrameworkStore) -> list[str]:

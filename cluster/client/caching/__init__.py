@@ -235,7 +235,7 @@ class _Options:
     def __attrs_post_init__(self) -> None:
         name: Any = self.name
         store_if: Any = self.store_if
-        # A bracket ends the name in a key, so `invalidate_all` cannot reach another function.
+        # Brackets end the name in keys; one in a name could make `invalidate_all` delete too much.
         is_text = type(name) is str and name.isprintable() and 0 < len(name) <= NAME_CHARS_MAX
         if name is not None and (not is_text or "(" in name or "<" in name):
             raise InvalidValue(
@@ -420,7 +420,7 @@ class _Results:
                 store_if=self._options.store_if,
                 group=group,
             )
-        except InvalidKey as error:  # the message has the key's length, so log only its class
+        except InvalidKey as error:  # omit the message, which varies with the key's length
             fix = "Return a short str, such as a digest, from `key`"
             warn(f"{self._name} is called without its cache: {kind_of(error)} {fix}")
             return None

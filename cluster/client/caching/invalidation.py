@@ -45,7 +45,7 @@ async def _delete(cache: Cache, keys: Sequence[Key]) -> None:
 
 
 def _level_of(cache: Cache) -> Consistency | None:
-    """Raise ONE to QUORUM: it could miss the owners that decide if a running load is stored."""
+    """Use at least QUORUM: a delete at ONE may miss the owners that accept a running load."""
     is_weak = cache._consistency is Consistency.ONE  # noqa: SLF001 - of this package
     return Consistency.QUORUM if is_weak else None
 

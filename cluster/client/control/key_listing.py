@@ -47,7 +47,9 @@ AskOwner: TypeAlias = Callable[[str], Awaitable[None]]
 Poll: TypeAlias = Callable[
     [Sequence[str], int, AskOwner], Awaitable[tuple[list[str], dict[str, ClusterError]]]
 ]
-"""Queries owners, of which a given number may fail. Returns those that answered, and errors."""
+"""Queries owners, tolerating the given number of failures. Returns the owners that answered, and
+the errors of the others.
+"""
 
 Place: TypeAlias = tuple[float, int, bytes]
 """A cursor position: the index of a prefix that the identity may see, a partition and a key."""

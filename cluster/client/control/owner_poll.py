@@ -15,7 +15,7 @@ HEDGE_S: Final = 0.25
 PATIENCE_S: Final = 1.0
 """The default time to wait for the remaining owners once enough have answered."""
 HUNG_S: Final = 10.0
-"""How long later pages do not wait for an owner that timed out. It scales with `patience_s`."""
+"""How long a timed-out owner counts as hung, and is not waited for. Scales with `patience_s`."""
 
 
 class OwnerPoll:
@@ -45,7 +45,7 @@ class OwnerPoll:
         hung_s = HUNG_S * self._patience_s / PATIENCE_S
         hung = {n for n, at in late.items() if trio.current_time() < at + hung_s}
 
-        # These closures form a reference cycle, so they must not capture `ask`, which holds keys.
+        # These closures form a reference cycle, so capturing `ask` would keep its keys in memory.
         def ask_next(count: int, ask: AskOwner) -> None:
             for _ in range(min(count, len(left))):
                 owner = left.popleft()

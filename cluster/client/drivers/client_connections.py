@@ -61,7 +61,7 @@ def _warn_of_new_home(seed: str) -> None:
 class Sockets(Protocol):
     """The socket operations that a driver provides to `ClientConnections`.
 
-    They must not block, or call back into `ClientConnections` before they return.
+    They must neither block nor call back into `ClientConnections` before they return.
     """
 
     def dial(self, address: str) -> WholeFrames | None:
@@ -380,7 +380,7 @@ class ClientConnections:
             for address, channel in self._channels.items()
             if not channel.has_shaken_hands and channel.give_up_at <= now
         }
-        for address, at in late.items():  # a late check does not delay the next attempt
+        for address, at in late.items():  # backdated, so that the next attempt is not delayed
             why = self._why_late(address, "no answer in time")
             self._end(address, f"cannot connect to {why}", at=at)
         opening = (each for each in self._channels.values() if not each.has_shaken_hands)

@@ -36,9 +36,7 @@ from cluster.wire.codec import CodecName
 _CLOSED: Final = "the client is closed"
 
 _PEER_CLOSED: Final[int] = getattr(select, "POLLRDHUP", 0)
-"""The poll event for a socket closed by its peer. Where it is missing, resets are still
-reported.
-"""
+"""The poll event for a socket closed by its peer. Without it, `poll` still reports resets."""
 
 
 class _Event:

@@ -49,8 +49,8 @@ IDLE_PAUSE_MIN_S: Final = 0.02
 
 PROBE_PAUSE_MIN_S: Final = 0.002
 PROBE_PAUSE_SHARE: Final = SIMILAR_RATIO - 1
-"""The check interval while a probe is unanswered: a minimum, and a fraction of the probe's age. The
-fraction is small enough for equally distant nodes to still count as equally near.
+"""While a probe is unanswered, the check interval is this fraction of its age, and at least
+`PROBE_PAUSE_MIN_S`. The delay is too small to make equally distant nodes look different.
 """
 
 OTHER_NODES_WAIT_S: Final = 0.25

@@ -36,7 +36,7 @@ TTL_S_MIN: Final = 0.001
 """The minimum that `ttl` returns for an existing key, so that the result is truthy."""
 
 LONG_TIMEOUT_S: Final = 30.0
-"""A write with this long a timeout and no TTL probably confuses it with Django's `timeout`."""
+"""Without a TTL, a timeout this long was probably meant as Django's `timeout`, which is a TTL."""
 
 
 def _warn(what: str) -> None:

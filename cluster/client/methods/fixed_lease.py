@@ -32,7 +32,7 @@ from cluster.errors import Unavailable
 T = TypeVar("T")
 
 ATTEMPTS: Final = 4
-"""The minimum number of attempts per request. By the last, the client avoids a failed node."""
+"""The minimum attempts per request if a node is reachable. The last one avoids a failed node."""
 
 RETRY_S_MAX: Final = 30.0
 """The maximum time for which a caller that is waiting for the lock retries after errors."""

@@ -49,8 +49,8 @@ RENEWALS: Final = 3
 """The number of renewals per TTL, if every attempt succeeds."""
 
 RENEWAL_ANSWER_S: Final = 1.1
-"""The minimum timeout of a renewal, after which the client avoids a silent node. Otherwise the
-timeout is half of the remaining lease, which leaves time to try another node.
+"""A renewal times out after half of the remaining lease, which leaves time to try another node. But
+it waits at least this long, which is enough for the client to start avoiding a silent node.
 """
 
 RELEASE_SHARE: Final = 0.1
@@ -329,7 +329,7 @@ class Lease:
         while self.token is None and not await over.wait(delay_s) and self._now() <= until:
             delay_s = PAUSE_MAX_S
             with suppress(ClusterError):  # without the lease, others may run their blocks too
-                if await self.try_take() and over.is_set():  # `leave` ran before we got it
+                if await self.try_take() and over.is_set():  # the block ended in the meantime
                     await self._delete(self._call_timeout_s)
         return self.is_held
 
@@ -509,7 +509,7 @@ class Lease:
         return stamp
 
     async def _reserve(self, answer_s: float, waiting: Waiting) -> bytes | None:
-        """Replace the lease with a reservation like `_if_held`, or return None to delete it.
+        """Leave a reservation and return as `_if_held` does, or return None if a delete is needed.
 
         This is tried only once, because it can fail where a delete works, as with a lagging disk.
         """

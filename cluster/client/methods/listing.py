@@ -95,7 +95,7 @@ class KeyIterator(AsyncIterator[Any]):
         self._cursor: str | None = ""
         """Where the next page begins. Empty at the start, and None after the last page."""
         self._ahead: dict[bytes, tuple[Place, bool]] = {}
-        """Keys that later pages may repeat, with their last possible place and whether found."""
+        """Maps keys that later pages may repeat to (last possible position, already found)."""
         self._found = deque[bytes]()
 
     async def __anext__(self) -> Key:

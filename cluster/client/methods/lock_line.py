@@ -44,9 +44,7 @@ if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver
 
 PLACE_SUFFIX: Final = b":next:lock"
-"""Appended to a lock's key to form the key of its first place. Exports skip it, as they do
-locks.
-"""
+"""Appended to a lock's key to form the key of its first place. Exports skip it, like a lock."""
 
 PATIENCE_S: Final = 0.1
 """Seconds that a caller waits before it joins the line. Most waits are over by then."""
@@ -97,7 +95,7 @@ def place_key(lock_key: bytes, bytes_max: int) -> bytes:
 
 
 def waiter_number(clock: int, held: bytes, tie: int) -> bytes:
-    """Return the number of a waiter that found the lease `held` at the given hybrid clock.
+    """Return a waiter's number, given the hybrid clock and the lease record that it found.
 
     The hybrid clock may stall after wall clocks are set back, and the lease's stamp is constant
     between writes. Their mean rises whenever either of them does.

@@ -14,9 +14,7 @@ from math import inf
 from typing import Final
 
 BLOCKS_MAX: Final = 64
-"""The maximum number of open blocks per context. Frameworks may leak them, so old ones are
-dropped.
-"""
+"""The limit on open blocks per context. A framework may never end one, so the oldest is dropped."""
 
 _blocks: Final = ContextVar[tuple["FreshReads", ...]]("fresh_reads", default=())
 
@@ -36,8 +34,8 @@ class FreshReads:
         self.label: Final = label
         self.is_open = True
         self.first_read_at: Final[dict[object, float]] = {}
-        """Each near cache's first read time, used as the block's start because their clocks
-        differ.
+        """When each near cache was first read in the block. This stands in for the block's start
+        time, because each cache has its own clock.
         """
 
     def __enter__(self) -> None:

@@ -9,8 +9,7 @@ ABSENT: Final = object()
 """The key is absent."""
 
 KEPT_DECODED: Final = frozenset((bytes, str, int, float, bool, type(None)))
-"""Immutable types, which are decoded only once. Other values are decoded for each caller.
-
-So are strings that would take more memory than is accounted for: a single emoji makes every
-character take four bytes.
+"""Immutable types, which are decoded only once. Other values are decoded for each caller, who may
+modify them. So are strings that would take more memory than is accounted for: a single emoji makes
+every character take four bytes.
 """

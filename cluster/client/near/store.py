@@ -35,7 +35,7 @@ ENTRY_BYTES: Final = 580
 """The approximate memory overhead of an entry, excluding its key and record."""
 
 SLOTS: Final = 1024
-"""The number of hash ranges for which changes are tracked separately."""
+"""The number of slots: ranges of the hash space for which changes are tracked separately."""
 _SLOT_SHIFT: Final = partition_shift(SLOTS)
 
 RENEWED_IN_LAST: Final = 0.2
@@ -113,7 +113,7 @@ class NearStore:
         ended: counts removed entries by reason.
 
     Attributes:
-        entries: the entries by key, most recently used last. Other modules must not add or remove.
+        entries: the entries by key, most recently used last. Only this class adds or removes them.
         bytes: the total size of the entries.
         sequence: a counter of events in the store.
     """

@@ -39,8 +39,8 @@ from cluster.errors import InvalidKey
 TEXT_CHARS_MAX: Final = 200
 """The maximum length of the arguments in a key. Longer text is replaced by its digest."""
 FLAGS_MAX: Final = 3
-"""How many boolean arguments a call can have without needing a group. Since True equals 1 and False
-equals 0, each such argument doubles the number of keys that `invalidate` deletes.
+"""Of the arguments equal to 0 or 1, the first `FLAGS_MAX` may be booleans in a call without a
+group. Each doubles the number of keys that `invalidate` deletes.
 """
 
 _FLAGS: Final = {"0": ("0", "False"), "1": ("1", "True")}
@@ -245,7 +245,8 @@ def _text_of_argument(parameter: Parameter | None, value: Any) -> str:
     """Return an argument's key text, or raise `InvalidKey` with advice."""
     is_default = parameter is not None and value is parameter.default
     try:
-        if not is_default or type(value).__module__ != "fastapi.params":  # such as `Depends()`
+        # FastAPI placeholders such as `Depends()` need this check, since `text_of` accepts them.
+        if not is_default or type(value).__module__ != "fastapi.params":
             return text_of(value)
         why = "is a placeholder of FastAPI"
     except InvalidKey as error:

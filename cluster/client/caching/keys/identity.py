@@ -72,7 +72,7 @@ class FunctionIdentity:
                     first_holder(layer)
 
     def freeze(self) -> None:
-        """Fix the suffix. Until the first call, the function's variables may still change."""
+        """Finalize the suffix. Until the first call, the function's variables may still change."""
         self.suffix()
         self._is_final = True
 

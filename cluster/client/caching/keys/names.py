@@ -1,4 +1,4 @@
-"""Names functions and classes consistently across processes, and checks that names are unique.
+"""Names functions and classes consistently across processes, and finds out if a name is unique.
 
 A module that runs as the main program is called `__main__`, or `__mp_main__` in spawned workers.
 Here it gets the name under which other modules would import it.
@@ -21,7 +21,9 @@ _IMMUTABLE_TYPE: Final = 1 << 8
 """The type flag of built-in classes, not all of which are exported by their modules."""
 _MISSING: Final = object()
 _first_holders: Final = dict[tuple[str, str, int], tuple[object, Any]]()
-"""Maps module, name and wrapper depth to the module's run and the first object with that name."""
+"""Maps (module, name, wrapper depth) to the module's spec or globals, which reveal a reload, and
+the first object seen with that name.
+"""
 
 
 def name_of(function: Callable[..., Any]) -> str:

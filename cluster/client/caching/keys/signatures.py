@@ -99,7 +99,7 @@ def positional_names(signature: Signature) -> list[str]:
 
 
 def signature_of_wrapper(function: Any, shown: Signature) -> Signature | None:
-    """Return the signature of the first wrapper that uses its arguments, unless it is `shown`."""
+    """Return the signature of the first wrapper that uses its arguments, if unlike `shown`."""
     for wrapper in layers_of(function)[:-1]:
         if not only_caches(wrapper) and not only_passes_on(wrapper):
             own = signature_of(wrapper, follow_wrapped=False)

@@ -1,8 +1,8 @@
 """Determines what a decorator wraps, and whether it can observe how a call was spelled.
 
-Decorators for retries, timing or transactions usually use their arguments only as `function(*args,
-**kwargs)`, which their bytecode proves. Since bytecode differs between Python releases, it is
-compared with that of a reference wrapper.
+Decorators for retries, timing or transactions usually do nothing with their arguments except call
+`function(*args, **kwargs)`, which their bytecode proves. Since bytecode differs between Python
+releases, it is compared with that of a reference wrapper.
 """
 
 import dis
@@ -41,7 +41,7 @@ def hidden_function_of(function: Any) -> Any:
 
 
 def hidden_functions_of(wrapper: Any) -> list[Any]:
-    """Return the callables held by a closure or callable object that takes `*args`."""
+    """Return the callables held by a closure or callable object with `*args` or `**kwargs`."""
     call = wrapper if type(wrapper) is FunctionType else type(wrapper).__call__
     if type(call) is not FunctionType or not call.__code__.co_flags & _COLLECTS_BOTH:
         return []

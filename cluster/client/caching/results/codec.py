@@ -112,7 +112,7 @@ class ResultCodec(LoadCodec):
         return value
 
     def accepts(self, value: Any, /) -> bool:
-        """Return whether a plain value matches the annotation or a type returned before."""
+        """Return whether a plain value matches the annotation or a scalar type returned before."""
         return type(value) in self._undeclared or self._fits_annotation(value)
 
     def type_note(self, body: bytes, /) -> bytes:
@@ -121,7 +121,7 @@ class ResultCodec(LoadCodec):
         return b"" if self._fits.get(digest, True) else self._annotation.encode() + digest
 
     def accepts_note(self, note: bytes, record: bytes, /) -> bool:
-        """Return whether the note proves that this annotation's function returned the record."""
+        """Return whether the note proves that a function with this annotation made the record."""
         digest = xxh3_128_digest(body_of(record))
         if note != self._annotation.encode() + digest:
             return False

@@ -287,7 +287,8 @@ class Loads:
         loaded = Loaded(value, self._stored.body_of(wanted, value, is_skipped), is_skipped)
         flight.outcome = loaded
         flight.has_no_copy = loaded.body is None
-        if not wanted.needs_cluster:  # a group join uses the name of the member's loader
+        # A group join runs under the name of the member's loader, so it must not update `_quick`.
+        if not wanted.needs_cluster:
             if loaded.body is None or self._driver.now() - began_at > QUICK_LOAD_S:
                 self._quick.discard(wanted.name)
             else:

@@ -21,7 +21,7 @@ AT_ONCE: Final = 8
 """The maximum number of concurrent reloads per client."""
 
 WAITING_MAX: Final = 1_000
-"""The maximum queue length. Further requests are dropped until the value is read again."""
+"""The maximum queue length. A request beyond it is dropped, and the next reader repeats it."""
 
 PAUSE_S: Final = 1.0
 """The pause after a reload that stored no new value, since the source may be unreachable."""

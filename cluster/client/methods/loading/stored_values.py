@@ -26,9 +26,7 @@ MUTE_READ_S: Final = 0.1
 """The read timeout while the cluster is known to be unresponsive."""
 
 PROBE_PAUSE_S: Final = 5.0
-"""The interval at which one caller still waits its full timeout, in case the cluster is
-just slow.
-"""
+"""While reads time out, one caller per interval waits its full timeout: nodes may just be slow."""
 
 REMEMBERED_MAX: Final = 1_000
 """The maximum size of each set of loader names or keys that `remember` maintains."""
@@ -198,7 +196,7 @@ class StoredValues:
         self._statistics.last_fault = str(fault)
 
     def was_refused(self, wanted: Loading) -> bool:
-        """Return whether the key's last result was uncacheable, as others probably will be."""
+        """Return whether the key's last result was uncacheable, so that waiting is pointless."""
         return wanted.encoded in self._refused
 
     def _note_refusal(self, wanted: Loading, why: str) -> None:
