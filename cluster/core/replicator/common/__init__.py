@@ -1,1 +1,1 @@
-"""A node's local replicas, and the requests, settings, counters and output of its coordinator."""
+"""The types that a coordinator's components share: requests, settings, counters and output."""

@@ -35,7 +35,7 @@ class UnackedWrites:
     keys: list[bytes] = attrs.field(factory=list)
     records: list[bytes] = attrs.field(factory=list)
     chains: list[int] = attrs.field(factory=list)
-    """The trace ids of these writes, for those that this node coordinated."""
+    """The trace ids of the writes that this node coordinated."""
 
 
 @attrs.define

@@ -266,7 +266,7 @@ class PendingRequest:
         written = self.restamped or {}
         for index, record in enumerate(records):
             if index in written:
-                continue  # its record is short, and a failure would make the client write again
+                continue  # the record is short, and a failure would make the client write again
             more = REPLY_ITEM_BYTES + (0 if record is None else len(record))
             if size + more > reply_bytes_max and index > 0:  # the first record always fits
                 text = "the reply is full: ask again for this key, and for fewer keys at once"
