@@ -19,10 +19,10 @@ node would evict all the records that it decides for.
 
 Owners may have different limits or weights, so a node may be the only one that is short of memory.
 If the others do not start, it samples all the partitions that it holds. Otherwise it would evict
-popular records from its own partitions while unread ones remained elsewhere. It does the same for
-its waiting writes, which no other node knows about, once half of its own share is gone. It also
-evicts from other nodes' partitions if it stays 5 % above its limit. An undersized node
-(`owners.memory_sizes`) evicts nothing and creates no watermarks.
+popular records from its own partitions while unread ones remained elsewhere. Once half of its own
+share is gone, it also samples all partitions to make room for its waiting writes, which no other
+node knows about. It also evicts from other nodes' partitions if it stays 5 % above its limit. An
+undersized node (`owners.memory_sizes`) evicts nothing and creates no watermarks.
 
 During a ring change, only current owners decide, and they also send the markers to the target
 owners. A target owner that is still pulling its replica accepts records regardless of its limit.

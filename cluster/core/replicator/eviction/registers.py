@@ -130,7 +130,7 @@ class RegisterEvictions:
     def sample_registers(self) -> None:
         """Estimate the fraction of registers, at most once per `SAMPLE_MS`."""
         wall_ms = self._time.wall_ms
-        # Resample if the clock was set back.
+        # Wait until the next sample is due, unless the clock was set back.
         if wall_ms < self._sample_at_ms <= wall_ms + SAMPLE_MS:
             return
         self._sample_at_ms = wall_ms + SAMPLE_MS
