@@ -1,8 +1,8 @@
 """Assigns ballots to proposals: a successor ballot where possible, otherwise a new one.
 
 A coordinator that is an owner remembers the ballot that it may propose next without a prepare
-(`acceptor.successor`), so every write of a key after the first takes only one round. That ballot is
-used only if it is at most `SUCCESSOR_MAX_MS` behind the clock.
+(`acceptor.successor`), so its consecutive writes to a key take one round each after the first. That
+ballot is used only if it is at most `SUCCESSOR_MAX_MS` behind the clock.
 """
 
 from typing import Final

@@ -13,7 +13,7 @@ from cluster.core.replicator.replication.follow_ups import ReplicationFollowUp
 
 @attrs.define
 class QueueSteps:
-    """Queue steps that do not fit into the local replica, now that other owners have room."""
+    """Queue steps that do not fit into the local replica but do fit at enough other owners."""
 
     steps: Sequence[AtomicStep]
 

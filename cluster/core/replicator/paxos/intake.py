@@ -121,7 +121,7 @@ class StepIntake:
     def continue_as_register(
         self, request: PendingRequest, index: int, record: bytes = b"", tried: Sequence[Stamp] = ()
     ) -> None:
-        """Continue a key from a request at another level, because the key is a register.
+        """Move one key of a request to LINEARIZABLE, because the key is a register.
 
         Args:
             request: the request, which then waits for the new step.

@@ -1,9 +1,10 @@
 """Sends chosen records, in delayed batches, to the owners that have not accepted them.
 
 No client waits for these records, so many writes can share a message. Each peer gets at most one
-batch per `GATHER_S`, and one batch at a time. Like ordinary writes, records are reported as missed
-if they do not arrive within `DELIVERY_S` or the peer is unreachable. So are records that do not fit
-into the queue. Once a peer's queue is half full, accept rounds stop skipping owners (`has_room`).
+batch per `GATHER_S`, once the last round of its previous batch has ended. Like ordinary writes,
+records are reported as missed if they do not arrive within `DELIVERY_S` or the peer is unreachable.
+So are records that do not fit into the queue. Once a peer's queue is half full, thrifty rounds stop
+skipping owners (`has_room`).
 """
 
 from collections.abc import Callable, Sequence
@@ -37,7 +38,7 @@ class _Waiting:
     records: list[bytes] = attrs.field(factory=list)
     size_bytes: int = 0
     round_id: int = 0
-    """The round id of the most recent batch, or 0 if none was sent."""
+    """The id of the last round of the most recent batch, or 0 if none was sent."""
 
 
 class LateAccepts:
@@ -58,7 +59,8 @@ class LateAccepts:
 
         `push` starts a batch's round and returns its id, and `is_under_way` returns whether that
         round is still open. `behind` holds the peers that lack records. It is shared with
-        `PeerLatency`, which asks those peers last, because their stale answers would cost a round.
+        `PeerLatency`, which orders those peers last unless a peer is slow, because their stale
+        answers would cost a round.
         """
         self._settings: Final = settings
         self._time: Final = time
@@ -109,7 +111,7 @@ class LateAccepts:
             if waiting.keys:
                 self._waiting[node] = _Waiting(round_id=self._send_batch(node, waiting))
             else:
-                self.behind.discard(node)  # it has caught up
+                self.behind.discard(node)  # it has caught up, or was reported as missing records
         self.wake_at = self._time.now + GATHER_S if self.behind else None
 
     def ring_changed(self) -> None:

@@ -1,7 +1,7 @@
 """Records the outcomes of steps in their requests, and closes the steps.
 
-A step that times out before it is proposed has had no effect. If it times out afterwards, its
-outcome is unknown, because it may still be chosen.
+A step that times out before it is proposed has had no effect, unless it was first tried as an
+ordinary write. A write that times out later has an unknown outcome, because it may still be chosen.
 
 If another coordinator could still have used its successor ballot for a key, the reply marks the key
 as `contended`. The client can then send its requests for that key to the same node as other
@@ -89,7 +89,7 @@ class StepOutcomes:
         request = step.request
         _note_record(step, result)
         if result.stamp:
-            if request.level == Level.LINEARIZABLE:  # at other levels, other keys share it
+            if request.level == Level.LINEARIZABLE:  # other levels share a stamp across keys
                 request.stamp = result.stamp
             if request.restamped is None:
                 request.restamped = {}

@@ -149,7 +149,7 @@ class Proposal:
         self.refused: set[NodeId] = set()
         """The owners at which a higher ballot blocks this attempt."""
         self.is_contended = False
-        """Whether another coordinator wrote the key recently enough to skip its next prepare."""
+        """Whether another coordinator wrote the key so recently that its successor is usable."""
         self.blocked_by: Stamp = NOTHING
         """The highest ballot that has blocked an attempt."""
         self.listens = True
@@ -157,7 +157,7 @@ class Proposal:
         self._has_ordinary_attempts = bool([step for step in steps if step.tried])
         """Whether any step was first tried at another level."""
         self._tried: dict[Stamp, Results] = {}
-        """The step results of each attempt, by ballot."""
+        """The step results of each attempt that proposed a record, by ballot."""
         self._looks = 0
         self.reads_expired = False
         """Whether all steps are reads, and the newest record seen is an expired register."""
@@ -225,7 +225,7 @@ class Proposal:
 
     @property
     def patience_s(self) -> float:
-        """The age at which another proposer's ballot no longer makes these reads give way."""
+        """How old another proposer's ballot must be before these reads stop giving way to it."""
         timeout_s = min(step.request.deadline - step.request.started for step in self.steps)
         return min(GIVE_WAY_MAX_S, timeout_s / 2)
 

@@ -215,7 +215,7 @@ class Proposer:
     def _finish(self, proposal: Proposal) -> None:
         """End a successful proposal. If it wrote, the key's next write may skip the prepare."""
         self._outcomes.report_results(proposal)
-        if proposal.record and proposal.steps[0].act is not Act.EVICT:  # unlikely to be rewritten
+        if proposal.record and proposal.steps[0].act is not Act.EVICT:  # evicted keys are cold
             self._ballots.note_chosen(proposal)
         self._agenda.append(EndProposal(proposal))
 
@@ -281,5 +281,5 @@ def _are_reads(steps: Sequence[AtomicStep]) -> bool:
 
 
 def _always_write(steps: Sequence[AtomicStep]) -> bool:
-    """Return whether any step writes regardless of the stored record."""
+    """Return whether any step needs a ballot regardless of the stored record."""
     return any(step.act in _ALWAYS_WRITE for step in steps)

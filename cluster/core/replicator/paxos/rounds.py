@@ -15,10 +15,11 @@ leave it individually. In a mixed round they wait for each other unless an owner
 their next phase shares messages too (`replication.shares`).
 
 **Thrifty rounds.** A look, or an accept of a few writes that needed no prepare, is sent to only a
-majority. The remaining owners are asked only if that majority disagrees or is slow. The preferred
-owners are always those that follow this node in id order, so messages for many keys share frames
-and the load is balanced. The skipped owners get the chosen records shortly afterwards
-(`late_accepts`). After a prepare, every owner is asked to accept, because each has an open promise.
+majority. The remaining owners are asked only if that majority disagrees or is slow. Unless they are
+slow or behind, the owners that follow this node in id order are preferred, so messages for many
+keys share frames and the load is balanced. The skipped owners get the chosen records shortly
+afterwards (`late_accepts`). After a prepare, every owner is asked to accept, because each has an
+open promise.
 
 An accept round stays open until all owners that were asked have answered, or a resend is due.
 
@@ -283,7 +284,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         records = round_.share(node, round_.records) if round_.accepts else []
         is_closed = self._routes.closed and self._routes.is_closed(keys)
         if is_closed or self._replicas.is_above_ceiling(records):
-            return  # not accepting writes yet, or the disk could lose a lock; `repeat` retries
+            return  # a new owner is still closed, or the disk could lose a lock; `repeat` retries
         own = QuorumAnswer(node, self._settings.boot, self._replicas.non_voting_in(keys), None)
         round_.answered.add(own)
         if round_.accepts and not own.non_voting:  # the usual case: all keys at once
@@ -291,7 +292,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             return
         for proposal in [round_.proposals[at] for at in round_.current(node)]:
             answer = own
-            if own.non_voting:  # this may apply to only some of the keys
+            if own.non_voting:  # the replica may still vote on some of the keys
                 answer = own._replace(non_voting=self._replicas.non_voting_in((proposal.key,)))
             if not counts(node, answer.non_voting, round_.joint):
                 if round_.accepts:  # the replica has no vote, and only stores the record
