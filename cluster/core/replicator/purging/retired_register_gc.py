@@ -11,10 +11,10 @@ They refuse the `set`, and its coordinator runs it through Paxos under a higher 
 
 An owner removes the ballot when both of these conditions hold:
 
-1. After retiring the register, it was compared with every other owner in that owner's current boot,
-   and the leaf was equal. Each other owner has therefore retired it too, or never had it.
-2. At least `MESSAGE_LIFETIME_MS` after the last of those comparisons, it was compared with every
-   other owner **again**. The leaf was equal then, and in every comparison in between.
+1. After retiring the register, it compared the leaf with every other owner in that owner's current
+   boot, and found it equal. Each other owner has therefore retired it too, or never had it.
+2. At least `MESSAGE_LIFETIME_MS` after the last of those comparisons, it compared the leaf with
+   every other owner **again**. The leaf was equal then, and in every comparison in between.
 
 **Why an ordinary write is safe.** Some quorum has accepted the record or promised its ballot, and
 refuses the write. An owner that restarts recovers the other owners' retired registers. The first

@@ -76,7 +76,7 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.types import COUNTER_BITS, BootId, NodeId, hash_of
 
 BATCH_MS: Final = 2 * MESSAGE_LIFETIME_MS
-"""The purge interval of busy partitions. It lets all owners retire a batch and compare twice."""
+"""Purge interval of busy partitions: time for all owners to retire a batch and compare twice."""
 
 BUSY_MIN: Final = 64
 """A partition is busy if a purge leaves at least this many tombstones and expiring records."""
