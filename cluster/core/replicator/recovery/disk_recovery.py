@@ -76,7 +76,7 @@ class DiskRecovery:
         self._ceiling = 0
         """The ceiling that was loaded from the disk."""
         self._lost = self._lost_before = 0
-        """Partitions that may have lost writes, and a reading above them; see `DiskNews`."""
+        """Partitions that may have lost writes, and a reading above those writes (`DiskNews`)."""
         self._lost_at: Final[dict[NodeId, tuple[BootId, int]]] = {}
         """Each current owner's boot, and the `lost` bitmap that it has announced in this ring."""
         self._heard_in: Final[dict[NodeId, BootId]] = {}
@@ -101,7 +101,7 @@ class DiskRecovery:
         return self.replicas.saved()
 
     def next_ceiling(self, wall_ms: int) -> int:
-        """Return the ceiling to save now. It is needed only if replies can precede the disk."""
+        """Return the ceiling to save now. It is not needed if replies wait for the disk."""
         if self._ledger.is_strict or not self._trust.is_trusted:
             return NO_CEILING
         return self._clock.read(wall_ms) + (CEILING_MS << COUNTER_BITS)
@@ -358,7 +358,7 @@ class DiskRecovery:
         return self._unsaved_votes
 
     def give_saved_votes(self) -> bool:
-        """Enable the votes of replicas whose states are now saved. Return whether any were."""
+        """Let replicas vote once their states are saved. Return whether any gained a vote."""
         boot = self._settings.boot
         saved = sum(
             bits for each, bits in self._ledger.saved.state.replicas.states if each.voted_in == boot

@@ -115,7 +115,7 @@ class LoadedReplicas:
         self._set(partitions, ReplicaState(self._boot, is_whole=True))
 
     def vote(self, partition: int, supersedes: Iterable[tuple[NodeId, BootId]]) -> bool:
-        """Record that a replica now votes, and the superseded nodes inherited from its sources.
+        """Record that a replica now votes, and that it supersedes the given nodes.
 
         Returns:
             Whether the replica's saved state is superseded. After a crash, `majority` would infer
@@ -203,7 +203,7 @@ class LoadedReplicas:
         self._lacking_at.pop(node, None)
 
     def is_held_back(self, partition: int, gone: Collection[NodeId] = ()) -> bool:
-        """Return whether this node cannot yet rule out that a loaded replica is superseded.
+        """Return whether a loaded replica may be superseded or stale, as far as this node knows.
 
         Args:
             partition: an owned partition.

@@ -62,7 +62,7 @@ class PeerNews:
             self._latest[sender] = (boot, message.version)
             self.needs_void[sender] = message.needs_void
             self._coordinator.set_recovering(sender, int.from_bytes(message.warming, "little"))
-        # Once confirmed, the peer assumes that this node knows all the announced boots.
+        # After a confirmation, the peer assumes that this node knows all the announced boots.
         return HeardNews(is_new=is_new, may_confirm=believes_boots)
 
     def is_latest(self, sender: NodeId, boot: BootId, message: WarmBits) -> bool:

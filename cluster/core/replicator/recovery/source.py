@@ -170,7 +170,7 @@ class TransferSource:
             if promises:
                 page.promise(partition, promises)
             is_same = False
-            # Watermarks require all keys, as the receiver may have gained keys since its digest.
+            # With watermarks, send all keys: the receiver may have gained some since its digest.
             if root and not after and not readings:
                 looked += to_look_at(table, partition)
                 is_same = root == root_of(table, partition)

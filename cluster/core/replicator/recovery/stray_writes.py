@@ -34,7 +34,7 @@ BATCH_S: Final = 5.0
 
 PAUSE_S: Final = 0.1
 RETRY_S: Final = 2.0
-"""The usual delay between `StrayWrites.advance` calls, and the delay after a failed batch."""
+"""The usual delay between `StrayWrites.advance` calls, and the delay if a whole batch fails."""
 
 PAIR_BYTES: Final = 64
 """Size of the tuple that holds a key and its record."""
@@ -102,7 +102,7 @@ class StrayWrites:
     def _cut_down(self) -> int:
         """Drop unproven records if the table needs their memory. Return how many were dropped."""
         table, limit = self._coordinator.replicas.table, self._coordinator.replicas.memory_limit
-        # Dropped replicas count twice until they are freed.
+        # Until the table has freed the dropped replicas, their records are counted twice.
         if limit is None or table.dropped.count:
             return 0
         room_bytes = left_for_aside(limit.bytes_max)
