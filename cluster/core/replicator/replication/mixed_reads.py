@@ -150,7 +150,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         return self._rounds.peer_latency.order(self._routes.reached(round_.owners), self._turn)
 
     def _ask(self, round_: MixedReadRound, nodes: Sequence[NodeId]) -> None:
-        """Ask nodes for their keys. A node with a pending answer is asked once that arrives."""
+        """Ask nodes for their keys. A node that still owes an answer is asked after it arrives."""
         for node in nodes:
             if node not in round_.waits:
                 round_.waits[node] = self._time.now
@@ -221,7 +221,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         for part in round_.parts:
             if not part.open:
                 continue
-            records = found if part.request.kind is None else round_.read.found  # for fills
+            records = found if part.request.kind is None else round_.read.found  # see `fills`
             to_read: list[int] = []
             to_write: list[int] = []
             for position, index in enumerate(part.indices, part.start):
@@ -295,7 +295,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         self._answer_complete(round_)
         has_late_owner = self._rounds.repeat(round_, list(round_.waits))
         order = self._order(round_)
-        if round_.waits and not has_late_owner:  # ask only owners whose timeout has passed
+        if round_.waits and not has_late_owner:  # ask only owners that would have answered by now
             order = [node for node in order if self._rounds.is_past_timeout(round_, node)]
         self._ask(round_, round_.read.choose_more(order))
 

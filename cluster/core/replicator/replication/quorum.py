@@ -209,7 +209,7 @@ ACK: Final = Refusals(higher={}, forgotten=NO_STAMP)
 
 @attrs.define(eq=False)
 class WriteRound(RequestRound):
-    """A round that sends records to all owners. It is done once every record has a verdict."""
+    """A round that sends records to all owners. It is done once no record has to wait."""
 
     kind: WriteKind
     origin: int = Origin.CLIENT.value
@@ -280,7 +280,7 @@ class WriteRound(RequestRound):
         return verdict(kind, owners, need, joint, said)
 
     def kind_at(self, position: int) -> WriteKind:
-        """Return a record's kind for its next round. A guess that meets `QUORUM` is final."""
+        """Return a record's kind for its next round. A guess that is done at QUORUM is final."""
         if self.kind is not WriteKind.GUESS:
             return self.kind
         joint = self.joint and self.joint.at_level(Level.QUORUM)

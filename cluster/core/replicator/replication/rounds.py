@@ -117,7 +117,7 @@ class Rounds:
         """
         self._resend_timeouts: Final = ResendTimeouts(self._first_s, ANSWER_MAX_S)
         self._slow_s: Final = self._first_s * QUICK_PART
-        """Faster answers are not sampled, unless some peer is being tracked as slow."""
+        """Round trips up to this long are not sampled, unless some peer is tracked as slow."""
 
     # ------------------------------------------------------------------ gathering
 

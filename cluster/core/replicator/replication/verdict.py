@@ -47,7 +47,7 @@ class WriteKind(Enum):
     READ = auto()
     """The write-back of a record that may be a guess. A read is waiting to return it."""
     COPY = auto()
-    """A copy of an existing record. Even a register counts as an ordinary newer record."""
+    """A copy of an existing record. Any newer record at an owner, even a register, is an ack."""
 
     __hash__ = object.__hash__  # faster than the pure-Python `Enum.__hash__`
 
