@@ -7,9 +7,9 @@ enough has been evicted. `MemoryLimit.wanted` tells the evictor how much the wai
 Clients are served round-robin, so a heavy writer cannot starve the others. Each client's writes
 start in order, except that LINEARIZABLE writes have separate queues and need a little more free
 memory. Evicting a register frees no memory for minutes (`eviction.registers`), and other writes
-must not wait for that. Registers admitted by other coordinators can still fill this reserve. While
-the evictor finds no victim for that reason, other writes may use memory up to
-`MemoryLimit.high_max`.
+must not wait for that. Registers admitted by other coordinators can still use up the memory that is
+reserved for other writes. While the evictor finds no victim for that reason, other writes may use
+memory up to `MemoryLimit.high_max`.
 
 When a large write is next in line, the others wait behind it, so that small writes cannot starve
 it. Requests that need no additional memory never wait: reads, deletes, and overwrites with a value
@@ -109,7 +109,7 @@ class Backlog:
         self._queues: dict[tuple[int, bool], deque[int]] = {}
         """Queues of write numbers, by (session id, is LINEARIZABLE), in serving order."""
         self._ends: list[tuple[float, int]] = []
-        """A heap of (timeout, write number). Both here and in the queues, the number of a removed
+        """A heap of (deadline, write number). Both here and in the queues, the number of a removed
         write is skipped when it reaches the front.
         """
         self._bytes = 0

@@ -62,5 +62,5 @@ def _needs_register(found: bytes | None, backdated: int) -> bool:
 
 
 def _fill_id(chain: int) -> BootId:
-    """Return a request's fill id. It must differ, as owners never reconcile equal stamps."""
+    """Hash a trace id to a fill id, because owners never reconcile records with equal stamps."""
     return _FILL_IDS[hash_of(b"%d" % chain) % len(_FILL_IDS)]

@@ -111,8 +111,7 @@ class PaxosReplica:
                 told = self._acceptor.promise_and_record(key)
             if told is None:  # too many promises are open
                 self._counters.register_prepares_refused += 1
-                # The keys so far are a valid partial answer, and the proposer will ask for the
-                # rest.
+                # The keys so far are a valid partial answer. The proposer asks for the rest.
                 reply.refused = 0 if reply.records else FailureCode.OVERLOADED
                 return
             promised, held = told

@@ -33,7 +33,7 @@ def answer_poll(
     changed = log.since(poll.position) if poll.log == log_id else None
     position = log.end if changed is None else poll.position + len(changed)
 
-    table.get_many(_visible(poll, poll.used[:POLL_KEYS_MAX]))  # records the accesses, for eviction
+    table.get_many(_visible(poll, poll.used[:POLL_KEYS_MAX]))  # record the accesses, for eviction
     keys = _visible(poll, dict.fromkeys(poll.keys[:POLL_KEYS_MAX] + (changed or [])))
     is_recovering = non_voting_in(keys)
     reports = []

@@ -44,7 +44,7 @@ class UndecidedGuesses:
         self._writes: Final = writes
         self._new_id: Final = new_id
         self.reading: Final[dict[PendingRequest, tuple[WriteRound, dict[int, int]]]] = {}
-        """For each read in progress, its write round and the reading to exceed at each position."""
+        """Each open read's write round, and the clock reading to exceed at each position."""
 
     def read(self, round_: WriteRound) -> None:
         """Read the keys whose guesses are still undecided after a quorum has answered."""
