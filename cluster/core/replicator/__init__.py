@@ -5,5 +5,5 @@
 * `upkeep` does background work on registers.
 * `recovery` transfers whole partitions, and `digest_responder` answers anti-entropy.
 * `eviction` and `purging` free memory.
-* `common` has the types that these parts share.
+* `own_replicas` applies writes locally, and `common` has the types that these parts share.
 """

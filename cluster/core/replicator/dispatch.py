@@ -88,7 +88,7 @@ class Dispatcher:
         self.coordinator.learn_boot(sender, boot)
         if same_ring and sender in self._other_rings:
             del self._other_rings[sender]
-            self.coordinator.ring_matches(sender)  # it will now accept what it refused
+            self.coordinator.ring_matches(sender)  # the peer will now accept refused messages
         return sender not in self._routes.fences
 
     def hear_relayed_read(self, read: RelayedRead, *, same_ring: bool) -> bool:
@@ -128,7 +128,7 @@ class Dispatcher:
         return True
 
     def _weigh_clock(self, sender: NodeId, reading: int, *, is_refused: bool) -> None:
-        """Report to the clock whether it refused a ring member's reading."""
+        """Record whether a peer's clock reading was refused. Non-members are ignored."""
         view = self.coordinator.view
         if view is not None and view.member(sender) is not None:
             # A node that is recovering replicas has no vote on clocks, so it is not counted.

@@ -69,7 +69,7 @@ class OwnReplicas:
     def write(
         self, keys: Sequence[bytes], records: Sequence[bytes], origin: int, *, is_recount: bool
     ) -> list[tuple[int, Stamp]]:
-        """Merge the records of a write into the table. Every set and delete ends here.
+        """Merge a write's records into the table. Every ordinary set and delete ends here.
 
         Args:
             keys: the keys to write.
@@ -84,7 +84,7 @@ class OwnReplicas:
             self.check_replaced(keys, records)
         if is_recount:
             return self.promises.recount(keys, records)
-        if self.promises.open or self.table.retired_registers.count:  # Paxos may block a key
+        if self.promises.open or self.table.retired_registers.count:  # ballots may block keys
             return self.promises.apply(keys, records, origin)
         return self.table.apply_many(keys, records)
 
