@@ -1,7 +1,7 @@
 """Sends chosen records, in delayed batches, to the owners that have not accepted them.
 
 No client waits for these records, so many writes can share a message. Each peer gets at most one
-batch per `GATHER_S`, once the last round of its previous batch has ended. Like ordinary writes,
+batch per `GATHER_S`, once all rounds of its previous batch have ended. Like ordinary writes,
 records are reported as missed if they do not arrive within `DELIVERY_S` or the peer is unreachable.
 So are records that do not fit into the queue. Once a peer's queue is half full, thrifty rounds stop
 skipping owners (`has_room`).
@@ -37,8 +37,8 @@ class _Waiting:
     keys: list[bytes] = attrs.field(factory=list)
     records: list[bytes] = attrs.field(factory=list)
     size_bytes: int = 0
-    round_id: int = 0
-    """The id of the last round of the most recent batch, or 0 if none was sent."""
+    round_ids: Sequence[int] = ()
+    """The rounds of the most recent batch."""
 
 
 class LateAccepts:
@@ -106,10 +106,10 @@ class LateAccepts:
         if self.wake_at is None or self._time.now < self.wake_at:
             return
         for node, waiting in self._waiting.items():
-            if self._is_under_way(waiting.round_id):
+            if any(map(self._is_under_way, waiting.round_ids)):
                 continue
             if waiting.keys:
-                self._waiting[node] = _Waiting(round_id=self._send_batch(node, waiting))
+                self._waiting[node] = _Waiting(round_ids=self._send_batch(node, waiting))
             else:
                 self.behind.discard(node)  # it has caught up, or was reported as missing records
         self.wake_at = self._time.now + GATHER_S if self.behind else None
@@ -127,14 +127,10 @@ class LateAccepts:
         """Send all queued records immediately, because this node is about to stop."""
         for node, waiting in self._waiting.items():
             if waiting.keys:
-                self._waiting[node] = _Waiting(round_id=self._send_batch(node, waiting))
+                self._waiting[node] = _Waiting(round_ids=self._send_batch(node, waiting))
 
-    def _send_batch(self, node: NodeId, waiting: _Waiting) -> int:
-        """Push the newest record of each key to a peer.
-
-        Returns:
-            The id of the last round started, or 0 if the peer is unreachable.
-        """
+    def _send_batch(self, node: NodeId, waiting: _Waiting) -> list[int]:
+        """Push the newest record of each key to a peer, and return the ids of the rounds."""
         newest: dict[bytes, bytes] = {}
         for key, record in zip(waiting.keys, waiting.records, strict=True):
             if record > newest.get(key, b""):
@@ -143,8 +139,8 @@ class LateAccepts:
         records = list(newest.values())
         if not self._routes.is_reachable(node) and node != self._settings.node_id:
             self._output.missed(node, keys, records)
-            return 0
-        round_id = 0
+            return []
+        round_ids = []
         for some, _ in pieces(range(len(keys)), keys, records, self._settings.round_bytes_max):
             push = PushRecords(
                 (node,),
@@ -153,5 +149,5 @@ class LateAccepts:
                 self._time.now + DELIVERY_S,
                 tells_missed=True,
             )
-            round_id = self._push(push)
-        return round_id
+            round_ids.append(self._push(push))
+        return round_ids

@@ -254,3 +254,25 @@ def test_keys_the_coordinator_lacks_become_doubtful_when_the_ring_changes():
     node._parts.late_accepts.ring_changed()
     assert not node.output.effects.missed, "a node keeps no hints for itself"
     assert sorted(node.output.effects.doubtful) == KEYS
+
+
+def test_the_next_batch_waits_for_every_round_of_a_split_batch():
+    cluster = written(round_bytes_max=1000)
+    n1 = cluster.nodes["n1"]
+    late = n1.coordinator._parts.late_accepts
+    record = rec.make(rec.stamp_of(n1.table.get(b"a")), b"\x01" + bytes(800), 0)
+    send = cluster.send
+
+    def lose_the_first_round(source, target, message):
+        if not (isinstance(message, ReplicaWrite) and b"first" in message.keys):
+            send(source, target, message)
+
+    cluster.send = lose_the_first_round
+    for keys in ([b"first", b"second"], [b"next"]):
+        late.note("n3", keys, [record] * len(keys))
+        cluster.pump(n1)
+        cluster.run(4 * GATHER_S)
+    table = cluster.nodes["n3"].table
+    assert (table.get(b"second"), table.get(b"next")) == (record, None)
+    cluster.run(late_accepts.DELIVERY_S)
+    assert table.get(b"next") == record
