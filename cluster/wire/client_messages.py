@@ -31,8 +31,8 @@ class FrameHeader:
 
     Attributes:
         clock: the sender's hybrid clock (48 bits of milliseconds and a 16-bit counter) when the
-            frame was written, or 0 if it has none. A node takes a fresh reading, because that of
-            its last write would make the frame look old. A client sends the highest it has seen.
+            frame was written, or 0 if it has none. A node takes a fresh reading, since its last
+            write's stamp would make the frame look old. A client sends the highest it has seen.
         epoch: the epoch of the sender's ring, or 0 if it has no ring.
         digest: the digest of that ring, or 0 if it has no ring.
     """
@@ -57,8 +57,8 @@ class RingRequest:
 class RingState:
     """The sender's ring view, as `RingView.as_wire`.
 
-    The view is only fully validated when it is adopted. `founding` holds the members' known boots
-    at bootstrap. `driver` is the node driving the current ring change. `roots` holds the cluster
+    The view is fully validated only if it is adopted. `founding` holds each bootstrap node's boot
+    id, if known. `driver` is the node driving the current ring change. `roots` holds the cluster
     ids for clients, as in `Welcome`. `skipped_epoch` is the first epoch that the sender skipped as
     a bootstrap node, or 0.
     """
@@ -128,4 +128,4 @@ CLIENT_MESSAGES: Final[Mapping[int, type[Any]]] = MappingProxyType(
 """Message types by their tags on the wire."""
 
 DEADLINE_FIELD: Final = "deadline"
-"""The field that holds a local clock time in seconds, but is sent as the remaining budget."""
+"""The name of the field that holds a local clock time in seconds, but is sent as the time left."""

@@ -178,8 +178,8 @@ class Codec:
         Args:
             frame: one received frame.
             now: the current time in seconds, on the clock used for deadlines.
-            wall_ms: converts `now` to this node's wall clock, so that the frame's age can be
-                subtracted from its budgets. Pass None for clients, which only echo a clock.
+            wall_ms: converts `now` to this node's wall clock, to subtract the frame's age from its
+                budgets. Pass None if the sender is a client, whose header only echoes a clock.
 
         Raises:
             ProtocolError: the frame violates the protocol; the message says where.

@@ -226,9 +226,8 @@ class Reject:
     Attributes:
         reason: message for users.
         myself: whether a node dialled itself, for example through its seed list.
-        known_boot: a later boot in which the dialler was already connected, or 0. The dialler's own
-            boot means that its journal was rolled back, and an earlier boot that the journal is
-            outdated.
+        known_boot: a later boot in which the dialler was already connected, or 0. For a refused
+            journal, it is the dialler's current boot (rolled back) or an earlier one (outdated).
         namesake: the address of another running node with the dialler's id, if any.
         taken: whether the answering node has that id itself, and keeps it.
         is_unknown: whether the dialler was refused because it is not authenticated.
@@ -386,7 +385,7 @@ def _is_stranger(
 ) -> bool:
     """Whether the dialler belongs to another cluster, which used to have a node at this address.
 
-    A member that restarted empty has lost its cluster ids, so a matching node id is enough.
+    A node that restarted empty has lost its cluster ids, so it accepts a dialler that seeks its id.
     """
     if hello.is_to_seed or (is_new and hello.sought == mine.node_id):
         return False

@@ -37,7 +37,7 @@ from cluster.wire.client_messages import CLIENT_MESSAGES, RingRequest, RingState
 
 @attrs.frozen
 class MembersUpdate:
-    """The members that the sender knows, including itself, or only changes once it has a ring."""
+    """The sender and the members it knows. With a ring, later updates omit unchanged peers."""
 
     members: list[MemberEntry]
 
