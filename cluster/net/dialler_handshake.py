@@ -40,10 +40,10 @@ class DuplicateNodeIdError(HandshakeRefused):
 
 
 class OutdatedBootError(DuplicateNodeIdError):
-    """Raised when the other end knows a later boot of the dialling node.
+    """Raised when the other end knows a later boot of the dialling node, or refuses its journal.
 
     Attributes:
-        known_boot: the id of that boot.
+        known_boot: the boot id that it reported; see `Reject.known_boot`.
     """
 
     def __init__(self, message: str, known_boot: int, namesake: str = "") -> None:

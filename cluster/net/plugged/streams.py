@@ -129,5 +129,5 @@ class PluggedStreams:
 
     def _log_failure(self, failure: Exception) -> None:
         self._record(failure)
-        method = str(failure).partition(" ")[0]  # the rest may differ each time
+        method = str(failure).partition(" ")[0]  # throttle by method, as the rest may vary
         self._log.say(method, f"the transport {self.name} fails: {failure}")

@@ -107,7 +107,7 @@ class MemoryConnection:
         self._ended: str | None = None
         self._ignores_inbox = False
 
-    # ----------------------------------------------------------------------- for its user
+    # ----------------------------------------------------------------------- as `Connection`
 
     async def send(self, frame: bytes) -> None:
         """Send a whole frame; see `Connection.send`."""

@@ -171,7 +171,7 @@ class FaultyLines:
         is_own = isinstance(end, FaultyConnection)
         return (self._me, self._other()) if is_own else (self._other(), self._me)
 
-    # ----------------------------------------------------------------------- for the ends
+    # ----------------------------------------------------------------------- as `Carrier`
 
     def carry(self, end: MemoryConnection, frame: bytes) -> None:
         """Send a frame to the other end."""
@@ -188,7 +188,7 @@ class FaultyLines:
     def forget(self, end: MemoryConnection) -> None:
         """Do nothing, since the ends are not registered anywhere."""
 
-    # ----------------------------------------------------------------------- for the delivery
+    # ----------------------------------------------------------------------- as `Owner`
 
     def booked(self, end: MemoryConnection, frame: bytes) -> None:
         """Record that a frame from `end` is in flight."""

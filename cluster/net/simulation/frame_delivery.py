@@ -190,7 +190,7 @@ class FrameDelivery:
             arrival, partial(self._event_arrives, source, target, event, _nothing)
         )
 
-    # ----------------------------------------------------------------------- on the way
+    # ----------------------------------------------------------------------- frames in flight
 
     def _mark(
         self, source: Host, target: Host, order: Direction, frame: bytes, verb: str,
@@ -255,7 +255,7 @@ class FrameDelivery:
             self._owner.lose(order, frame, "cut")
 
         if path.is_clogged and not path.is_cut:
-            mark("held", path.barriers[0])  # it may never be released
+            mark("held", path.barriers[0])  # trace it now, since it may never be released
         self._deliver_or_hold(path, source, target, _Held(len(frame), deliver, lose, order))
 
     def _event_arrives(

@@ -104,7 +104,7 @@ class MemoryNetwork:
         for end in transport.fence():
             self.carry_end(end, "reset: the other side is gone")
 
-    # ----------------------------------------------------------------------- for connections
+    # ----------------------------------------------------------------------- as `Carrier`
 
     def carry(self, end: MemoryConnection, frame: bytes) -> None:
         """Send a frame to the other end."""
@@ -122,7 +122,7 @@ class MemoryNetwork:
         """Remove a closed connection from its host."""
         self._hosts[end.host].forget(end)
 
-    # ----------------------------------------------------------------------- for the lines
+    # ----------------------------------------------------------------------- as `Owner`
 
     def booked(self, end: MemoryConnection, frame: bytes) -> None:
         """Record that a frame from `end` is in flight."""

@@ -1,4 +1,4 @@
-"""The methods that inject network faults, shared by scenarios and clusters in threads."""
+"""The methods that inject network faults, shared by scenarios and in-process clusters."""
 
 import abc
 import math

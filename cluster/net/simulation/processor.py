@@ -157,7 +157,7 @@ class Processor:
         self.worked_s = 0.0
         self._scheduler: Final = scheduler
         self._earned_at = 0.0
-        """The time by which the host's CPU share will have paid for all work so far."""
+        """When all work so far would end if the host never ran faster than its CPU share."""
         self._next_pass: trio.Event | None = None
         self._idle: trio.Event | None = None
         """These events exist only while a task is waiting for them."""

@@ -95,7 +95,7 @@ class TlsSession:
         return pieces[0] if len(pieces) == 1 else b"".join(pieces)
 
     def seal(self, data: bytes | bytearray | memoryview) -> bytes:
-        """Encrypt data, and return it after any pending TLS protocol messages, ready to send.
+        """Encrypt data, and return the bytes to send: any pending TLS messages, then the data.
 
         Raises:
             TlsFailed: the session can no longer send.

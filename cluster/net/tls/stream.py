@@ -1,4 +1,4 @@
-"""TLS over a `TcpStream`, with the same methods and equally few trips through the scheduler.
+"""TLS over a `TcpStream`, with the same methods and no additional scheduling overhead.
 
 `trio.SSLStream` takes two locks and several event loop iterations per call. Here TLS is a pure
 transformation between the caller and the TCP stream, and adds no waiting of its own.

@@ -314,7 +314,7 @@ class WebSocketConnection:
             if self._stream.send_now(websocket.outgoing):
                 websocket.outgoing = bytearray()
 
-    # ------------------------------------------------------------------ the end
+    # ------------------------------------------------------------------ closing
 
     async def aclose(self, reason: str = "", code: int = CLOSE_NORMAL) -> None:
         """Close the connection; see `Connection.aclose`."""

@@ -47,7 +47,7 @@ class ClientWebSocket(WebSocketProtocol):
         """Encode a message as a client frame."""
         return dialled_frame(message, self._rng)
 
-    # ---------------------------------------------------------------- inside
+    # ---------------------------------------------------------------- internals
 
     def _open(self, data: bytes) -> int:
         """Parse the upgrade response, and return the offset at which its headers end.

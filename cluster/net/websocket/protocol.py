@@ -159,7 +159,7 @@ class WebSocketProtocol:
             if self._held_bytes < self._needed:
                 if len(self._pieces) > PIECES_MAX:
                     self._pieces = [b"".join(self._pieces)]
-                if self._held_bytes % PROGRESS_BYTES < len(data):  # crossed a multiple
+                if self._held_bytes % PROGRESS_BYTES < len(data):  # once per `PROGRESS_BYTES`
                     self.on_sign(Sign.PROGRESS)
                 return []
             data = b"".join(self._pieces)
@@ -195,7 +195,7 @@ class WebSocketProtocol:
                 return None
         return data[at:] if at + length == size <= self.frame_bytes_max else None
 
-    # ---------------------------------------------------------------- inside
+    # ---------------------------------------------------------------- internals
 
     def _open(self, data: bytes) -> int:
         """Parse the opening handshake, and return the offset at which it ends."""

@@ -170,7 +170,7 @@ class WebSocketTransport:
         stream: "ByteStream",
         address: str,
     ) -> Connection:
-        """Upgrade the stream to a websocket. The caller adds the address to any error."""
+        """Upgrade the stream to a websocket. The caller adds the address to a `ConnectionLost`."""
         size = self._limits.frame_bytes_max
         websocket = ClientWebSocket(address, _MASKS, size)
         connection = WebSocketConnection(stream, websocket, address, size)
