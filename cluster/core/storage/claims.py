@@ -47,7 +47,7 @@ def is_open(record: bytes | None, wall_ms: int) -> TypeGuard[bytes]:
 
 
 def token_of(claim: bytes) -> Stamp:
-    """Return the stamp that identifies a claim in a condition. No value has its reading, 0."""
+    """Return the stamp that identifies a claim in a condition. No value shares its zero reading."""
     return rec.expiry_of(claim).to_bytes(STAMP_BYTES, "big")
 
 

@@ -51,7 +51,7 @@ class KeyCounter:
         ]()
 
     def count(self, selection: KeySelection, first: int, wall_ms: int) -> list[KeyCount]:
-        """Count the visible keys in each partition from `first` on, up to `COUNT_LOOKED_MAX`."""
+        """Count visible keys per partition, starting at `first`; see `COUNT_LOOKED_MAX`."""
         counts = list[KeyCount]()
         looked = 0
         for partition in range(first, self._table.partitions):
@@ -72,7 +72,7 @@ class KeyCounter:
         return counts
 
     def _state_of(self, partition: int, wall_ms: int) -> _PartitionState | None:
-        """Return None if the digest is stale or values may have expired, which it cannot show."""
+        """Return None if the digest is stale or values may have expired (digests ignore that)."""
         digests = self._table.digests
         until_ms = self._table.unexpired_until_ms(partition)
         if wall_ms >= until_ms or not digests.are_exact([partition]):

@@ -87,7 +87,7 @@ LONG_AGO_MS: Final = 1
 """The earliest expiry."""
 
 FIXED_EXPIRY: Final = 1 << 52
-"""A `ttl_ms` of this plus a time sets that absolute expiry. Release 0.2.0 refuses it."""
+"""To set an absolute expiry, pass this plus that time as `ttl_ms`. Release 0.2.0 refuses it."""
 
 TOKEN_BYTES_MAX: Final = 128
 """The maximum length of a lock's value. Longer values are evicted like any others."""
@@ -425,7 +425,7 @@ def check_many(
 ) -> tuple[bytes, bytes]:
     """Validate records from another node, with a fast path for common batches.
 
-    Tombstones and values without an expiry are validated in bulk, without a Python-level loop.
+    A batch of only tombstones, or only values without an expiry, needs no Python-level loop.
 
     Args:
         records: the records to validate.

@@ -85,7 +85,7 @@ _EXPIRING_VALUE_FLAGS: Final = frozenset(
 
 _EXPIRES_OR_DELETED: Final = EXPIRES | TOMBSTONE
 _COUNTED: Final = _EXPIRES_OR_DELETED | KEPT
-"""The flags of records that `_count_in` has to see. A lock without an expiry has only KEPT."""
+"""Records with any of these flags go through `_count_in`. KEPT covers locks without an expiry."""
 
 _SWEEP_WORTH: Final = 8
 """A sweep is productive if at least one in this many of the partition's records had expired."""
@@ -94,7 +94,7 @@ _SWEEP_WASTED_MAX: Final = 1000
 """Sweeping pauses once unproductive sweeps have examined this many records in one call."""
 
 _SWEEP_REST_RECORDS_PER_MS: Final = 4
-"""Sweeping pauses 1 ms per this many records examined in vain. A cold record costs about 0.3 us."""
+"""Unproductive sweeps pause for 1 ms per this many records. A cold record costs about 0.3 us."""
 
 _SWEEP_REST_MS_MAX: Final = 10_000
 
@@ -227,7 +227,7 @@ class RecordTable:
         self._bytes = 0
         self._marker_bytes = 0
         self._spared = [0] * (partitions + 1)
-        """The number of markers and locks in each partition, and lastly in the dropped records."""
+        """The number of markers and locks per partition. The last item is for dropped records."""
         self.locks: Final = HeldLocks(partitions, RECORD_OVERHEAD_BYTES)
         """The memory of the locks, by kind."""
         self.aside_bytes = 0
@@ -570,7 +570,7 @@ class RecordTable:
         return MappingProxyType(self._partitions[partition])
 
     def bookmark(self, key: bytes) -> int:
-        """Record that an iteration of `partition` pauses at a key. Return a mark for resuming."""
+        """Record that a partition scan pauses at a key, and return a mark for `is_in_place`."""
         removals = self.removals[hash_of(key) >> self._shift]
         self._bookmarks[key] = self._bookmarks.pop(key, removals)
         if len(self._bookmarks) > BOOKMARKS_MAX:

@@ -31,7 +31,9 @@ FULLNESS_MIN: Final = 0.1
 """Even an empty portion counts as this fraction of a full one."""
 
 PORTIONS_AT_ONCE: Final = 3
-"""A message to the journal takes this many event loop passes, so it holds as many full portions."""
+"""The number of full portions per message to the journal. Fetching a message takes about three
+event loop passes, so a flush averages one portion per pass.
+"""
 
 
 @attrs.frozen

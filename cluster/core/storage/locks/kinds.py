@@ -1,7 +1,7 @@
 """Classifies records that look like locks into kinds, and each kind into groups.
 
 Many records look like locks (see `replicator.paxos.locks`), including deduplication keys and the
-sessions that Django stores with `add`. No single record can be told from a lock, but such records
+sessions that Django stores with `add`. Individually they are indistinguishable from locks, but they
 come in large numbers and resemble each other. Locks are of the same **kind** if their TTLs and
 their value lengths are each between the same two powers of two. Within a kind, they are in the same
 **group** if the combined length of key and value is exactly the same.

@@ -154,8 +154,8 @@ class EvictingTable(RecordTable):
         """Queue eviction markers for another owner that sent records which were evicted here.
 
         No marker is queued in response to an expiry marker, since not all owners need to have
-        those. Nor is one queued if this table stores a marker from another node's watermark as a
-        record, because anti-entropy propagates that.
+        those. Nor is one queued if the key has no watermark here: the record then lost to a stored
+        marker from another node's watermark, which anti-entropy propagates.
 
         Args:
             keys: the keys that the other owner sent.

@@ -45,7 +45,7 @@ HARD_PERMILLE: Final = 1100
 """`hard_max` in permille of `bytes_max`."""
 
 BEGINS_PERMILLE: Final = 975
-"""`begins_max` in permille of `bytes_max`. The rest is for writes that other nodes admit."""
+"""`begins_max` in permille of `bytes_max`. The rest is for concurrent writes via other nodes."""
 
 HIGH_PERMILLE: Final = 1050
 """`high_max` in permille of `bytes_max`."""
@@ -59,7 +59,7 @@ BEHIND_S: Final = 30.0
 COUNTER_PER_BYTES: Final = 512
 COUNTERS_MIN: Final = 1 << 12
 COUNTERS_MAX: Final = 1 << 24
-"""The bounds on the popularity counters per row. Within them, there is about one per record."""
+"""The bounds on the popularity counters per row. There is about one per record that fits."""
 
 COUNTERS_PER_SLOT: Final = 2
 """The number of popularity counters per watermark. Each partition has at least one watermark."""
@@ -155,8 +155,8 @@ class MemoryLimit:
     def stays_behind(self, now: float) -> bool:
         """Whether this node is undersized and has recently refused records.
 
-        If so, its anti-entropy comparisons must not count. Otherwise, since most of its leaves may
-        be equal, it would never become void, and markers in the other leaves would never be purged.
+        If so, its anti-entropy comparisons must not count. If they did, its many equal leaves could
+        keep it from becoming void, and markers in the other leaves would never be purged.
         """
         return self.has_lately_refused(now) and self.is_undersized
 
