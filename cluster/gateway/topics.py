@@ -18,7 +18,7 @@ Topic: TypeAlias = Callable[[Arguments, float], Awaitable[Any]]
 Schema: TypeAlias = Mapping[str, Any]
 
 NUMBER_MAX: Final = 1 << 53
-"""The largest sequence number that a request may give, since larger JSON numbers are inexact."""
+"""The maximum for integer arguments such as `after`, since larger JSON numbers are inexact."""
 ROWS_DEFAULT: Final = 20
 ROWS_MAX: Final = 100
 """The default and maximum `limit` for topics that list keys or requests."""

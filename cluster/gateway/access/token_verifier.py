@@ -30,8 +30,8 @@ again, since the token may have been revoked.
 VERIFIED_AT_ONCE_MAX: Final = 8
 QUESTIONS_MAX: Final = 24
 QUESTIONS_OF_PLACE_MAX: Final = 16
-"""The maximum number of tokens waiting for a verifier, in total and per address. Both are below the
-32 concurrent HTTP requests, so a hung verifier cannot block all other requests.
+"""The maximum number of tokens waiting for a verifier, in total and per address; more are refused.
+The HTTP port handles 32 requests at once, so a hung verifier cannot block all other requests.
 """
 
 

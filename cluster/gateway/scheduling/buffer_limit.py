@@ -9,7 +9,7 @@ them in a `Reservation`, and reservations may use the rest of the budget. When i
 tenant that holds the most loses its largest reservation. Stalled reservations are weighted more.
 
 Ordered databases enforce their own share of the budget (`redis.core.ordered.budget`). What they use
-is not available to reservations.
+is not available to reservations, apart from the guaranteed minimum (`ORDERED_EIGHTHS`).
 """
 
 import enum
@@ -46,7 +46,7 @@ SPARED_SHARE: Final = 8
 """Reservations are guaranteed the budget divided by this, even if pinned ones use all of it."""
 ORDERED_EIGHTHS: Final = 3
 """That guarantee grows by what ordered databases use, up to this many eighths of the budget. They
-always process one large command, and its own buffers must not displace its reply.
+admit one large command even if it does not fit, and copies of it must not get its reply evicted.
 """
 
 BUGGIFIED_RATE: Final = 0.01
@@ -69,7 +69,7 @@ LOOK_AGAIN_S: Final = 0.25
 """How often a waiting transfer checks whether others have become slow."""
 TURN_S: Final = 1.0
 """Once a transfer has waited this long, new transfers of the same tenant cannot overtake it. Nor
-can those of other tenants, if the waiting tenant holds no memory at all.
+can those of other tenants, if the waiting tenant has no transfer in progress.
 """
 WOKEN: Final = 8
 """The number of longest-waiting transfers that are considered when memory is freed."""
@@ -414,7 +414,7 @@ class KeptBytes:
         return True
 
     async def watch_stalled(self) -> None:
-        """Periodically evict stalled reservations, which otherwise only new bytes would do."""
+        """Periodically evict stalled reservations. Otherwise, only new bytes trigger eviction."""
         while True:
             await trio.sleep(USUAL_S)
             self._drop_stalled()
@@ -473,7 +473,7 @@ class KeptBytes:
                 filter(lightest_first.__getitem__, lightest_first), key=weights.__getitem__
             )
             loser = lightest_first[heaviest].pop()
-            if loser.size_bytes:  # it may have been cleared along with its client's others
+            if loser.size_bytes:  # an earlier eviction may have closed its client
                 loser_factor = factor(loser)
                 before_bytes = self._held_bytes
                 yield loser
