@@ -33,6 +33,7 @@ from typing import Final
 
 import attrs
 
+from cluster.core.messages.operations import FailureCode
 from cluster.core.messages.replicas import DiskReport
 from cluster.core.messages.transfer import (
     HEAVY_LOAD,
@@ -76,6 +77,9 @@ LOOK_UP_REST_S: Final = 0.02
 """Pause after a digest lookup while clients are active. The pause costs little, because pulls
 rarely have to wait for lookups."""
 
+_NOT_YET: Final = (FailureCode.NOT_OWNER, FailureCode.WARMING)
+"""Normal refusals: the source has not adopted the same ring yet, or is still recovering."""
+
 
 @attrs.define
 class PullCounters:
@@ -85,8 +89,9 @@ class PullCounters:
     keys: int = 0
     bytes: int = 0
     retries: int = 0
+    """Requests that timed out, or came before the source was ready; see `_NOT_YET`."""
     failures: int = 0
-    """Refusals, malformed replies, and pages that could not be merged."""
+    """Other refusals, malformed replies, and pages that could not be merged."""
     throttled: int = 0
     """Pages that were followed by a pause; see `pace`."""
 
@@ -436,7 +441,10 @@ class Pulls:
             source.rest_until(now)
             return None
         if reply.refused or not _is_valid_reply(request, reply):
-            self.counters.failures += 1
+            if reply.refused in _NOT_YET:
+                self.counters.retries += 1
+            else:
+                self.counters.failures += 1
             source.fail(now)
             return None
         source.accept(reply)

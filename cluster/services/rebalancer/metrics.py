@@ -10,8 +10,8 @@ _COUNTERS: Final = {
     "keys": ("transfer_keys", "Records pulled from other nodes."),
     "bytes": ("transfer_bytes", "Bytes of keys and records pulled from other nodes."),
     "pages": ("transfer_pages", "Pages pulled from other nodes."),
-    "retries": ("transfer_retries", "Page requests retried after a timeout."),
-    "failures": ("transfer_failures", "Pages that were refused, malformed or could not be merged."),
+    "retries": ("transfer_retries", "Page requests retried: timed out or too early."),
+    "failures": ("transfer_failures", "Pages that were invalid or could not be merged."),
     "throttled": (
         "transfer_throttled",
         "Pages delayed in favour of clients or by --rebalance-rate.",

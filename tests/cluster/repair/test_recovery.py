@@ -28,6 +28,8 @@ async def test_a_founding_is_quick_and_no_loss():
     began = trio.current_time()
     async with memory_cluster(3) as cluster:
         assert trio.current_time() - began < 0.5
+        failures = "hypercache_dist_transfer_failures_total"
+        assert [cluster[name].counter(failures) for name in ("n1", "n2", "n3")] == [0, 0, 0]
         for name in cluster.names:
             assert cluster[name].counter(LOSSES) == 0
             assert (await cluster.ask(name, "status"))["warming"] == 0

@@ -379,13 +379,24 @@ def test_a_source_that_was_recovering_is_asked_again_later():
     assert {*world.completed_by.values()} == {VotingRule.QUORUM}
 
 
+@pytest.mark.parametrize("code", [FailureCode.NOT_OWNER, FailureCode.WARMING])
+def test_a_source_that_is_not_ready_yet_causes_a_retry_but_no_failure(code):
+    world = World()
+    world.begin("n2")
+    ((node, request),) = world.pulls.requests(world.now)
+    refusal = attrs.evolve(world.sources["n2"].answer(request), refused=code)
+    assert world.pulls.on_reply(node, refusal, world.now) is None
+    assert (world.pulls.counters.retries, world.pulls.counters.failures) == (1, 0)
+    assert [node for node, _ in world.pulls.requests(world.pulls.wake_at)] == ["n2"]
+
+
 def test_a_refusal_is_no_answer_and_senseless_ones_are_refused():
     world = World()
     world.begin("n2")
     ((node, request),) = world.pulls.requests(world.now)
     good = world.sources["n2"].answer(request)
     for bad in (
-        {"refused": FailureCode.NOT_OWNER},
+        {"refused": FailureCode.INVALID},
         {"done": 100_000},
         {"done": 0},
         {"keys": [b"k"]},
