@@ -61,12 +61,12 @@ function controls() {
 function legend() {
   const sample = (action, outcome, words) => el("span", {},
     svg("svg", { width: 34, height: BAR, "aria-hidden": "true" },
-      ...operationShape({ action, outcome }, 1, outcome === "unknown" ? 14 : 30, 0)), ` ${words} `);
+      ...operationShape({ action, outcome }, 1, 30, 0)), ` ${words} `);
   const actions = new Map(operations.map((each) => [nameOf(each), each.action]));
   return el("p", { class: "legend" },
     [...actions.keys()].sort().map((name) => sample(actions.get(name), "ok", name)),
-    sample("set", "failed", "failed: hollow"),
-    sample("set", "unknown", "unknown: fades"),
+    sample("set", "failed", "failed"),
+    sample("set", "unknown", "unknown, as after a timeout"),
     el("span", {}, svg("svg", { width: 16, height: BAR, "aria-hidden": "true" },
       svg("path", { class: "flag", d: "M3 2h10l-5 9z" })), " named by a violation"));
 }

@@ -1,8 +1,8 @@
-/* Shapes of operations. The action is the shape (and a colour), the outcome is how it is filled:
+/* Shapes of operations. The action is the shape, and the outcome is the colour:
 
-   get      a thin bar in the middle       ok       filled
-   set      a tall bar                     failed   hollow
-   delete   two stripes with a gap         unknown  fades to the right
+   get      a thin bar in the middle       ok       blue for reads, green for writes
+   set      a tall bar                     failed   red, with a cross
+   delete   two stripes with a gap         unknown  a red outline, with a cross
    touch    a stripe at the bottom
    expire   a thin stripe above it
    add      a bar that begins at the top
@@ -23,7 +23,6 @@ const STRIPES = {
 const BAR = 12; // pixels of a bar; stripes above are offsets and heights in it
 const WORDS = 10; // pixels above a bar for what it says
 const LANE = WORDS + BAR;
-const FADE = 16; // pixels that an unknown outcome goes on to the right
 const LABEL_MIN = 34; // pixels from which on a bar says what it is
 const LABEL_CUT = 14; // characters from which on a part of a value is worth to be shown
 
@@ -34,10 +33,14 @@ function stripes(action, x0, x1, y) {
     `M${x0.toFixed(1)} ${y + top}h${width}v${height}h-${width}z`).join("");
 }
 
-/** Where it is drawn: wide enough to be seen, an unknown one with its fading end. */
+/** Where it is drawn: wide enough to be seen, and wider if it did not succeed. */
 function extent(operation, x0, x1) {
-  if (operation.outcome === "unknown") return [x0, Math.max(x1, x0 + 4) + FADE];
-  return [x0, Math.max(x1, x0 + (operation.outcome === "failed" ? 5 : 2.5))];
+  return [x0, Math.max(x1, x0 + (operation.outcome === "ok" ? 2.5 : 6))];
+}
+
+/** A cross above the end of a bar, so that a failure does not depend on colour alone. */
+function cross(x1, y) {
+  return `M${(x1 - 6).toFixed(1)} ${y - 8}l6 6m0 -6l-6 6`;
 }
 
 /** The elements of one operation alone. */
@@ -66,6 +69,7 @@ function drawOperations(pen, rows) {
 function drawOperationRow(pen, row) {
   const paths = new Map(); // class -> path data
   const covered = new Map(); // class and lane -> right edge so far
+  const extend = (kind, d) => paths.set(kind, (paths.get(kind) || "") + d);
   const extras = [];
   for (const { operation, lane } of row.placed) {
     const end_s = operation.complete_s === null ? view.until : operation.complete_s;
@@ -77,11 +81,11 @@ function drawOperationRow(pen, row) {
     const place = `${kind}${lane}`;
     if (x1 <= covered.get(place)) continue;
     covered.set(place, x1);
-    // A gradient spans the whole path it fills: operations that fade need a path each.
-    if (operation.outcome === "unknown") pen.add(...operationShape(operation, x0, x1 - FADE, y));
-    else paths.set(kind, (paths.get(kind) || "") + stripes(operation.action, x0, x1, y));
+    extend(kind, stripes(operation.action, x0, x1, y));
+    if (operation.outcome !== "ok") extend("outcome-sign", cross(x1, y));
   }
-  for (const [kind, d] of paths) pen.add(svg("path", { class: kind, d }));
+  const failuresOnTop = [...paths].sort(([one], [other]) => other.endsWith(" ok") - one.endsWith(" ok"));
+  for (const [kind, d] of failuresOnTop) pen.add(svg("path", { class: kind, d }));
   pen.add(...extras);
 }
 
@@ -103,7 +107,7 @@ function remarks(operation, x0, x1, y) {
 /** The words above a bar, right of a flag: what there is room for, and no stump of a value. */
 function barLabel(operation, x0, x1, y) {
   const left = x0 + (accused.has(operation.number) ? 6 : 0);
-  const right = x1 - (operation.outcome === "unknown" ? FADE : 0); // the next one may begin there
+  const right = x1 - (operation.outcome === "ok" ? 0 : 8); // room for the cross
   const chars = Math.floor((right - left) / 6);
   const whole = phrase(operation);
   const words = whole.length <= chars || chars >= LABEL_CUT ? short(whole, chars) : nameOf(operation);

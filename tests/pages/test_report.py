@@ -1,5 +1,8 @@
 """What Chromium draws of the report of a run."""
 
+import colorsys
+import re
+
 import pytest
 
 from chaos.__main__ import main
@@ -87,6 +90,28 @@ def test_a_violation_is_drawn_with_its_operations_faults_and_messages(page):
     page.locator(".big .operation.set").click(force=True)
     page.locator("#details").get_by_text("set c3-1").wait_for()
     assert bars_with(page, "rows", "key") == ["cart set", "cart get"]
+
+
+COLOURS = """() => Object.fromEntries([
+    ...document.querySelectorAll(".legend .operation, .big .fault, .big .flag")
+].map((each) => {
+    const { fill, stroke } = getComputedStyle(each);
+    return [each.getAttribute("class"), stroke === "none" ? fill : stroke];
+}))"""
+
+
+def hue_of(colour):
+    return 360 * colorsys.rgb_to_hsv(*map(int, re.findall(r"\d+", colour)))[0]
+
+
+@pytest.mark.parametrize("scheme", ["light", "dark"])
+def test_failures_are_red_and_successes_look_like_neither_failures_nor_faults(page, scheme):
+    page.emulate_media(color_scheme=scheme)
+    colours = page.evaluate(COLOURS)
+    assert colours["operation set failed"] == colours["operation set unknown"] == colours["flag"]
+    for success in ("operation set ok", "operation get ok"):
+        for alarm in ("fault", "flag"):
+            assert 60 < abs(hue_of(colours[success]) - hue_of(colours[alarm])) < 300
 
 
 def test_a_lost_update_of_the_application_can_be_seen(page):

@@ -179,13 +179,9 @@ def test_scripts_look_up_only_elements_that_the_page_has_or_makes(page):
 
 
 @pytest.mark.parametrize("action", list(Action))
-def test_every_action_has_a_shape_and_a_colour(page, action):
+def test_every_action_has_a_shape(page, action):
     shapes = re.search(r"const STRIPES = \{(.*?)\};", page.code, re.DOTALL)
-    style = page.texts["style"][0]
     assert re.search(rf"\b{action}: \[\[", shapes[1])
-    assert f".operation.{action} {{" in style
-    assert f".operation.unknown.{action} {{ fill: url(#fade-{action}); }}" in style
-    assert style.count(f"--{action}: #") == 2, "light and dark"
 
 
 def test_an_error_of_a_script_is_told_before_anything_else_can_fail(page):
