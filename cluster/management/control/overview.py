@@ -60,7 +60,7 @@ EVENTS_MAX: Final = 20
 """Events that are shown: the newest ones."""
 STATUS_FIELDS: Final = (
     *("ready", "reason", "safe_to_restart", "unsafe_reason", "keys", "memory_max"),
-    *("warming", "uptime_s", "release", "ending", "disk"),
+    *("warming", "uptime_s", "release", "ending", "disk", "actor_problems"),
 )
 """Fields of a member's status that its row has; None if its release does not report one."""
 

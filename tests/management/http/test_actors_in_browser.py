@@ -1,6 +1,7 @@
 """The actor diagram and the grouped views of the console, in Chromium with real nodes."""
 
 import re
+import socket
 
 import attrs
 import pytest
@@ -9,6 +10,7 @@ import trio
 from cluster.client import connect
 from cluster.launch import launch_cluster
 from cluster.management.diagnosis.checks import diagnose
+from cluster.net.addresses import parse_address
 from tests.kit.browser import in_browser
 from tests.management.diagnosis.test_causes import CPU, busy_machine
 
@@ -126,3 +128,35 @@ def see_unhealthy_actors(browser, folder):
 async def test_the_console_names_unhealthy_actors_of_its_own_node(tmp_path):
     async with launch_cluster(3, own_options=[("--chaos",), (), ()]) as nodes:
         assert await in_browser(nodes.nodes[0].http, see_unhealthy_actors, tmp_path) == []
+
+
+def follow_a_stuck_actor(browser, peer, folder):
+    page = browser.page(viewport={"width": 1280, "height": 1000})
+    choice = page.get_by_label("Node of the diagram")
+    dots = page.get_by_role("table", name="Members").locator(".dot")
+    page.get_by_role("group", name="Replicator").wait_for()
+    assert choice.input_value() == "n1"
+
+    order = {"action": "freeze", "actor": "ordered"}
+    assert page.request.post(f"http://{peer.http}/dist/faults", data=order).ok
+    with socket.create_connection(parse_address(peer.resp_ordered)) as application:
+        application.sendall(b"GET cart\r\n")  # an actor without messages is not stuck
+        page.get_by_role("heading", name="ordered (stuck)").wait_for()
+    assert choice.input_value() == "n3"
+    assert dots.evaluate_all("(all) => all.map((x) => x.matches('.bad'))") == [True, False, False]
+    assert dots.first.inner_text() == "ordered stuck"
+    page.screenshot(path=folder / "stuck.png")
+
+    choice.select_option("n2")
+    with page.expect_response("**/cluster/overview"):
+        pass
+    page.get_by_role("group", name="Replicator").wait_for()
+    assert choice.input_value() == "n2", "the user's choice wins"
+    assert page.request.post(f"http://{peer.http}/dist/faults", data=order | {"action": "thaw"}).ok
+
+
+async def test_the_dot_and_the_diagram_lead_to_a_stuck_actor_of_another_node(tmp_path):
+    options = ("--chaos", "--resp-ordered", "127.0.0.1:0")
+    async with launch_cluster(3, options=options) as nodes:
+        n1, _, n3 = nodes.nodes
+        assert await in_browser(n1.http, follow_a_stuck_actor, n3, tmp_path) == []

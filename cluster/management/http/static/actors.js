@@ -31,9 +31,10 @@ const TERMS = [
 ];
 
 export class ActorDiagram {
-  /** Shows the given member; without one, the user chooses. */
+  /** Shows the given member; without one, a member with an unhealthy actor, until the user chooses. */
   constructor(member) {
     this.member = member;
+    this.isChosen = Boolean(member);
     this.readings = [];
     this.choice = element("select", { "aria-label": "Node of the diagram", hidden: Boolean(member), on: { change: () => this.choose() } });
     this.boxes = element("div", { class: "diagram" });
@@ -44,12 +45,18 @@ export class ActorDiagram {
 
   update({ node, nodes }) {
     this.member ??= node;
+    const worst = Math.max(...nodes.map(troubleOf));
+    if (!this.isChosen && worst > troubleOf(nodes.find(({ id }) => id === this.member))) {
+      this.member = nodes.find((each) => troubleOf(each) === worst).id;
+      this.clear();
+    }
     fill(this.choice, nodes.map(({ id }) => element("option", {}, id)));
     this.choice.value = this.member;
     this.timer ??= setTimeout(() => this.poll());
   }
 
   choose() {
+    this.isChosen = true;
     this.member = this.choice.value;
     this.clear();
     this.loader.load();
@@ -91,23 +98,31 @@ export class ActorDiagram {
     const earlier = this.readings.filter((each) => each.boot === boot && each.at < now && each.at >= now - HISTORY_S);
     const base = earlier.findLast((each) => each.at <= now - RATE_S) ?? earlier[0];
     this.readings = [...earlier, { at: now, boot, actors, hints: hints?.total ?? earlier.at(-1)?.hints ?? 0 }];
+    const others = problems.filter((each) => !(each.actor in ACTORS)).map((each) => box(each.actor, each, null));
     fill(this.boxes, Object.keys(ACTORS).map((name) => {
       const actor = actors[name];
       const rate = actor && base ? (actor.handled - base.actors[name].handled) / (now - base.at) : null;
       const health = problems.find((each) => each.actor === name);
       return box(name, actor && { ...actor, ...health }, rate, name === "hint_queue" && actor && hints ? backlog(hints, this.readings) : null);
-    }));
+    }).concat(others));
   }
 }
 
+/** Ranks a member by its actors: 2 if one is stuck, 1 if one is slow or has crashed, else 0. */
+function troubleOf(row) {
+  const problems = row?.actor_problems ?? [];
+  if (row?.unanswered.length || problems.some((each) => each.problem === "stuck")) return 2;
+  return problems.length ? 1 : 0;
+}
+
 function box(name, actor, rate, extra) {
-  const [title, job, direction, carries] = ACTORS[name];
+  const [title, job, direction, carries] = ACTORS[name] ?? [name, "Shown only while it is unhealthy"];
   const state = actor?.problem ?? actor?.state ?? "disabled";
   const level = !actor ? "quiet" : state === "running" ? "" : "bad";
   const heading = element("h3", { class: `state dot ${level}` }, level ? `${title} (${state})` : title);
   return element(
     "div",
-    { class: `box ${name}`, role: "group", "aria-label": title },
+    { class: `box ${name in ACTORS ? name : "other"}`, role: "group", "aria-label": title },
     direction && element("span", { class: `flow ${direction}`, "aria-hidden": "true" }, carries),
     element("div", {}, heading, element("p", { class: "quiet" }, job), actor && figures(actor, rate)),
     extra,
@@ -117,9 +132,9 @@ function box(name, actor, rate, extra) {
 function figures({ queue_len: queued, mailbox: depth = queued, queue_peak: peak, queue_capacity: capacity, restarts, oldest_s: oldest, last_crash: crash }, rate) {
   const rows = [
     ["Messages/s", rate === null ? UNKNOWN : number(Number(rate.toFixed(1))), false],
-    ["Mailbox", `${number(depth)} (peak ${number(Math.max(peak, depth))})`, depth > FULL * capacity],
+    ["Mailbox", number(depth) + (peak === undefined ? "" : ` (peak ${number(Math.max(peak, depth))})`), depth > FULL * capacity],
     oldest && ["Oldest", seconds(oldest), true],
-    ["Restarts", number(restarts), restarts > 0],
+    restarts !== undefined && ["Restarts", number(restarts), restarts > 0],
     crash && ["Last crash", `${crash.error}, ${span(crash.age_s)} ago`, true],
   ].filter(Boolean);
   return element("dl", {}, ...rows.flatMap(([label, text, isHigh]) => [element("dt", {}, label), element("dd", { class: isHigh ? "warning" : null }, text)]));

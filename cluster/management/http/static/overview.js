@@ -186,11 +186,19 @@ export function stateOf(row) {
   }
   if (row.unanswered.length) return [`${row.unanswered.join(", ")} stalled`, "bad"];
   if (row.error) return ["no answer", "bad"];
+  const stuck = actorsThatAre("stuck", row);
+  if (stuck) return [`${stuck} stuck`, "bad"];
   if (row.ending) return ["stopping", "warn"];
   if (row.has_ring === false) return ["has no ring yet", "bad"];
   if (row.warming) return [`recovering ${counted(row.warming, "partition")}`, "warn"];
   if (!row.ready) return ["not ready", "bad"];
+  const problem = ["slow", "crashed"].find((each) => actorsThatAre(each, row));
+  if (problem) return [`ready, ${actorsThatAre(problem, row)} ${problem}`, "warn"];
   return [row.role === "owner" ? "ready" : "ready, owns nothing", ""];
+}
+
+function actorsThatAre(problem, row) {
+  return (row.actor_problems ?? []).filter((each) => each.problem === problem).map((each) => each.actor).join(", ");
 }
 
 function longest(answers) {
