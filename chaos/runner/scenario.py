@@ -34,6 +34,7 @@ from chaos.history.violation import NO_CRASH, Violation
 from chaos.runner.catalogue import SCENARIOS, built_in
 from chaos.runner.files import keep, keep_lives
 from chaos.runner.flows import flows_of
+from chaos.runner.misspelt import misspelt_settings
 from chaos.runner.node_options import by_field
 from chaos.runner.program import program
 from chaos.simulated.cluster import SimulatedCluster
@@ -114,6 +115,8 @@ def load(path: str | Path) -> Scenario:
     call = getattr(play, "__call__", None)  # noqa: B004 - is it an async method?
     if not (inspect.iscoroutinefunction(play) or inspect.iscoroutinefunction(call)):
         raise BadScenario(f"{file}: `scenario` is not async; write `async def scenario(world)`")
+    for warning in misspelt_settings(file, vars(module)):
+        sys.stderr.write(f"chaos: warning: {warning}\n")
     nodes = getattr(module, "NODES", NODES_DEFAULT)
     options = getattr(module, "OPTIONS", {})
     has_named_options = isinstance(options, Mapping) and all(

@@ -1,6 +1,7 @@
 """From a file to a run: loading, verdicts, and the files of a failed run."""
 
 import json
+import re
 
 import pytest
 import trio
@@ -45,6 +46,29 @@ def test_a_scenario_that_cannot_be_loaded_raises_with_the_reason(written, text, 
     with pytest.raises(BadScenario) as caught:
         load(written(text))
     assert words in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("text", "meant"),
+    [
+        ("nodes = 3", ["NODES"]),
+        ("nodes = 3\nnames = range(nodes)", ["NODES"]),
+        ("NODE: int = 3", ["NODES"]),
+        ("NUM_NODES = 3", ["NODES"]),
+        ("node_count = 3", ["NODES"]),
+        ("OPTS = {'fsync_interval': 0}\nredis = True", ["OPTIONS", "REDIS"]),
+        ("nodes = 3\nNODES = nodes", []),
+        ("nodes = ['n1', 'n2']", []),
+        ("options = {'timeout': 1}\ncopy = dict(options)", []),
+        ("LOADS = 3\nrounds = range(LOADS)", []),
+        ("redis = 'redis://localhost'", []),
+        ("def count():\n    nodes = 3", []),
+    ],
+)
+def test_a_misspelt_setting_is_warned_about(written, capsys, text, meant):
+    scenario = load(written(f"{text}\nasync def scenario(world): ..."))
+    assert re.findall(r"`(\w+)`\?", capsys.readouterr().err) == meant
+    assert scenario.nodes == (3 if "\nNODES" in text else 5)
 
 
 def test_an_unknown_scenario_name_raises_and_hints_at_the_list():
