@@ -36,8 +36,14 @@ class FieldError(ValueError):
     """A value does not fit its field. The text is the path to it and the reason."""
 
 
-def structure(converter: Converter, value: Any, kind: type[T]) -> T:
-    """Make an object of a class of plain data.
+class _WrongTypeError(FieldError):
+    expected = ""
+
+
+def structure(
+    converter: Converter, value: Any, kind: type[T], forms: Mapping[str, str] | None = None
+) -> T:
+    """Make an object of a class of plain data. `forms` says how people write each type, by name.
 
     Raises:
         FieldError: a value does not fit its field.
@@ -49,6 +55,8 @@ def structure(converter: Converter, value: Any, kind: type[T]) -> T:
 
         def describe(cause: BaseException, _: object) -> str:
             causes.append(type(cause))
+            if forms and isinstance(cause, _WrongTypeError) and cause.expected in forms:
+                return f"expected {forms[cause.expected]}\n"
             return f"{_reason(cause)}\n"
 
         found = transform_error(error, "", describe)
@@ -74,7 +82,9 @@ def _reason(error: BaseException) -> str:
 def unexpected(value: Any, expected: str) -> FieldError:
     """Return the error for a value of another type."""
     size = f" of {len(value)}" if type(value) in (list, bytes, str, dict) else ""
-    return FieldError(f"{type(value).__name__}{size}, expected {expected}")
+    error = _WrongTypeError(f"{type(value).__name__}{size}, expected {expected}")
+    error.expected = expected
+    return error
 
 
 def plain(value: Any) -> Any:

@@ -12,6 +12,15 @@ _DIGITS: Final = re.compile(r"[0-9_]{4000}")
 _TYPED_ELSEWHERE: Final = re.compile("[\u00a0\u2000-\u200d\u2018-\u201f\u3000\uff1d]")
 """Spaces, quotes and signs from word processors and web pages, which look like those of TOML."""
 _CLEARER: Final = {"Cannot overwrite a value": "this key appears twice"}
+TOML_FORMS: Final = {
+    "int": "a whole number without quotes or a unit, as in 5000",
+    "bool": "true or false, without quotes",
+    "str": "a string in quotes",
+    "list": 'a list in brackets, as in ["read"]',
+    "dict": "a table",
+    "fields by name": "a table",
+}
+"""How each type is written, for the errors of `converter.structure`."""
 
 
 class TomlError(CoreError):

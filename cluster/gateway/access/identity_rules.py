@@ -21,7 +21,7 @@ from cluster.core.scheduling.usage import Quota
 from cluster.core.types import KEY_BYTES_MAX
 from cluster.parsing.converter import FieldError, exact, strict_converter, structure
 from cluster.parsing.plugin_classes import CLASS_NAME
-from cluster.parsing.toml import TomlError, parse_toml
+from cluster.parsing.toml import TOML_FORMS, TomlError, parse_toml
 
 ENTRIES_MAX: Final = 10_000
 """The maximum number of tokens, and of certificate names."""
@@ -135,7 +135,7 @@ def parse_rules(text: str, read_secrets: Callable[[str], str]) -> Rules:
                 raise RulesError(f"[{each}]: write [[{each}]], since there can be several")
         if found.get("anonymous") == {}:
             del found["anonymous"]  # an empty section is the same as none
-        file = structure(_CONVERTER, found, _File)
+        file = structure(_CONVERTER, found, _File, TOML_FORMS)
     except TomlError as error:
         raise RulesError(str(error)) from None
     except FieldError as error:
