@@ -11,6 +11,7 @@ This is stored data: every later release has to read it.
 import base64
 import io
 import json
+import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
@@ -68,6 +69,20 @@ def is_json_lines(start: bytes) -> bool:
     """Whether a file begins with JSON, in any Unicode encoding."""
     text = start.decode(json.detect_encoding(start), errors="replace")
     return text.lstrip()[:1] in {"{", "["}
+
+
+def check_layout(start: bytes) -> None:
+    """Refuse a JSON array or indented objects as a whole, since their lines mean nothing alone.
+
+    Raises:
+        CoreError: the file begins like that.
+    """
+    text = start.decode(json.detect_encoding(start), errors="replace").lstrip()
+    advice = "but import needs one object on each line (JSON Lines); convert it with: jq -c"
+    if re.match(r"\[\s*[{\]]", text):
+        raise CoreError(f"it is a JSON array, {advice} '.[]' FILE")
+    if re.match(r'{\s*[\r\n]\s*"', text):
+        raise CoreError(f"its JSON objects span several lines, {advice} . FILE")
 
 
 # ------------------------------------------------------------------ writing

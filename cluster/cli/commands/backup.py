@@ -30,7 +30,7 @@ from cluster.cli.backups.formats import (
 )
 from cluster.cli.backups.from_redis import RedisCopy
 from cluster.cli.backups.importing import Importer
-from cluster.cli.backups.json_lines import is_json_lines, parts_in
+from cluster.cli.backups.json_lines import check_layout, is_json_lines, parts_in
 from cluster.cli.backups.ordered_keys import lacking_databases
 from cluster.cli.backups.redis_link import is_url, linked, parse_url
 from cluster.cli.backups.replacing import keep_if_fuller
@@ -420,6 +420,7 @@ def _read(shell: Shell, name: str) -> Iterator[tuple[Stored, bool]]:
     def is_lines(start: bytes) -> bool:
         """Recognise the format by the content, and else by the name."""
         if not is_export(start) and (is_json_lines(start) or format_of(name).startswith(LINES)):
+            check_layout(start)
             return True
         if not is_export(start):
             raise CoreError(

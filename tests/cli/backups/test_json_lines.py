@@ -168,6 +168,25 @@ async def test_an_import_counts_bad_lines_and_refuses_damaged_compression(tmp_pa
 
 
 @pytest.mark.slow
+@virtual()
+async def test_json_that_is_not_in_lines_is_refused_with_one_message():
+    rows = [{"key": "a", "value": 1}, {"key": "b", "value": 2}]
+    texts = {
+        json.dumps(rows): "jq -c '.[]'",
+        json.dumps(rows, indent=2): "jq -c '.[]'",
+        f"[\r\n{json.dumps(rows[0])},\r\n{json.dumps(rows[1])}\r\n]": "jq -c '.[]'",
+        "\n".join(json.dumps(each, indent=2) for each in rows): "jq -c . ",
+    }
+    async with memory_cluster(1) as cluster, cluster.client() as cache:
+        for text, advice in texts.items():
+            for data in (text.encode("utf-8-sig"), gzip.compress(text.encode("utf-16"))):
+                ran = await run(cluster, "import", "-", stdin=data)
+                (message,) = ran.err.splitlines()
+                assert (ran.code, advice in message) == (2, True), message
+        assert await cache.get_many(["a", "b"]) == {}
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("database", [0, 2, "2", 16, "16"])
 @virtual()
 async def test_lines_are_taken_as_scripts_write_them_into_any_database(database):
