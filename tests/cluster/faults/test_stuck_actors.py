@@ -73,6 +73,22 @@ def test_requests_move_on_even_if_clients_ignore_the_flag(monkeypatch):
     play(scenario, options=OPTIONS)
 
 
+@pytest.mark.parametrize("stuck", [["n1", "n2"], ["n1", "n2", "n3"]])
+def test_nodes_keep_serving_if_most_detectors_are_stuck(stuck):
+    async def scenario(world):
+        async with world.cache(timeout=2) as cache, world.redis_link("c9") as link:
+            await link.open("n1")
+            for node in stuck:
+                world.freeze_actor(node, "failure_detector")
+            await world.sleep(NOTICED_S)
+            assert flags_of(world, "n1") == DEGRADED
+            for key in "abcdef":
+                assert await cache.incr(key) == 1
+                assert await link.ask([["INCR", key]], 2) == [2]
+
+    play(scenario, options=OPTIONS)
+
+
 def test_a_node_without_peers_lets_requests_wait():
     async def scenario(world):
         async with world.cache(timeout=2) as cache:

@@ -137,7 +137,7 @@ def requests_to(replicator, timeout_s=5.0):
         1,
         timeout_s,
         Mock(),
-        gate=Mock(submit=replicator.tell),
+        gate=Mock(submit_local=replicator.tell),
         node_id="n1",
         own=own,
         registry=Registry(),

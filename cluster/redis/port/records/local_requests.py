@@ -514,7 +514,7 @@ class LocalRequests:
             self._session_id, self._reply_to, _HEADER, messages, size_bytes, _CONNECTION,
             wants_early=True,
         )  # fmt: skip
-        if not self._gate.submit(batch):  # the replicator is full, or the node is stuck
+        if not self._gate.submit_local(batch):  # the replicator is full, or the node is stuck
             for request_id in ids:
                 self._open.pop(request_id).fail(ELSEWHERE)
         return ids[-1]
