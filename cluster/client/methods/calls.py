@@ -29,8 +29,8 @@ from cluster.client.values import (
     encode_keys,
     ttl_to_ms,
 )
-from cluster.core.messages.operations import NO_TTL, AtomicKind
-from cluster.core.storage.record import ENCODING_BYTES, has_value
+from cluster.core.messages.operations import AtomicKind
+from cluster.core.storage.record import ENCODING_BYTES, FIXED_EXPIRY, has_value
 from cluster.core.telemetry.calls import Call
 from cluster.core.types import MS_PER_S
 from cluster.errors import BatchError, ClusterError, ValueTooLarge
@@ -152,10 +152,11 @@ class Calls:
         body: bytes = b"",
         condition: bytes = b"",
         ttl: Duration | None = None,
+        expiry_ms: int = 0,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as in the methods of a cache
         is_retry: bool = False,
     ) -> tuple[bytes, bytes | None]:
-        """Run one atomic operation on one key.
+        """Run one atomic operation on one key. An absolute `expiry_ms` overrides `ttl`.
 
         Returns:
             The new stamp, which is empty if nothing was written, and the key's record or None. See
@@ -164,7 +165,7 @@ class Calls:
         level, deadline = self._level_and_deadline(Consistency.LINEARIZABLE, timeout)
         bodies = [body] if body else []
         conditions = [condition] if condition else []
-        ttl_ms = NO_TTL if ttl is None else ttl_to_ms(ttl)
+        ttl_ms = FIXED_EXPIRY + expiry_ms if expiry_ms else ttl_to_ms(ttl)
         operation = AtomicOperation(
             level, deadline, [encode_key(key, self._prefix)], kind, bodies, conditions, ttl_ms
         )

@@ -23,6 +23,7 @@ from cluster.client.methods.calls import Calls, cluster_time_s
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.lease import Lease
 from cluster.client.methods.retry_pauses import PASSING, PAUSE_MAX_S, Waiting
+from cluster.client.values import ttl_to_ms
 from cluster.core.storage import record as rec
 from cluster.core.types import MS_PER_S
 from cluster.errors import Unavailable
@@ -130,10 +131,12 @@ class FixedLease(Lease):
         return self._has_begun_release
 
     async def extend(self, seconds: float, *, is_added: bool) -> bool:
-        """Add to or replace the TTL of a `find` result. Return False if it is gone or has none."""
+        """Change the TTL of a `find` result, once. Return False if it is gone or has none."""
         if self._expiry_ms == rec.NO_EXPIRY:
             return False
-        if is_added:
+        if is_added and seconds > 0:  # the client's estimate of the nodes' time may be wrong
+            self._decide = partial(self._decide, expiry_ms=self._expiry_ms + ttl_to_ms(seconds))
+        elif is_added:
             await check_time(self._driver)
             seconds += self._expiry_ms / MS_PER_S - cluster_time_s(self._driver)
         if seconds <= 0:  # as in redis-py
@@ -149,9 +152,8 @@ class FixedLease(Lease):
         return inf
 
     def _release_deadline(self) -> float:
-        return (
-            inf if self._last_stamp else super()._release_deadline()
-        )  # without a stamp, the lease is unconfirmed and expires soon
+        # Without a stamp, the lease is unconfirmed and expires soon.
+        return inf if self._last_stamp else super()._release_deadline()
 
     async def _delete_later(self) -> None:
         await super()._delete_later()

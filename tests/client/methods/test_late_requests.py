@@ -74,17 +74,22 @@ def fixed(cache, key, ttl_s=math.inf):
     ids=["set", "delete", "replace", "expire"],
 )
 def test_a_late_write_does_not_undo_a_later_one(write):
-    async def scenario(world):
+    timed_out = []
+
+    async def scenario(world, node):
         async with busy_client(world) as cache:
             await for_all_keys(lambda key: cache.add(key, "first"))
-            with world.pause("n1"):
-                assert await for_all_keys(partial(write, cache))
+            with world.pause(node):
+                timed_out.extend(await for_all_keys(partial(write, cache)))
                 await world.sleep(1)
                 assert not await for_all_keys(lambda key: cache.set(key, "last"))
             await world.sleep(2)
             assert await cache.get_many(KEYS) == dict.fromkeys(KEYS, "last")
 
-    play(scenario, flows=False)
+    for node in ("n1", "n2", "n3"):  # the client may send all writes to one of them
+        if not timed_out:
+            play(partial(scenario, node=node), flows=False)
+    assert timed_out
 
 
 @pytest.mark.parametrize("lost_refusals", [0, 1])
@@ -189,6 +194,26 @@ def test_late_requests_do_not_touch_a_successor_with_the_same_token():
                 assert not await for_all_keys(change_hands)
             await world.sleep(5)
             assert min([await cache.ttl(key) for key in KEYS]) > 500
+
+    play(scenario, flows=False)
+
+
+def test_a_distant_client_extends_a_lock_after_the_clocks_were_set_back():
+    """Such a client cannot get the nodes' time."""
+
+    async def scenario(world):
+        world.delay("c*", "n*", 150, 150, both=True)
+        async with world.cache() as cache:
+            await cache.incr("warm-up")
+            world.move_clocks(-3_600_000)
+            await world.sleep(5)
+            assert await fixed(cache, "job", 5).acquire(0, 0)
+            lease = await FixedLease.find(cache, b"job", b"token")
+            assert await lease.extend(5, is_added=True)
+            await world.sleep(7)
+            assert not await fixed(cache, "job").acquire(0, 0)
+            await world.sleep(3)
+            assert await fixed(cache, "job").acquire(0, 0)
 
     play(scenario, flows=False)
 
