@@ -16,6 +16,10 @@ MOVED_MEASUREMENTS = (
     "ring-changes", "placement", "memory", "memory-under-a-steady-load", "eviction", "disk",
     "cluster-size", "up-to-256-nodes-simulated",
 )  # fmt: skip
+SHARED_FAULTS = (
+    "blackhole", "clog", "corrupt", "cut", "delay", "drop", "duplicate", "partition", "reorder",
+    "slow-link",
+)  # fmt: skip
 RENAMED = {
     "CONTRIBUTING": {"beside-an-earlier-commit": "compare-with-an-earlier-commit"},
     "SECURITY": {"what-counts": "scope"},
@@ -56,6 +60,7 @@ RENAMED = {
         "disk-writes-of-an-ordered-database": "disk-writes",
     },
     "docs/operating/upgrading": {"from-0-5-0": "older-releases", "by-a-backup": "from-a-backup"},
+    "docs/protocol/quorum-rules": {"other-levels-and-earlier-releases": "other-levels"},
     "docs/redis": {"moving-a-program": "migrating-an-application"},
     "docs/reference/client": {
         "level-one-on-a-key-of-atomic-operations": "mixing-level-one-with-atomic-operations"
@@ -81,6 +86,7 @@ RENAMED = {
         "what-subscribers-can-rely-on": "delivery-guarantees",
         "when-readonly-still-asks-a-majority": "faster-reads-with-readonly",
     },
+    "docs/reference/testing": {f"threadcluster-{each}": f"world-{each}" for each in SHARED_FAULTS},
     "docs/three-nodes": {"stop-a-node-and-start-it-again": "stop-and-restart-a-node"},
     "docs/tutorial": {
         "break-it-harder": "simulate-more-failures",

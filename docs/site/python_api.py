@@ -33,6 +33,8 @@ MAIN_METHODS = {
     )
 }
 """The methods that most users need, which come before the other methods of their class."""
+DESCRIBED_UNDER = {"ThreadCluster": "chaos.world:World"}
+"""For a class, another one on the same page that describes the methods which both inherit."""
 
 
 def markdown(text: str) -> str:
@@ -227,6 +229,12 @@ def _members(name: str, kind: type, bases: list[type], only: list[str]) -> Itera
         found = getattr(kind, member)
         if inspect.isfunction(found := getattr(found, "__func__", found)):
             methods[member] = found
+    if name in DESCRIBED_UNDER:
+        other = pkgutil.resolve_name(DESCRIBED_UNDER[name])
+        shared = [each for each in methods if getattr(other, each, None) is methods[each]]
+        links = ", ".join(f"[`{each}`](#{other.__name__.lower()}{each})" for each in shared)
+        yield f"These methods are the same as those of `{other.__name__}`: {links}."
+        methods = {each: methods[each] for each in methods if each not in shared}
     yield from _methods(name, methods)
 
 
@@ -234,7 +242,7 @@ def _methods(owner: str, methods: dict[str, Any]) -> Iterator[str]:
     types = common(pair for each in methods.values() for pair in _parameter_types(each).items())
     texts = common(pair for each in methods.values() for pair in documented(each))
     if types or texts:
-        yield "Where a method below uses one of these names without details, it means:"
+        yield "Unless a method says otherwise:"
     for name in types | texts:
         term = f"`{name}: {types[name]}`" if name in types else f"`{name}`"
         yield f"* {term}: {texts[name]}" if name in texts else f"* {term}"
