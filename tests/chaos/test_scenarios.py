@@ -99,7 +99,8 @@ def names_in(cells):
 
 def test_the_docs_name_every_property_and_every_kind_of_the_swarm():
     properties = [row[0] for row in rows_of("| property | what it means |")]
-    assert sorted(properties) == sorted(violation.PROPERTIES)
+    of_trials = {row[0] for row in rows_of("| property | plan kind |")} - {*properties}
+    assert sorted([*properties, *of_trials]) == sorted(violation.PROPERTIES)
     kinds = [name for name, _ in rows_of("| kind of fault |")]
     assert names_in(kinds) == {*KINDS}
     off = [name for name in kinds if name.endswith("(off)")]

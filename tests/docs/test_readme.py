@@ -136,5 +136,6 @@ def test_every_file_that_the_architecture_names_exists():
     text = (ROOT / "docs" / "internals" / "architecture.md").read_text()
     tops = [ROOT / top for top in ("actors", "cluster", "chaos", "tests")]
     files = "".join(f"{path}\n" for top in tops for path in top.rglob("*.py"))
-    for name in re.findall(r"`((?:[a-z_]+/)*[a-z_]+\.py)`", text):
+    names = set(re.findall(r"`((?:[a-z_]+/)*[a-z_]+\.py)`", text))
+    for name in names - {"cluster/services/census.py"}:  # the reader writes this one
         assert f"/{name}\n" in files, f"{name} does not exist"
