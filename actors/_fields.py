@@ -31,7 +31,7 @@ REASON: Final = "Reason"
 """The type of a note whose outcome says why its call or request failed."""
 LEAVES_OUT: Final = "leaves out failed calls, as there are too many"
 """The type of a decision that counts the failed calls that were not recorded individually."""
-STORY_KINDS: Final = frozenset({"decision", "fault", "restart"})
+STORY_KINDS: Final = frozenset({"decision", "fault", "problem", "restart"})
 STORY_STALL_S: Final = 0.5
 """Shorter stalls are omitted from the story, because they trigger no decision."""
 STORY_GAP_S: Final = 5.0
@@ -65,8 +65,10 @@ def is_hold(record: Record) -> bool:
 def is_in_story(record: Record) -> bool:
     """Whether a record belongs in the story.
 
-    Records with a trace id do not, because they are shown with their call.
+    Except for crashes, records with a trace id do not, because they are shown with their call.
     """
+    if record[KIND] == "fail":
+        return True
     if record[KIND] == "note":
         return record[TYPE] == "Stall" and record[TOOK] >= STORY_STALL_S and not record[CHAIN_ID]
     return record[KIND] in STORY_KINDS and not record[CHAIN_ID]

@@ -79,6 +79,8 @@ class Kind(enum.StrEnum):
     """The injected fault `outcome` hit request or round `cause_id`."""
     DECISION = "decision"
     """The decision `type`, with comma-separated peers in `outcome` and an amount in `bytes`."""
+    PROBLEM = "problem"
+    """Problem `type` has lasted `took` seconds. `outcome` is "phrase; peers; detail"."""
     READ = "read"
     """A reader forwards work `cause_id` from peer `outcome` in the next message."""
     CARRY = "carry"

@@ -21,6 +21,8 @@ from actors._views.calls import call_diagram as call_diagram
 from actors._views.calls import calls_in as calls_in
 from actors._views.calls import listed_calls as listed_calls
 from actors._views.calls import tree as tree
+from actors._views.period import TimeOfDay as TimeOfDay
+from actors._views.period import parse_time as parse_time
 from actors._views.story import episode_lines as episode_lines
-from actors._views.story import gather_kept as gather_kept
+from actors._views.story import gather as gather
 from actors._views.story import kept_records as kept_records

@@ -7,7 +7,7 @@ from typing import Any, Final, cast
 
 from actors._fields import CAUSE_ID, CHAIN_ID, KIND, MESSAGE_ID, OUTCOME, TOOK, TYPE, WIDTH, Record
 
-_RARE_KINDS: Final = frozenset({"call", "decision", "fault"})
+_RARE_KINDS: Final = frozenset({"call", "decision", "fault", "problem"})
 
 
 class RecordBlock:

@@ -160,6 +160,7 @@ class Cell(Recipient):
             self.note("fail", outcome=outcome)
         else:
             self.record("fail", envelope, outcome=outcome)
+        self._keep_in_story()
         self.system.on_crash(
             CrashReport(
                 path=self.path,
@@ -175,6 +176,9 @@ class Cell(Recipient):
         """Count and trace a scheduled restart."""
         self.restarts += 1
         self.note("restart", waited=delay_s)
+        self._keep_in_story()
+
+    def _keep_in_story(self) -> None:
         (record,) = self.trace.last_of(self.path, 1)
         self.trace.kept.story.add(attrs.astuple(record))
 

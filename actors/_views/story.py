@@ -1,4 +1,4 @@
-"""Builds the story: a timeline of actors' decisions, injected faults and stalls.
+"""Builds the story: a timeline of problems, crashes, stalls, decisions and injected faults.
 
 Identical decisions in quick succession share a line, even across nodes. Only the last lines are
 kept, so files can have any size.
@@ -7,15 +7,18 @@ kept, so files can have any size.
 import datetime as dt
 import json
 import math
+import re
 import sys
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from functools import partial
 from typing import Final
 
 import attrs
 
-from actors._fields import STORY_GAP_S, is_in_story
-from actors._trace import Kind, TraceLog, TraceRecord
+from actors._fields import ACTOR, KIND, STORY_GAP_S, TYPE, is_in_story
+from actors._retention.story import KeptStory
+from actors._trace import Kind, Record, TraceLog, TraceRecord
 from actors._trace_files.boots import TracedBoot
 from actors._trace_files.entries import Entry, Filter
 from actors._views.lines import WALL_FROM, aligned, printable, time_text
@@ -27,11 +30,17 @@ NODES_GAP_S: Final = 0.5  # nodes that start or end further apart get separate l
 HEADINGS: Final = ("since", "for s", "nodes", "actor", "decision")
 
 _STALLED: Final = "stands still"
+_STOPS: Final = "stops"
+_KIND_ENDS: Final = re.compile(r"[^a-z ]|(?<=clients reach)|(?<=clients cannot reach)")
 
 
 @attrs.define(kw_only=True)
 class Episode:
-    """One line of a story. `nodes` is in the order in which the nodes first made the decision."""
+    """One line of a story. `nodes` is in the order in which the nodes first made the decision.
+
+    `kind` is a code for programs: by default the words of `what` before any name, figure or comma.
+    `times` counts the occurrences of a flapping problem.
+    """
 
     since_s: float
     until_s: float
@@ -40,6 +49,13 @@ class Episode:
     what: str
     peers: list[str] = attrs.field(factory=list)
     amount: int = 0
+    kind: str = attrs.field()
+    detail: str = ""
+    times: int = 1
+
+    @kind.default
+    def _kind_of_phrase(self) -> str:
+        return "_".join(_KIND_ENDS.split(self.what, maxsplit=1)[0].split())
 
     @property
     def verdicts(self) -> list[tuple[str, str, str]]:
@@ -104,7 +120,7 @@ class _Lines:
         line = self.kept[number - self.forgotten]
         if episode.what == _STALLED:  # merge only overlapping notes, which describe one stall
             return episode.since_s <= line.until_s
-        is_node_event = not (episode.actor or episode.amount)
+        is_node_event = not (episode.actor or episode.amount or episode.detail)
         if episode.since_s > self._open_at(line) + (NODES_GAP_S if is_node_event else STORY_GAP_S):
             return False
         return all(self._by_verdict.get(each, -1) < number for each in episode.verdicts)
@@ -113,21 +129,52 @@ class _Lines:
 def gather(
     entries: Iterable[Entry], count: int, since_s: float = -math.inf, until_s: float = math.inf
 ) -> Story:
-    """Return the last `count` lines between two times. `entries` must be sorted by time.
+    """Return the last `count` lines between two times. Each node's entries must be in order.
 
-    Episodes are first merged across nodes. They are then merged across peers, but only if they have
-    the same nodes and began at about the same time. A line is therefore true for every pair of its
-    nodes and peers.
+    Each node's repeats are merged first, as in its memory. Episodes are then merged across nodes,
+    and finally across peers, but only if they have the same nodes and began at about the same time.
+    A line is therefore true for every pair of its nodes and peers.
     """
-    by_peers = _Lines(_key_of_peers, lambda line: line.until_s)
-    for episode in filter(None, map(_episode_of, entries)):
+    kept = defaultdict[str, KeptStory](lambda: KeptStory(EPISODES_MAX))
+    for node, raw in _with_failed_stops(entries):
+        episode = _episode_of(node, TraceRecord(*raw))
         if episode.until_s >= since_s and episode.since_s <= until_s:
-            by_peers.add(episode)
+            kept[node].add(raw)
+    episodes = [_episode_of(node, TraceRecord(*raw)) for node in sorted(kept) for raw in kept[node]]
+    by_peers = _Lines(_key_of_peers, lambda line: line.until_s)
+    for episode in sorted(episodes, key=lambda each: each.since_s):
+        by_peers.add(episode)
     by_nodes = _Lines(_key_of_nodes, lambda line: line.since_s)
     for episode in sorted(by_peers.kept, key=lambda each: each.since_s):
         by_nodes.add(episode)
     lines = list(by_nodes.kept)
-    return Story(lines[-count:], is_cut=by_peers.forgotten > 0 or len(lines) > count)
+    is_cut = by_peers.forgotten > 0 or any(x.dropped_until is not None for x in kept.values())
+    return Story(lines[-count:], is_cut=is_cut or len(lines) > count)
+
+
+def _with_failed_stops(entries: Iterable[Entry]) -> Iterator[tuple[str, Record]]:
+    """Yield each story record with its node and wall-clock time, and reword unclean stops.
+
+    The other actors stop normally when a crash ends a node. Only the missing restart shows that. A
+    stopping node also closes its port, which must not read as a network failure.
+    """
+    closed = set[str]()
+    crashed = defaultdict[str, set[str]](set)
+    for wall_s, node, raw in entries:
+        if raw[KIND] in {"start", "stop"} and raw[ACTOR] == f"/{node}/front_door":
+            closed = closed | {node} if raw[KIND] == "stop" else closed - {node}
+        if not is_in_story(raw) or (node in closed and raw[TYPE] == "cannot reach"):
+            continue
+        record = attrs.evolve(TraceRecord(*raw), at=wall_s)
+        if record.kind == Kind.FAIL and "/" not in record.actor.removeprefix(f"/{node}/"):
+            crashed[node].add(record.actor)
+        elif record.kind == Kind.RESTART:
+            crashed[node].discard(record.actor)
+        elif record.kind == Kind.DECISION and record.actor == f"/{node}":
+            if record.type == _STOPS and crashed[node]:
+                record = attrs.evolve(record, type="exits after a crash")
+            crashed[node].clear()
+        yield node, attrs.astuple(record)
 
 
 def ends_of(boots: Sequence[TracedBoot], wanted: Filter) -> Iterator[Entry]:
@@ -135,7 +182,7 @@ def ends_of(boots: Sequence[TracedBoot], wanted: Filter) -> Iterator[Entry]:
     latest = {boot.node: boot for boot in boots}
     for boot in boots:
         if boot.has_stopped:
-            what = "stops"
+            what = _STOPS
         elif boot is latest[boot.node]:
             what = "trace ends without a shutdown: died, or still running"
         else:
@@ -151,57 +198,57 @@ def kept_records(trace: TraceLog) -> list[TraceRecord]:
     return [TraceRecord(*each) for each in trace.kept.story]
 
 
-def gather_kept(entries: Iterable[Entry], count: int) -> Story:
-    """Return the last `count` lines from several nodes' `kept_records`, which may be unsorted."""
-
-    def begin_of(entry: Entry) -> tuple[float, str, int]:
-        wall_s, node, raw = entry
-        record = TraceRecord(*raw)
-        covered_s = record.took if record.kind == Kind.DECISION else 0.0
-        return wall_s - covered_s, node, record.seq
-
-    return gather(sorted(entries, key=begin_of), count)
-
-
 def _key_of_peers(episode: Episode) -> Hashable:
     if episode.what == _STALLED:  # keep nodes apart, because their stalls differ in length
         return _key_of_nodes(episode)
-    return episode.actor, episode.what, tuple(episode.peers)
+    return episode.actor, episode.what, episode.detail, episode.times, tuple(episode.peers)
 
 
 def _key_of_nodes(episode: Episode) -> Hashable:
-    return episode.actor, episode.what, frozenset(episode.nodes)
+    return episode.actor, episode.what, episode.detail, episode.times, frozenset(episode.nodes)
 
 
-def _episode_of(entry: Entry) -> Episode | None:
-    wall_s, node, raw = entry
-    if not is_in_story(raw):
-        return None
-    record = TraceRecord(*raw)
-    at_s = wall_s if record.kind == Kind.RESTART else wall_s - record.waited
-    actor = record.actor.removeprefix(f"/{node}").removeprefix("/")
-    episode = Episode(since_s=at_s, until_s=at_s, nodes=[node], actor=actor, what=record.type)
-    if record.kind == Kind.DECISION:
-        peers = record.outcome.split(",") if record.outcome else []
-        return attrs.evolve(episode, since_s=at_s - record.took, peers=peers, amount=record.bytes)
-    if record.kind == Kind.RESTART:
-        return attrs.evolve(episode, what="restarts this actor", amount=1)
+def _episode_of(node: str, record: TraceRecord) -> Episode:
+    is_instant = record.kind in {Kind.FAIL, Kind.RESTART}
+    at_s = record.at if is_instant else record.at - record.waited
     if record.kind == Kind.FAULT:
-        return _of_fault(record, episode)
-    return attrs.evolve(episode, since_s=at_s - record.took, what=_STALLED)
+        return _of_fault(record, at_s)
+    actor = record.actor.removeprefix(f"/{node}").removeprefix("/")
+    since_s = at_s if is_instant else at_s - record.took
+    episode = partial(Episode, since_s=since_s, until_s=at_s, nodes=[node], actor=actor)
+    times = 1 + record.queue_len
+    match record.kind:
+        case Kind.DECISION:
+            peers = _names_in(record.outcome)
+            return episode(what=record.type, peers=peers, amount=record.bytes, times=times)
+        case Kind.PROBLEM:
+            what, _, rest = record.outcome.partition("; ")
+            names, _, detail = rest.partition("; ")
+            peers = _names_in(names)
+            return episode(kind=record.type, what=what, peers=peers, detail=detail, times=times)
+        case Kind.FAIL:
+            return episode(kind="actor_crashed", what="crashes", amount=1, detail=record.outcome)
+        case Kind.RESTART:
+            return episode(what="restarts this actor", amount=1)
+        case _:
+            return episode(what=_STALLED)
 
 
-def _of_fault(record: TraceRecord, episode: Episode) -> Episode:
+def _names_in(text: str) -> list[str]:
+    return text.split(",") if text else []
+
+
+def _of_fault(record: TraceRecord, at_s: float) -> Episode:
     """Convert a fault to an episode of the affected node, or of the message's sender."""
+    episode = partial(Episode, kind="fault", since_s=at_s)
     verb, _, fault = record.outcome.partition(": ")
     sender, _, receiver = record.actor.partition(">")
     if receiver:
         what = f"has background messages {verb} (fault: {fault})"
-        return attrs.evolve(episode, nodes=[sender], actor="", what=what, amount=1)
+        return episode(until_s=at_s, nodes=[sender], actor="", what=what, amount=1)
     node, _, actor = record.actor.removeprefix("/").partition("/")
-    until_s = episode.since_s + record.took
     what = f"is {verb} (fault: {fault})"
-    return attrs.evolve(episode, until_s=until_s, nodes=[node], actor=actor, what=what)
+    return episode(until_s=at_s + record.took, nodes=[node], actor=actor, what=what)
 
 
 def table(story: Story) -> Iterator[str]:
@@ -229,13 +276,15 @@ def episode_lines(episodes: Sequence[Episode]) -> Iterator[str]:
 
 def _row(episode: Episode) -> tuple[str, ...]:
     sentence = f"{episode.what} {_names_text(episode.peers)}".rstrip()
+    sentence += f": {episode.amount:,}" if episode.amount else ""
+    sentence += f", {episode.times:,} times" if episode.times > 1 else ""
     length_s = round(episode.until_s - episode.since_s, 1)
     return (
         time_text(episode.since_s)[:-3],
         f"{length_s:.1f}" if length_s else "",
         printable(_names_text(episode.nodes)),
         printable(episode.actor or "-"),
-        printable(f"{sentence}: {episode.amount:,}" if episode.amount else sentence),
+        printable(f"{sentence} ({episode.detail})" if episode.detail else sentence),
     )
 
 

@@ -26,6 +26,7 @@ from cluster.management.control.actor import ControlActor
 from cluster.management.control.api import ControlAccess, ControlApi, Standby
 from cluster.management.control.fault_topic import NodeFaults
 from cluster.management.control.lag_injector import LAG_INJECTOR, LagInjector
+from cluster.management.control.problem_recorder import ProblemRecorder
 from cluster.management.history_keeper import HistoryKeeper
 from cluster.management.http.actor import HttpActor
 from cluster.management.http.app import make_app
@@ -108,7 +109,7 @@ def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: KnownBoots | None
         ChildSpec("front_door", lambda: _front_door(wiring, gateway, boots, tickets)),
     ]
     if "history" not in wiring.absent:
-        specs.append(ChildSpec("history", lambda: HistoryKeeper(wiring.node)))
+        specs.append(ChildSpec("history", lambda: _history(wiring, gateway)))
     if gateway.http_listeners:
         specs.append(ChildSpec("http", lambda: _http(wiring, gateway)))
     if gateway.resp_ports:
@@ -131,6 +132,11 @@ def _control_with_standby(wiring: Wiring, gateway: GatewayParts) -> ControlAcces
     return ControlAccess(
         wiring.node, wiring.config, wiring.events, wiring.access_control, standby=standby
     )
+
+
+def _history(wiring: Wiring, gateway: GatewayParts) -> HistoryKeeper:
+    recorder = ProblemRecorder(wiring.node, _control_with_standby(wiring, gateway).answer)
+    return HistoryKeeper(wiring.node, recorder.review)
 
 
 def _lag_injector(wiring: Wiring, faults: NodeFaults | None) -> LagInjector:

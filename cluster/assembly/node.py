@@ -457,6 +457,8 @@ class Node:
             self.outdated_by = max(known, self.boot, self.outdated_by)
             self.has_old_journal |= known < self.boot
             self.is_rolled_back |= known == self.boot
+        trace = self.system.trace
+        trace.add(Kind.DECISION.value, f"/{trace.node}", f"must exit: {reason}")
         self._failure = reason
         self.system.stop()
 

@@ -109,6 +109,7 @@ class Command:
             name = unknown.partition("=")[0]  # the option's value may be a secret
             near = similar(name, flags)
             hint = f"; write {self.after_dashes} after --, as in: -- {name}"
+            hint = hint if operand_details else f"; see hypercache {self.name} --help"
             raise ConfigError(f"{self.name}: there is no option {name}{near or hint}")
         words += arguments[dashes_at + 1 :]
         takes_any_number = any(each.get("nargs") in ("+", "*") for each in operand_details)

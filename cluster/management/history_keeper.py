@@ -1,14 +1,17 @@
 """Takes a sample of the node's metrics every five seconds, and keeps those of ten minutes.
 
 So a console that is opened during an incident shows how it began. See `core.telemetry.history`.
+After each sample, the node records its current problems in the story.
 """
 
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeAlias, assert_never
 
 import attrs
 
 from actors import Behaviour, Context
-from cluster.core.telemetry.history import STEP_S, SampleHistory
+from cluster.core.telemetry.history import STEP_S, Sample, SampleHistory
+from cluster.core.telemetry.load import RECENT
 from cluster.services.messages.history import GetHistory
 from cluster.services.node_context import NodeContext
 from cluster.services.timer import Timer
@@ -23,6 +26,7 @@ class _Take:
     """A sample is due."""
 
 
+Review: TypeAlias = Callable[[Sequence[Sample]], Awaitable[None]]
 HistoryMessage: TypeAlias = GetHistory | _Take
 _Context: TypeAlias = Context[HistoryMessage]
 
@@ -30,7 +34,9 @@ _Context: TypeAlias = Context[HistoryMessage]
 class HistoryKeeper(Behaviour[HistoryMessage]):
     """The actor that keeps samples of the metrics of this node; see the module."""
 
-    def __init__(self, node: NodeContext) -> None:
+    def __init__(self, node: NodeContext, review: Review) -> None:
+        self._review: Final = review
+        self._is_reviewing = False
         self._wall_ms: Final = node.environment.wall_ms
         self._timer: Final = Timer(_Take())
         self._history: Final = SampleHistory(node.registry, node.environment.now())
@@ -47,8 +53,15 @@ class HistoryKeeper(Behaviour[HistoryMessage]):
             case _Take():
                 self._history.take((self._wall_ms() + EARLY_MS) // STEP_MS, ctx.now())
                 self._wait(ctx)
+                if not self._is_reviewing:
+                    self._is_reviewing = True
+                    ctx.start_task(self._run_review)
             case _:
                 assert_never(message)
+
+    async def _run_review(self) -> None:
+        await self._review(self._history.after(0)[-RECENT:])
+        self._is_reviewing = False
 
     def _wait(self, ctx: _Context) -> None:
         """Set the timer to the next step of the wall clock, unless that is the present one."""

@@ -1,4 +1,4 @@
-"""Writes the decisions that actors make to the trace.
+"""Writes the decisions that actors make, and the node's problems, to the trace.
 
 `hypercache story` and `python -m actors --story` show them.
 
@@ -13,6 +13,7 @@ import attrs
 
 from actors import Context, Ref
 from actors.tracing import Kind, TraceLog
+from cluster.core.telemetry.problem import NodeProblem
 from cluster.services.timer import Timer
 
 NO_PEER: Final = ""
@@ -40,6 +41,13 @@ def record_decision(
 ) -> None:
     """Trace an infrequent decision. Use `DecisionSums` for frequent ones."""
     trace.add(Kind.DECISION.value, actor.path, what, outcome=",".join(peers), bytes=amount)
+
+
+def record_problem(trace: TraceLog, problem: NodeProblem) -> None:
+    """Trace a current problem. Repeat this while it lasts; the story merges the records."""
+    path = f"/{trace.node}/{problem.actor}".rstrip("/")
+    outcome = f"{problem.what}; {','.join(problem.peers)}; {problem.detail}"
+    trace.add(Kind.PROBLEM.value, path, problem.kind, outcome=outcome, took=problem.lasted_s)
 
 
 @attrs.frozen

@@ -23,6 +23,10 @@ class Clock:
         return self.ahead_ms + round(trio.current_time() * 1000)
 
 
+async def no_review(_samples):
+    pass
+
+
 @virtual()
 async def test_samples_are_taken_at_the_steps_of_the_wall_clock():
     """A step is 5 s, and the actor starts 2 s before one.
@@ -30,7 +34,7 @@ async def test_samples_are_taken_at_the_steps_of_the_wall_clock():
     A sample's number is its time in steps.
     """
     clock = Clock(ahead_ms=1_700_000_003_000 - round(trio.current_time() * 1000))
-    spec = ChildSpec("history", lambda: HistoryKeeper(context))
+    spec = ChildSpec("history", lambda: HistoryKeeper(context, no_review))
     system = ActorSystem("n1", SupervisorSpec("", (spec,)), rng=random.Random(1))
     context = context_of(system.ref, FakeEnvironment(clock))
     evicted = context.registry.counter("hypercache_dist_evicted_total", "x").labels()
@@ -47,3 +51,22 @@ async def test_samples_are_taken_at_the_steps_of_the_wall_clock():
         assert [each.number - first.number for each in later] == [1, 2, 3]
         assert {each.seconds for each in later} == {5.0}
         system.stop()
+
+
+@virtual()
+async def test_reviews_do_not_overlap():
+    began_s, reviewed_s = trio.current_time(), []
+
+    async def review(_samples):
+        reviewed_s.append(round(trio.current_time() - began_s))
+        await trio.sleep(7)
+
+    clock = Clock(ahead_ms=-round(began_s * 1000))
+    spec = ChildSpec("history", lambda: HistoryKeeper(context, review))
+    system = ActorSystem("n1", SupervisorSpec("", (spec,)), rng=random.Random(1))
+    context = context_of(system.ref, FakeEnvironment(clock))
+    async with trio.open_nursery() as nursery:
+        await nursery.start(system.run)
+        await trio.sleep(23)
+        system.stop()
+    assert reviewed_s == [5, 15]

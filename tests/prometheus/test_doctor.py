@@ -9,7 +9,7 @@ import pytest
 
 from cluster.management.diagnosis.checks import diagnose
 from tests.cli.commands.test_doctor import NO_RING, without_third
-from tests.management.diagnosis.test_data_checks import MIB, seen_by
+from tests.management.diagnosis.test_data_checks import MIB, seen_by, timers
 from tests.management.diagnosis.test_load_checks import in_container, loaded, minutes, with_samples
 from tests.prometheus.faults import FAULTS
 from tests.prometheus.test_files import PAGES
@@ -38,7 +38,7 @@ SEEN = {
     "HyperCacheCopiesStuck": seen_by("n1", warming=3, ready=False, reason="recovering 3 of 9"),
     "HyperCacheLinkDown": seen_by("n1", "alive alive unreachable"),
     "HyperCacheActorUnhealthy": seen_by("n1", node="n1", actor_problems=[STUCK]),
-    "HyperCacheNodeSlow": counted({"loop_lag_seconds": {"p99": 0.08}}),
+    "HyperCacheNodeSlow": counted({"loop_lag_seconds": timers(*[0.08] * 20)}),
     "HyperCacheNoHeadroom": loaded(0.9, 0.33, 0.33),
     "HyperCacheContainerFull": in_container(425),
     "HyperCacheNodeSuspected": counted({"refutations_total": 20}),

@@ -46,8 +46,7 @@ async def _doctor(shell: Shell, arguments: argparse.Namespace) -> int:
     survey = await take_survey(shell)
     findings = diagnose(survey)
     if shell.output.as_json:
-        public = attrs.filters.exclude("nodes")
-        shell.output.json({"findings": [attrs.asdict(each, filter=public) for each in findings]})
+        shell.output.json({"findings": [attrs.asdict(each) for each in findings]})
     elif shell.output.for_people:
         _show(shell, findings, arguments)
     else:  # scripts count columns, so new ones come last

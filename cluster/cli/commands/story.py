@@ -1,43 +1,65 @@
-"""The command `story`: what the running nodes have decided lately, in order of time."""
+"""The command `story`: a timeline of the recent problems and decisions of the running nodes."""
 
 import argparse
 import datetime as dt
-from typing import Final
+import math
+from collections.abc import Callable
+from typing import Final, TypeAlias
 
 import attrs
 
-from actors.calls import episode_lines, gather_kept
+from actors.calls import TimeOfDay, episode_lines, gather, parse_time
 from cluster.cli.asking import EACH_BY_ITSELF, ask_all, find_members
 from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
 from cluster.core.messages.operations import FailureDetail
+from cluster.errors import ConfigError
 from cluster.management.control.story import story_entries
 from cluster.management.diagnosis.answers import Answer
-from cluster.parsing.values import between, whole
+from cluster.parsing.values import between, duration_s, whole
 
 LIMIT: Final = 50
 LIMIT_MAX: Final = 100_000
 
+_Moment: TypeAlias = Callable[[float, float], float]
+"""Returns a wall-clock time, given the start of the period and the cluster's current time."""
+
 
 def add_commands(commands: Commands) -> None:
     """Add the command."""
-    commands.add("story", _story, without_level=EACH_BY_ITSELF).add_argument(
+    story = commands.add("story", _story, without_level=EACH_BY_ITSELF)
+    story.add_argument(
         "--limit",
         type=checked(between(whole, "1", str(LIMIT_MAX))),
         default=LIMIT,
         metavar="N",
         help=f"the last N lines (default: {LIMIT})",
     )
+    text = "start of the period: an age (10m) or a UTC time (03:10, 2026-05-17T03:10)"
+    story.add_argument("--since", type=checked(_moment), metavar="TIME", help=text)
+    story.add_argument("--until", type=checked(_moment), metavar="TIME", help="end of the period")
+
+
+def _moment(text: str) -> _Moment:
+    if ":" not in text and "-" not in text[1:]:
+        age_s = duration_s(text)
+        return lambda _first_s, now_s: now_s - age_s
+    time = parse_time(text)
+    return time.within if isinstance(time, TimeOfDay) else lambda _first_s, _now_s: time
 
 
 async def _story(shell: Shell, arguments: argparse.Namespace) -> int:
     answers = await ask_all(shell, await find_members(shell), "story")
     bodies = [each.body for each in answers if each.body is not None]
-    story = gather_kept(
-        [entry for body in bodies for entry in story_entries(body)], arguments.limit
-    )
-    gaps = {each.member.id: gap for each in answers if (gap := _gap_in(each))}
+    now_s = max((each["now_s"] for each in bodies if "now_s" in each), default=shell.wall_s())
+    since_s = arguments.since(-math.inf, now_s) if arguments.since else -math.inf
+    until_s = arguments.until(since_s, now_s) if arguments.until else math.inf
+    if since_s > until_s:
+        raise ConfigError("story: --since is later than --until")
+    entries = (entry for body in bodies for entry in story_entries(body))
+    story = gather(entries, arguments.limit, since_s, until_s)
+    gaps = {each.member.id: gap for each in answers if (gap := _gap_in(each, since_s))}
     for node, gap in gaps.items():
         shell.output.remark(f"{node} {gap}")
     if story.is_cut:
@@ -49,17 +71,17 @@ async def _story(shell: Shell, arguments: argparse.Namespace) -> int:
         for line in episode_lines(story.episodes):
             shell.output.line(line)
     elif bodies:
-        shell.output.remark("the responding nodes have recorded no events since they started")
+        shell.output.remark("the responding nodes remember no events in this period")
     return DONE if bodies else UNAVAILABLE
 
 
-def _gap_in(answer: Answer) -> str:
-    """Say why decisions of a member are missing; empty if it has told all since its start."""
+def _gap_in(answer: Answer, since_s: float) -> str:
+    """Say why decisions of a member are missing; empty if the period is complete."""
     if answer.detail == FailureDetail.UNKNOWN_TOPIC:
         return "runs release 0.4.0 or earlier: its decisions are only in its trace file"
     if answer.body is None:
         return f"does not answer, so its decisions are missing: {answer.error}"
-    if (until_s := answer.body["dropped_until_s"]) is not None:
+    if (until_s := answer.body["dropped_until_s"]) is not None and until_s >= since_s:
         until = dt.datetime.fromtimestamp(until_s, dt.UTC)
         return f"no longer has its decisions from before {until:%Y-%m-%d %H:%M:%S} UTC"
     return ""

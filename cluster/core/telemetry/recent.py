@@ -9,6 +9,8 @@ LATE_PROBES_S: Final = 300.0
 """How long a late answer to a probe counts."""
 QUEUED_PROBES_S: Final = 60.0
 """How long a probe counts that has waited behind a large message."""
+ONE_WAY_PROBES_S: Final = 10.0
+"""How long a probe counts that came from a member which does not answer."""
 EVENTS_MAX: Final = 300
 """Most events that count for one member."""
 

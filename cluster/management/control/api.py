@@ -53,6 +53,7 @@ from cluster.management.control.record_topics import RecordTopics
 from cluster.management.control.ring_bodies import ring_head
 from cluster.management.control.ring_topics import RingTopics
 from cluster.management.control.sequence import SequenceTopic, trace_body
+from cluster.management.control.shared_options import shared_options
 from cluster.management.control.story import story_body
 from cluster.management.diagnosis.actor_checks import problem_text
 from cluster.net.throttled_log import ThrottledLog
@@ -533,6 +534,10 @@ class ControlApi(ControlAccess):
             "ending": self._drain.ending or self.events.over,
         }
 
+    @cached_property
+    def _shared_options(self) -> dict[str, str]:
+        return shared_options(self._config)
+
     def _process_status(self) -> dict[str, Any]:
         """The fields of `status` that need no actor."""
         return {
@@ -546,6 +551,7 @@ class ControlApi(ControlAccess):
             "plugin_failures": self._plugin_failures(),
             "actor_problems": self.actor_health.problems(),
             "replication_factor": self._config.replication_factor,
+            "options": dict(self._shared_options),
             "keyspace_events": text_of(setting_of(self._config.notify_keyspace_events or "")),
             "memory_max": total_of(self.registry, "memory_limit_bytes"),
             "tombstone_bytes_max": self._config.tombstone_max_bytes,

@@ -160,6 +160,7 @@ class Overview:
             row_of(row, answer, samples[row["id"]], ring)
             for row, answer in zip(members, reports, strict=True)
         ]
+        survey = survey_of(reports, ordered, samples, partitions, self._node.node_id)
         databases = ordered.body["databases"] if ordered and ordered.body else []
         summary = summary_of(rows, is_changing=bool(ring["change"]))
         if summary["keys"] is not None and ordered is not None:
@@ -171,7 +172,7 @@ class Overview:
             "node": self._node.node_id,
             "at_ms": environment.wall_ms(),
             "interval_s": max(INTERVAL_S, INTERVAL_PER_NODE_S * len(members)),
-            "findings": findings_of(reports, ordered, samples, partitions, self._node.node_id),
+            "findings": findings_of(survey),
             "databases": databases,
             "summary": summary,
             "nodes": rows,
@@ -325,20 +326,24 @@ def _answers_to(reports: Sequence[Answer], topic: str) -> list[Answer]:
     return [attrs.evolve(each, body=each.body[topic]) for each in reports if each.body is not None]
 
 
-def findings_of(
+def survey_of(
     reports: Sequence[Answer],
     ordered: Answer | None,
     samples: Mapping[str, Sequence[Sample]],
     partitions: Mapping[str, Any] | None = None,
     asker: str = "",
-) -> list[dict[str, str]]:
-    """The findings of all checks, the gravest first."""
+) -> Survey:
+    """Arrange the reports of nodes as the checks read them."""
     statuses = [
         each if each.body is None else attrs.evolve(each, body=each.body["status"])
         for each in reports
     ]
     members, rings, stats = (_answers_to(reports, topic) for topic in ("members", "ring", "stats"))
-    survey = Survey((), statuses, members, rings, stats, ordered, samples, partitions, asker)
+    return Survey((), statuses, members, rings, stats, ordered, samples, partitions, asker)
+
+
+def findings_of(survey: Survey) -> list[dict[str, str]]:
+    """The findings of all checks, the gravest first."""
     fields = ("word", "headline", "check", "seen", "advice", "caused_by")
     return [{name: getattr(each, name) for name in fields} for each in diagnose(survey)]
 

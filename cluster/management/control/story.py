@@ -20,6 +20,7 @@ def story_body(trace: TraceLog) -> dict[str, Any]:
     return {
         "node": trace.node,
         "anchor_s": trace.anchor_s,
+        "now_s": trace.anchor_s + trace.clock(),
         "dropped_until_s": None if dropped_until is None else trace.anchor_s + dropped_until,
         "records": [*map(trace_row, records)],
     }

@@ -1,6 +1,5 @@
 """Runs all checks of a cluster: `diagnose` turns the answers of its nodes into findings."""
 
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
@@ -13,7 +12,6 @@ from cluster.management.diagnosis.findings import (
     WORDS,
     Finding,
     Survey,
-    grouped,
     judged,
     named,
     nodes_that,
@@ -26,6 +24,7 @@ from cluster.management.diagnosis.node_answers import NodeAnswers
 from cluster.management.diagnosis.outage_checks import check_outage
 from cluster.management.diagnosis.plugin_checks import check_plugins
 from cluster.management.diagnosis.redis_checks import check_redis
+from cluster.management.diagnosis.setup_checks import check_setup
 from cluster.management.diagnosis.situation import Situation
 from cluster.management.diagnosis.traffic_checks import check_traffic
 
@@ -58,7 +57,7 @@ def _check_all(situation: Situation) -> Iterator[Finding]:
     yield from check_redis(situation)
     yield from check_hosts(situation)
     yield _clocks(answered, situation.nodes)
-    yield _releases(situation)
+    yield from check_setup(situation)
     yield _openness(situation)
 
 
@@ -78,7 +77,7 @@ def _pace(situation: Situation) -> Finding:
     )
     # Nodes that are not busy and exchange probes are only far away from here.
     if slow.keys() <= set[str]().union(*situation.by_link("peer_round_trip_seconds", min)):
-        advice = f"these nodes are not busy: check the distance and the network from {here}"
+        advice = f"these nodes are not busy: check the load of {here}, and its distance and network"
     return judged(
         "nodes answer quickly",
         named((f"{node_id} in {each * 1000:.0f} ms" for node_id, each in slow.items()), ", "),
@@ -108,7 +107,7 @@ def _clocks(answered: Sequence[Answer], nodes: Sequence[NodeAnswers]) -> Finding
             ),
             advice.format(named(off, ", ")),
             headline=nodes_that(off, "has a wrong clock", "have wrong clocks"),
-        )
+        ).about(off)
     advice = advice.format("all machines")
     headline = "The clocks of the nodes differ"
     offsets = {each.member.id: _offset_ms(each) for each in answered}
@@ -143,34 +142,6 @@ def _who_is_off(offsets: Mapping[str, float], limit_ms: float) -> str:
 def _offset_ms(answer: Answer) -> float:
     """How far a node's clock is ahead of this machine's, at the middle of the round trip."""
     return float(answer.body["wall_ms"]) - (answer.sent_s + answer.took_s / 2) * 1000
-
-
-def _releases(situation: Situation) -> Finding:
-    versions = {
-        each.id: f"{each.status['release']} (protocol {each.status['protocol']})"
-        for each in situation.nodes
-    }
-    distinct = set(versions.values())
-    advice = (
-        "finish the upgrade, or roll back (docs/operating/upgrading.md#going-back): adjacent "
-        "releases are compatible, but should only be mixed temporarily"
-    )
-    counts = Counter(versions.values())
-    minority = [node_id for node_id, each in versions.items() if 2 * counts[each] < len(versions)]
-    headline = "Nodes have different releases"
-    if 0 < len(minority) < len(versions):
-        headline = (
-            nodes_that(minority, "runs a different release", "run a different release")
-            + " than the rest"
-        )
-    return judged(
-        "one release",
-        grouped(versions) if len(distinct) > 1 else "",
-        with_restarts(situation, advice),
-        min(distinct),
-        headline=headline,
-        passed="Nodes have the same release",
-    )
 
 
 def _openness(situation: Situation) -> Finding:

@@ -6,14 +6,11 @@ records.
 
 import shlex
 from collections.abc import Iterator, Sequence
-from statistics import median_high
 from typing import Final
 
 from cluster.client.control.answers import replicas_per_key
 from cluster.core.reserved_keys import database_label
 from cluster.core.ring.waiting import void_text
-from cluster.core.telemetry.history import percentile
-from cluster.core.telemetry.load import RECENT
 from cluster.management.diagnosis.advice import (
     as_consequence,
     for_late_disks,
@@ -46,8 +43,6 @@ EXPIRY_LOOK_S: Final = 7 * DAY_S
 """Time before a certificate expires at which there is a warning."""
 EXPIRY_WRONG_S: Final = 2 * DAY_S
 """Time before it expires at which it counts as wrong: afterwards, others refuse the node."""
-SYNC_S_MAX: Final = 0.1
-"""How long a usual sync may take. A hard disk needs a tenth of that."""
 GONE_SHARE_MAX: Final = 0.1
 """Share of `--memory-max` above which tombstones and markers are named as a cause."""
 
@@ -187,7 +182,7 @@ def _memory(situation: Situation) -> Finding:
         "within --memory-max",
         headline=headline,
         is_warning=refused_per_hour < 1 and evicted_share < EVICTED_SHARE_MAX,
-    )
+    ).about(each.id for each in nodes if each in full or each.metric("evicted_total"))
 
 
 def _memory_use_text(node: NodeAnswers) -> str:
@@ -260,9 +255,8 @@ def _disks(situation: Situation) -> Finding:
     if late:
         headlines.append(nodes_that(late, "is not saving to disk", "are not saving to disk"))
         advice.append(for_late_disks(situation, late))
-    sync_s = {each.id: _sync_s(each) for each in nodes}
-    if slow := {node: took_s for node, took_s in sync_s.items() if took_s > SYNC_S_MAX}:
-        seen += [f"a sync takes about {took_s:.1f} s on {node}" for node, took_s in slow.items()]
+    if slow := situation.slow_disks:
+        seen += [f"{text} on {node}" for node, text in slow.items()]
         headlines.append(nodes_that(slow, "has a slow disk", "have slow disks"))
         advice.append(
             f"look for other users of the disk of {named(slow, ', ')}, or move --data-dir to a "
@@ -291,16 +285,7 @@ def _disks(situation: Situation) -> Finding:
         headline=next(iter(headlines), ""),
         passed="Disks are up to date",
         is_warning=not any(seconds > BEHIND_S for seconds in behind.values()),
-    )
-
-
-def _sync_s(node: NodeAnswers) -> float:
-    """Return the median of the medians in the latest samples that have syncs; 0 without any.
-
-    Each sample counts once, or the many syncs of a quick disk would hide that it has become slow.
-    """
-    medians_s = [percentile(each.syncs, 0.5) or 0.0 for each in node.samples if each.syncs]
-    return median_high(medians_s[-RECENT:] or [0.0])
+    ).about([*late, *slow, *damaged, *without])
 
 
 def _history(situation: Situation) -> Iterator[Finding]:

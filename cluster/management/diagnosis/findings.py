@@ -23,13 +23,13 @@ class Finding:
     headline: str = attrs.field(kw_only=True)
     """The result in a few words, for people: the problem, or what holds if there is none."""
     nodes: tuple[str, ...] = attrs.field(default=(), kw_only=True)
-    """The affected nodes, for the checks that `causes` matches by node."""
+    """The affected nodes; empty if the check does not list them."""
     caused_by: str = attrs.field(default="", kw_only=True)
     """The check that found the probable root cause; empty if no other finding explains this one."""
 
     def about(self, nodes: Iterable[str]) -> "Finding":
         """Return this finding with its affected nodes; a check that passed has none."""
-        return self if self.word == "ok" else attrs.evolve(self, nodes=tuple(nodes))
+        return self if self.word == "ok" else attrs.evolve(self, nodes=tuple(dict.fromkeys(nodes)))
 
     @property
     def word(self) -> str:

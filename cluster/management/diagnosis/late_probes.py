@@ -31,8 +31,11 @@ class LatePlace:
         return f"{preposition} {' and '.join(self.nodes)}"
 
 
-def late_places(late: Mapping[tuple[str, str], int]) -> list[LatePlace]:
-    """Return the places, the worst first, given the late probes by sender and receiver."""
+def late_places(late: Mapping[tuple[str, str], int], ends: int = 2) -> list[LatePlace]:
+    """Return the places, the worst first, given the late probes by sender and receiver.
+
+    `ends` is 1 if only one node reports, and so knows half of the late probes of its links.
+    """
     peers: dict[str, Counter[str]] = {}
     for (sender, receiver), count in late.items():
         peers.setdefault(sender, Counter())[receiver] += count
@@ -41,7 +44,7 @@ def late_places(late: Mapping[tuple[str, str], int]) -> list[LatePlace]:
     while peers:
         worst = max(sorted(peers), key=lambda node: peers[node].total())
         own = peers.pop(worst)
-        if own.total() < LATE_PROBES_MIN:
+        if own.total() < LATE_PROBES_MIN * ends / 2:
             break
         [(peer, shared)] = own.most_common(1)
         is_link = shared >= LINK_SHARE_MIN * own.total()

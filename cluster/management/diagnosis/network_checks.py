@@ -29,19 +29,19 @@ def check_network(situation: Situation) -> Iterator[Finding]:
             if len(in_all) == 1
             else "Nodes are far apart",
             is_warning=True,
-        )
+        ).about(sorted(in_all or set[str]().union(*distant)))
     queued = situation.by_link("member_recent_queued_probes", sum)
-    slow = {" and ".join(link): n for link, n in queued.items() if n >= QUEUED_PROBES_MIN}
+    slow = {" and ".join(link): link for link, n in queued.items() if n >= QUEUED_PROBES_MIN}
     if slow:
         span = age_text(QUEUED_PROBES_S)
         yield judged(
             "links have enough bandwidth",
             named(
-                f"{count:.0f} probes between {link} waited behind large messages in {span}"
-                for link, count in slow.items()
+                f"{queued[link]:.0f} probes between {ends} waited behind large messages in {span}"
+                for ends, link in slow.items()
             ),
             f"add bandwidth, or use smaller or compressed values ({GUIDE}); do not restart any "
             "node",
             headline=f"Bandwidth is too low between {named(slow, ', and between ')}",
             is_warning=True,
-        )
+        ).about(node for link in slow.values() for node in link)

@@ -1,12 +1,14 @@
 """All that one node has answered, as the checks read it."""
 
+from bisect import bisect_left
 from collections.abc import Mapping, Sequence
+from statistics import median
 from typing import Any, Final
 
 import attrs
 
 from cluster.core.storage.memory.sizing import memory_max_within
-from cluster.core.telemetry.history import Sample
+from cluster.core.telemetry.history import Sample, percentile
 from cluster.core.telemetry.load import load_of
 from cluster.management.diagnosis.answers import ALIVE, Answer
 from cluster.management.diagnosis.findings import Survey
@@ -16,6 +18,8 @@ HOUR_S: Final = 3600.0
 DAY_S: Final = 24 * HOUR_S
 LAG_S_MAX: Final = 0.05
 """How late one timer in a hundred may fire."""
+LATE_TIMERS_MIN: Final = 15
+"""Fewer late timers are no shortage of CPU time. Starting up, or one pause, delays several."""
 BUSY_SHARE: Final = 0.6
 """From this share of busy time on, a node itself may be the cause of slow answers."""
 WINDOW: Final = 3
@@ -39,6 +43,7 @@ METRICS: Final = (
     "refutations_total",
     "member_recent_crashes",
     "member_recent_late_probes",
+    "member_recent_one_way_probes",
     "member_recent_queued_probes",
     "peer_round_trip_seconds",
     "member_cut_off_hosts",
@@ -53,6 +58,7 @@ METRICS: Final = (
     "resp_refused_total",
     "resp_refused_timestamp_seconds",
     "ordered_led",
+    "ordered_script_seconds",
     "ordered_unprotected_pops_total",
     "resident_memory_bytes",
     "container_memory_bytes",
@@ -146,8 +152,31 @@ class NodeAnswers:
         """Whether it is short of CPU time, by its last samples or else by its timers."""
         load = load_of(self.samples[-WINDOW:])
         if load.busy is None:
-            return self.percentile("loop_lag_seconds", "p99") > LAG_S_MAX
+            return self.has_late_timers
         return load.busy >= BUSY_SHARE or bool(load.shed_per_s)
+
+    @property
+    def late_timers(self) -> int:
+        """How many timers have fired more than `LAG_S_MAX` late since its start."""
+        return sum(
+            sum(each["counts"][bisect_left(each["bounds"], LAG_S_MAX) + 1 :])
+            for each in self._series("loop_lag_seconds")
+        )
+
+    @property
+    def has_late_timers(self) -> bool:
+        """Whether its timers are often late."""
+        is_late = self.percentile("loop_lag_seconds", "p99") > LAG_S_MAX
+        return is_late and self.late_timers >= LATE_TIMERS_MIN
+
+    @property
+    def sync_s(self) -> float:
+        """The median sync time in most of its last `WINDOW` samples that have syncs.
+
+        Each sample counts once, or the many syncs of a fast disk would hide a slowdown.
+        """
+        medians_s = [percentile(each.syncs, 0.5) or 0.0 for each in self.samples if each.syncs]
+        return median([*[0.0] * WINDOW, *medians_s][-WINDOW:])
 
     @property
     def was_busy(self) -> bool:

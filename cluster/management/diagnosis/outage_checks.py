@@ -4,7 +4,7 @@ Nodes of earlier releases do not report how many partitions lack a quorum. Then 
 from what they do report.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from cluster.client.control.answers import replicas_per_key
@@ -85,6 +85,8 @@ def _links(situation: Situation) -> Finding:
     if len(sides) == 1:
         [(isolated, others)] = sides.items()
         headline = f"Node {isolated} is cut off from {named(others, ', ')}"
+    if one_way := situation.one_way_cuts:
+        headline = _one_way_text(one_way)
     if odd := advice.odd_nodes(situation):
         headline = nodes_that(odd, "is rejected by the others", "are rejected by the others")
     elif situation.refusals:
@@ -96,6 +98,13 @@ def _links(situation: Situation) -> Finding:
         "all that answer",
         headline=headline,
         passed="Nodes reach each other",
+    ).about(odd or one_way or sides)
+
+
+def _one_way_text(cuts: Mapping[str, Sequence[str]]) -> str:
+    return named(
+        f"Messages from {named(sources, ', ')} do not reach {target}, but its own arrive"
+        for target, sources in cuts.items()
     )
 
 
@@ -126,6 +135,8 @@ def _members(situation: Situation) -> Finding:
     headline = nodes_that(down, "is down", "are down")
     if silent:
         headline = nodes_that(sorted(silent + down), "does not answer", "do not answer")
+        if (one_way := situation.one_way_cuts).keys() == {*silent, *down}:
+            headline = _one_way_text(one_way)
     successors = (
         f"stop {successor}, which has taken the address of {node_id}"
         for node_id in down

@@ -1,12 +1,12 @@
-"""Checks of `hypercache doctor` for Redis commands that nodes refuse as they are set up."""
+"""Checks of `hypercache doctor` for long scripts, and for Redis commands that nodes refuse."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from cluster.config.redis_ports import PortKind
+from cluster.core.telemetry.problem import LONG_SCRIPT_S
 from cluster.management.diagnosis.advice import as_consequence, with_restarts
-from cluster.management.diagnosis.findings import Finding, grouped, judged, named
+from cluster.management.diagnosis.findings import Finding, judged, named, nodes_that
 from cluster.management.diagnosis.node_answers import DAY_S, HOUR_S, NodeAnswers, age_text
 from cluster.management.diagnosis.situation import Situation
 from cluster.redis.core.refused_commands import ADVICE, RefusalReason
@@ -16,7 +16,7 @@ REFUSAL_TOLD_S: Final = DAY_S
 DROP_TOLD_S: Final = HOUR_S
 """The same for writes of clients that had left. One stall causes these, and nothing stays wrong."""
 
-_CHECKS: Final = {
+REFUSAL_CHECKS: Final = {
     RefusalReason.WRONG_DATABASE: (
         "Redis commands fit their databases",
         "Applications need an ordered database",
@@ -41,9 +41,9 @@ _MENDED_BY_OPTIONS: Final = (RefusalReason.WRONG_DATABASE, RefusalReason.TOO_LAR
 
 
 def check_redis(situation: Situation) -> Iterator[Finding]:
-    """Report each reason for which commands were refused lately, and options that differ."""
-    yield from _check_event_options(situation)
-    for reason, (check, headline) in _CHECKS.items():
+    """Report each reason for which commands were refused lately, and long scripts."""
+    yield from _long_scripts(situation.nodes)
+    for reason, (check, headline) in REFUSAL_CHECKS.items():
         if seen := _refused(situation.nodes, reason):
             advice = ADVICE[reason]
             if reason in _MENDED_BY_OPTIONS:
@@ -53,25 +53,17 @@ def check_redis(situation: Situation) -> Iterator[Finding]:
             yield judged(check, seen, advice, headline=headline, is_warning=True)
 
 
-def _check_event_options(situation: Situation) -> Iterator[Finding]:
-    """Compare the nodes that may lead a database. Those of 0.5.0 do not tell their option."""
-    options = {
-        node.id: node.status["keyspace_events"] or "off"
-        for node in situation.nodes
-        if "keyspace_events" in node.status and any(node.status[kind.value] for kind in PortKind)
-    }
-    if len(set(options.values())) > 1:
-        advice = (
-            "give all nodes the same --notify-keyspace-events: unless a client has sent CONFIG "
-            "SET, subscribers get only the events that a database's leader is set to send"
-        )
+def _long_scripts(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
+    longest_s = {each.id: each.metric("ordered_script_seconds") for each in nodes}
+    if long := {node: took_s for node, took_s in longest_s.items() if took_s >= LONG_SCRIPT_S}:
         yield judged(
-            "one setting for keyspace events",
-            grouped(options),
-            with_restarts(situation, advice),
-            headline="Nodes differ in --notify-keyspace-events",
+            "scripts are short",
+            named(f"a script has run for {took_s:.1f} s on {x}" for x, took_s in long.items()),
+            "split the script, or lower --ordered-steps-max: all other commands of its database "
+            "wait for it (hypercache slow-requests names its keys once it has ended)",
+            headline=nodes_that(long, "has run a long script", "have run long scripts"),
             is_warning=True,
-        )
+        ).about(long)
 
 
 def _refused(nodes: Sequence[NodeAnswers], reason: RefusalReason) -> str:

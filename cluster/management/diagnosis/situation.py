@@ -21,18 +21,21 @@ from cluster.core.values import quorum
 from cluster.management.diagnosis.answers import ALIVE, Answer
 from cluster.management.diagnosis.findings import Survey
 from cluster.management.diagnosis.late_probes import LatePlace, late_places
-from cluster.management.diagnosis.node_answers import BUSY_SHARE, LAG_S_MAX, NodeAnswers
+from cluster.management.diagnosis.node_answers import BUSY_SHARE, NodeAnswers
 from cluster.net.dial_causes import DialCause
 
 SUSPECT: Final = "suspect"
 DEAD: Final = "dead"
 BEHIND_S: Final = 30.0
 """Age of changes that are not on the disk from which on that is wrong."""
+SYNC_S_MAX: Final = 0.05
+"""How long a usual sync may take. A hard disk needs a fifth of that."""
 LOW_LIMIT_SHARE: Final = 0.8
 """Share of the usual `--memory-max` below which the limit of a node counts as low."""
 DISTANT_S: Final = 0.03
 ALWAYS_LATE_S: Final = 0.15
 """Round-trip times from which a link is distant, and from which that explains its late probes."""
+ONE_WAY_PROBES_MIN: Final = 2
 CRASHES_MIN: Final = 2
 """With this many recent crashes, a member is taken to crash again."""
 
@@ -204,19 +207,22 @@ class Situation:
         return [
             each
             for each in (*self.nodes, *unanswered)
-            if each.percentile("loop_lag_seconds", "p99") > LAG_S_MAX
-            or each.cpu_wait_share >= BUSY_SHARE
+            if each.has_late_timers or each.cpu_wait_share >= BUSY_SHARE
         ]
 
     def by_link(
         self, metric: str, combine: Callable[[list[float]], float]
     ) -> dict[tuple[str, ...], float]:
-        """Combine what both ends report, for the links between nodes that are not busy."""
+        """Combine what both ends report, for the links between nodes that are not busy.
+
+        A node that surveys only itself cannot know whether its peers are busy.
+        """
+        asked = {each.member.id for each in self.survey.statuses}
         calm = {each.id: each for each in self.nodes if not each.is_busy}
         values: dict[tuple[str, ...], list[float]] = {}
         for node in calm.values():
             for peer, value in node.by_label(metric, "node").items():
-                if peer in calm:
+                if peer in calm or (peer not in asked and node.state_of(peer) == ALIVE):
                     values.setdefault(tuple(sorted((node.id, peer))), []).append(value)
         return {link: combine(values[link]) for link in sorted(values)}
 
@@ -236,7 +242,7 @@ class Situation:
             for member, count in each.by_label("member_recent_late_probes", "node").items()
             if distant.get(tuple(sorted((each.id, member))), 0.0) < ALWAYS_LATE_S
         }
-        return late_places(late)
+        return late_places(late, ends=min(2, len(self.survey.statuses)))
 
     @property
     def is_late_everywhere(self) -> bool:
@@ -310,6 +316,25 @@ class Situation:
             for each in self.nodes
             if each.id in failing or each.metric("journal_behind_seconds") > BEHIND_S
         ]
+
+    @property
+    def slow_disks(self) -> dict[str, str]:
+        """By node whose syncs are slow: how long they take, in words."""
+        return {
+            each.id: f"a sync takes about {each.sync_s * 1000:.0f} ms"
+            for each in self.nodes
+            if each.sync_s > SYNC_S_MAX
+        }
+
+    @property
+    def one_way_cuts(self) -> dict[str, list[str]]:
+        """By member: the nodes that receive its probes, although their own do not reach it."""
+        found: dict[str, list[str]] = {}
+        for node in self.nodes:
+            for member, count in node.by_label("member_recent_one_way_probes", "node").items():
+                if count >= ONE_WAY_PROBES_MIN and node.state_of(member) != ALIVE:
+                    found.setdefault(member, []).append(node.id)
+        return found
 
     @property
     def is_broken(self) -> bool:

@@ -93,7 +93,8 @@ def _load(situation: Situation) -> Finding:
     headline = nodes_that(ids, "has been short of CPU time", "have been short of CPU time")
     well = "timers fire on time"
     passed = "Nodes have enough CPU time"
-    return _warning("nodes are not overloaded", seen, advice, well, headline, passed=passed)
+    check = "nodes are not overloaded"
+    return _warning(check, seen, advice, well, headline, passed=passed).about(ids)
 
 
 def _suspicions(situation: Situation) -> Finding:

@@ -19,6 +19,7 @@ from cluster.core.messages.operations import FailureCode, Refused, Settled
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.telemetry.calls import SLOW_S
+from cluster.core.telemetry.problem import LONG_SCRIPT_S, NodeProblem
 from cluster.core.telemetry.spans import TRACE_ID_BYTES, EndedSpan
 from cluster.errors import ClusterError, Draining, InvalidValue, Overloaded, Timeout, Unavailable
 from cluster.redis.core.event_setting import OFF, EventSetting
@@ -77,6 +78,7 @@ from cluster.redis.ordered import metrics
 from cluster.redis.ordered.coroutine import as_coroutine
 from cluster.redis.ordered.waiting_events import WaitingEvents
 from cluster.services.asking import ask
+from cluster.services.decisions import record_problem
 from cluster.services.key_events import CHANGE, EXECUTED, trace_changes
 from cluster.services.messages.failure_detector import DegradedAlone
 from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
@@ -272,6 +274,10 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             self._node.trace.add("note", self._path, "Execution", outcome=what, took=took_s)
         if what == "script":
             self._longest_script.add(took_s)
+            if took_s >= LONG_SCRIPT_S:
+                phrase, detail = "runs a long script", f"its database has waited {took_s:.1f} s"
+                problem = NodeProblem("long_script", phrase, detail, (), "ordered", took_s)
+                record_problem(self._node.trace, problem)
 
     def _emit_commit(self, parent: bytes, started: float) -> None:
         if (spans := self._node.spans) is not None:

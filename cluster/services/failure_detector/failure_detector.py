@@ -16,7 +16,7 @@ from cluster.core.failure_detector.detector import Swim, SwimOutput
 from cluster.core.failure_detector.members import MemberChange, ObservedState, SwimSettings
 from cluster.core.messages.swim import Ack, Ping, SwimMessage
 from cluster.core.types import NodeId
-from cluster.services.decisions import Decision
+from cluster.services.decisions import Decision, record_decision
 from cluster.services.failure_detector.metrics import DetectorMetrics
 from cluster.services.inboxes import ToFailureDetector
 from cluster.services.messages.failure_detector import (
@@ -48,6 +48,10 @@ _DEGRADED_INTERVALS: Final = 2
 """Probe intervals for which `DegradedAlone` is valid. It is repeated at least once in each."""
 _DEGRADED: Final = "most peers answer this node late or not at all: clients prefer other nodes"
 _NOT_DEGRADED: Final = "peers answer this node in time again"
+_HEALTH_DECISIONS: Final = {
+    True: "redirects clients, as its peers answer late",
+    False: "stops redirecting clients",
+}
 
 _LEVELS: Final = {ObservedState.ALIVE: "info", ObservedState.LEFT: "info"}
 _TEXTS: Final = {
@@ -159,10 +163,17 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             if isinstance(message, Ack):
                 # Each ping and its ack also measure the clock offset between the two nodes.
                 self._node.environment.answered(heard.sender, message.seq, message.wall_ms)
+                self._metrics.one_way_probes.events.forget(heard.sender)
+            elif isinstance(message, Ping) and self._is_out_of_reach(heard.sender):
+                self._metrics.one_way_probes.add(heard.sender)
             output = self._swim.on_message(heard.sender, heard.boot, message, now, wall_ms)
             self._carry_out(ctx, output)
         if heard.sender in self._verdicts:
             self._heard_in[heard.sender] = heard.boot
+
+    def _is_out_of_reach(self, node: NodeId) -> bool:
+        verdict = self._verdicts.get(node)
+        return verdict is not None and verdict.observed_state is not ObservedState.ALIVE
 
     def _on_link(self, ctx: _Context, message: LinkTo) -> None:
         """Tell the core the boot of a member, and whether there is a link to it."""
@@ -197,7 +208,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         for node in output.overdue:
             self._node.refs.peers.tell(ReplyOverdue(node))
         if output.is_degraded != self._is_degraded or output.distant != self._distant:
-            self._report_health(output)
+            self._report_health(ctx, output)
         if output.has_left:
             for reply in self._leaving:
                 reply.send(None)
@@ -231,9 +242,10 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             valid_s = _DEGRADED_INTERVALS * self._settings.probe_interval_s
             self._node.refs.ordered.tell(DegradedAlone(valid_s))
 
-    def _report_health(self, output: SwimOutput) -> None:
+    def _report_health(self, ctx: _Context, output: SwimOutput) -> None:
         if output.is_degraded != self._is_degraded:
             self._node.log("info", _DEGRADED if output.is_degraded else _NOT_DEGRADED)
+            record_decision(self._node.trace, ctx, _HEALTH_DECISIONS[output.is_degraded])
         self._is_degraded, self._distant = output.is_degraded, output.distant
         news = ShakinessChanged(output.is_degraded, output.distant)
         self._node.refs.front_door.tell_control(news)
@@ -254,6 +266,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             and _has_crashed(before, verdict)
         ):
             self._metrics.crashes.add(node)
+            record_decision(self._node.trace, ctx, "notes an unclean restart of", [node])
         if before is None and state is ObservedState.ALIVE:
             return  # `peers` already logs a member's first appearance
         text = f"{node} {_TEXTS[state]}"

@@ -8,7 +8,13 @@ from typing import Final
 from cluster.core.failure_detector.detector import Swim, SwimOutput
 from cluster.core.failure_detector.members import Members, ObservedState
 from cluster.core.telemetry.metrics import Gauge, MetricFamily, Registry
-from cluster.core.telemetry.recent import CRASHES_S, LATE_PROBES_S, QUEUED_PROBES_S, RecentEvents
+from cluster.core.telemetry.recent import (
+    CRASHES_S,
+    LATE_PROBES_S,
+    ONE_WAY_PROBES_S,
+    QUEUED_PROBES_S,
+    RecentEvents,
+)
 
 ROUND_TRIPS_MIN: Final = 3
 ROUND_TRIPS_MAX: Final = 8
@@ -96,6 +102,12 @@ class DetectorMetrics:
             ("node",),
         )
         self._queued_probes: Final = RecentGauge(queued_probes, QUEUED_PROBES_S, now)
+        one_way_probes = registry.gauge(
+            "hypercache_dist_member_recent_one_way_probes",
+            "Probes in the last 10 s from a member that does not answer this node.",
+            ("node",),
+        )
+        self.one_way_probes: Final = RecentGauge(one_way_probes, ONE_WAY_PROBES_S, now)
         self._round_trip: Final = registry.gauge(
             "hypercache_dist_peer_round_trip_seconds",
             f"Round-trip time to a peer: the shortest of its last {ROUND_TRIPS_MAX} probes.",
@@ -118,7 +130,7 @@ class DetectorMetrics:
 
     def forget(self, node: str) -> None:
         """Drop the measurements of a member that was removed."""
-        for gauge in (self.crashes, self._late_probes, self._queued_probes):
+        for gauge in (self.crashes, self._late_probes, self._queued_probes, self.one_way_probes):
             gauge.events.forget(node)
         self._round_trips_s.pop(node, None)
         self._round_trip.series.pop((node,), None)

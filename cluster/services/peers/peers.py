@@ -417,7 +417,8 @@ class Peers(Behaviour[PeersMessage]):
         for node, boot in output.down:
             del self._up[node]
             self._node.log("warning", f"{node} cannot be reached", peer=node)
-            record_decision(self._node.trace, ctx, "cannot reach", [node])
+            if self._ring.view is not None:  # otherwise its return would not be recorded
+                record_decision(self._node.trace, ctx, "cannot reach", [node])
             self._transitions.labels("unreachable").value += 1
             why = "its link is down, or it does not answer"
             has_left = any(each.id == node and each.state == "left" for each in self._statuses())

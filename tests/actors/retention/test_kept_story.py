@@ -7,7 +7,7 @@ import pytest
 
 from actors._retention.story import RECORDS_MAX
 from actors._views.story import gather
-from actors.calls import gather_kept, kept_records
+from actors.calls import kept_records
 from actors.tracing import TraceLog
 
 VERDICTS = ("suspects", "declares dead", "declares alive")
@@ -25,7 +25,7 @@ class Nodes:
             for trace in self.traces
             for record in kept_records(trace)
         ]
-        return gather_kept(entries, 10_000).episodes
+        return gather(entries, 10_000).episodes
 
     def whole_story(self):
         entries = [
@@ -70,3 +70,16 @@ def test_the_oldest_records_are_dropped_and_their_time_is_known():
         trace.add("decision", "/n1/hints", "keeps hints for", outcome="n3", bytes=2)
     assert len(kept_records(trace)) == RECORDS_MAX
     assert trace.kept.story.dropped_until == 30, "the time of the third record"
+
+
+def test_a_night_of_flapping_takes_two_records_per_problem():
+    nodes = Nodes("n1")
+    (trace,) = nodes.traces
+    for number in range(RECORDS_MAX):
+        nodes.now += 10
+        trace.add("decision", "/n1/peers", "cannot reach", outcome="n3")
+        trace.add("decision", "/n1/peers", "reaches", outcome="n3")
+        trace.add("problem", "/n1", "slow_disk", outcome=f"has a slow disk; ; {number} ms", took=1)
+    assert len(kept_records(trace)) == 3
+    told = [(each.kind, each.times) for each in nodes.kept_story()]
+    assert told == [("slow_disk", RECORDS_MAX), ("cannot_reach", RECORDS_MAX), ("reaches", 1)]

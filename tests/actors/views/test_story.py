@@ -69,7 +69,7 @@ def test_lines_say_what_the_records_say(seed):
     amounts = Counter()
     for at_s in range(80):
         node, peer = rng.sample(["n1", "n2", "n3"], 2)
-        what = rng.choice(["suspects", "trusts", "keeps", "drops"])
+        what = rng.choice(["doubts", "trusts", "keeps", "drops"])
         amount = rng.randint(1, 9) if what in {"keeps", "drops"} else 0
         entries.append((at_s / 2, *record(at_s / 2, node, what, peer, amount)))
         amounts[what] += amount
@@ -170,3 +170,61 @@ def test_each_boot_ends_once_however_many_files_it_has(tmp_path, capsys):
         (4, "trace"),
     ]
     assert run(capsys, *files, "--story", "--json")[1] == []
+
+
+@pytest.mark.parametrize(
+    ("problem", "recovery"),
+    [
+        ("cannot reach", "reaches"),
+        ("hears that clients cannot reach db from", "hears that clients reach db again from"),
+    ],
+)
+@pytest.mark.parametrize("count", [4, 5, 6, 101, 102])
+def test_a_flapping_problem_takes_one_line_and_its_end_another(show, problem, recovery, count):
+    records = [record(10 * at, "n1", (problem, recovery)[at % 2], "n3") for at in range(count)]
+    rows = [json.loads(line) for line in show(*records, flags=["--json"])]
+    times = (count + 1) // 2
+    expected = [(problem, 0, 20 * (times - 1), times)]
+    expected += [] if count % 2 else [(recovery, 10 * count - 10, 10 * count - 10, 1)]
+    if times < 3:
+        expected = [(each[8], each[1], each[1], 1) for _, each in records]
+    assert [
+        (x["what"], x["since_s"] - MIDNIGHT_S, x["until_s"] - MIDNIGHT_S, x["times"]) for x in rows
+    ] == expected
+
+
+def test_a_kind_has_no_names_or_figures(show):
+    kinds = {
+        "adopts ring 7 of": "adopts_ring",
+        "evicts records, as its memory is full": "evicts_records",
+        "hears that clients cannot reach db from": "hears_that_clients_cannot_reach",
+        "hears that clients reach db again from": "hears_that_clients_reach",
+    }
+    lines = show(*(record(9 * at, "n1", what) for at, what in enumerate(kinds)), flags=["--json"])
+    assert {row["what"]: row["kind"] for row in map(json.loads, lines)} == kinds
+
+
+@pytest.mark.parametrize(("is_restarted", "end"), [(False, "exits after a crash"), (True, "stops")])
+def test_a_crash_is_neither_a_clean_stop_nor_a_network_failure(tmp_path, capsys, is_restarted, end):
+    trace = log(boot_id=1, anchor_s=0)
+    for _, each in (
+        record(1, "n1", "ClientBatch", "KeyError", kind="fail", chain=7),
+        *[record(1, "n1", "", kind="restart")] * is_restarted,
+        record(2, "n1", "", kind="stop", actor="/n1/front_door"),
+        record(3, "n1", "cannot reach", "n2", actor="/n1/peers"),
+        record(4, "n1", "", kind="stop", actor="/n1/peers"),
+    ):
+        trace.append(each)
+    _, (_, *lines), _ = run(capsys, save(trace, tmp_path), "--story")
+    assert [line.split(None, 3)[3] for line in lines] == [
+        "crashes: 1 (KeyError)",
+        *["restarts this actor: 1"] * is_restarted,
+        end,
+    ]
+
+
+@pytest.mark.parametrize(("lasts_s", "count"), [(1, 0), (3, 2)])
+def test_a_brief_complaint_of_clients_blames_no_node(show, lasts_s, count):
+    complaint = record(0, "n1", "hears that clients cannot reach n2 from", "host")
+    withdrawal = record(lasts_s, "n1", "hears that clients reach n2 again from", "host")
+    assert len(show(complaint, withdrawal, flags=["--json"])) == count

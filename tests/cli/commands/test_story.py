@@ -8,9 +8,11 @@ import trio
 
 from actors.__main__ import main
 from actors.testing import virtual
-from actors.tracing import write_ring
+from actors.tracing import TraceRecord, write_ring
 from cluster.core.messages.operations import FailureCode
 from cluster.errors import Forbidden, Unavailable, error_for
+from cluster.gateway.bodies import trace_row
+from tests.actors.views.test_story import MIDNIGHT_S, record
 from tests.cli.commands.test_survey import three_nodes
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import memory_cluster
@@ -21,6 +23,7 @@ from tests.cluster.kit.memory_cluster import memory_cluster
 async def test_it_is_the_story_of_the_trace_files(tmp_path, capsys):
     async with memory_cluster() as cluster, cluster.client() as cache:
         cluster.kill("n3")
+        await trio.sleep(0.1)  # the client notices, so that it sends no write to n3
         for number in range(8):
             await cache.set(f"secret-{number}", "secret")
             await trio.sleep(1)
@@ -38,16 +41,16 @@ async def test_it_is_the_story_of_the_trace_files(tmp_path, capsys):
     assert re.search(r"(?s)cannot reach n3.*hints for n3: 8.*declares dead n3.*restarts", story)
     assert "secret" not in story
     assert ran.err.startswith("hypercache: n3 does not answer, so its decisions are missing: ")
-    assert [row["what"] for row in body["rows"]] == ["declares dead", "restarts this actor"]
+    assert [row["what"] for row in body["rows"]] == ["crashes", "restarts this actor"]
     assert (body["is_cut"], list(body["gaps"])) == (True, ["n3"])
 
 
-async def run(*answers):
+async def run(*answers, flags=""):
     world = three_nodes()
     world.environment = {"HYPERCACHE_TARGET": "n1:1"}
     for topics, answer in zip(world.nodes.values(), answers, strict=True):
         topics["story"] = answer
-    return await world.run("story")
+    return await world.run("story", *(f"--json {flags}".split() if flags else ()))
 
 
 async def test_each_node_whose_decisions_are_missing_is_named():
@@ -65,3 +68,40 @@ async def test_each_node_whose_decisions_are_missing_is_named():
 @pytest.mark.parametrize(("error", "code"), [(Unavailable("no route"), 3), (Forbidden("no"), 4)])
 async def test_it_fails_if_no_node_tells_its_story(error, code):
     assert (await run(error, error, error)).code == code
+
+
+@pytest.mark.slow
+@virtual()
+async def test_peers_remember_a_crash_after_the_restart_but_not_a_clean_stop():
+    async with memory_cluster() as cluster:
+        await trio.sleep(3)
+        cluster["n2"].crash("replicator")
+        await cluster["n2"].ended.wait()
+        cluster.bury("n2")
+        await cluster.start("n2", seeds=("n1",))
+        await cluster.stop("n3")
+        await cluster.start("n3", seeds=("n1",))
+        await trio.sleep(3)
+        rows = json.loads((await SimulatedShell(cluster).run("story", "--json")).out)["rows"]
+    assert [x["peers"] for x in rows if x["kind"] == "notes_an_unclean_restart_of"] == [["n2"]]
+
+
+@pytest.mark.parametrize(
+    ("flags", "minutes"),
+    [
+        ("--since 10m", [55]),
+        ("--since 40m --until 10m", [30]),
+        ("--since 00:20 --until 00:40", [30]),
+        ("--until 2023-11-15T00:40", [5, 30]),
+        ("--since 1m --until 10m", None),
+    ],
+)
+async def test_a_period_chooses_the_lines_by_the_clock_of_the_cluster(flags, minutes):
+    records = [TraceRecord(*record(60 * at, "n1", "trusts")[1]) for at in (5, 30, 55)]
+    body = {"node": "n1", "anchor_s": MIDNIGHT_S, "dropped_until_s": None, "records": []}
+    body["now_s"] = MIDNIGHT_S + 3600
+    ran = await run(body | {"records": [*map(trace_row, records)]}, body, body, flags=flags)
+    if minutes is None:
+        assert ran.code == 2
+    else:
+        assert [(x["since_s"] - MIDNIGHT_S) / 60 for x in json.loads(ran.out)["rows"]] == minutes

@@ -115,7 +115,7 @@ async def test_a_silent_link_and_a_killed_node_are_both_named(traces):
         story = traces.show("--story")
         assert re.search(r"n1 +failure_detector +needs other nodes to reach n2", story)
         assert "cannot reach n3" in story
-        assert "clients" not in story  # it is no news that they miss a killed node
+        assert "hears that" not in story  # it is no news that they miss a killed node
 
 
 @BOTH_PATHS

@@ -36,6 +36,7 @@ async def test_status():
         body = await node.control.answer("status", {}, 1)
         assert body["uptime_s"] >= 0
         del body["uptime_s"]
+        assert body.pop("options")["--value-max"] == "1024KiB"
         view = node.world.ring.view
         assert body == {
             "node": "n1",

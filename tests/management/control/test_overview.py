@@ -21,6 +21,7 @@ from cluster.management.control.overview import (
     row_of,
     shown,
     summary_of,
+    survey_of,
 )
 from cluster.management.control.sequence import call_of
 from cluster.management.diagnosis.answers import Answer, SurveyedMember
@@ -303,7 +304,7 @@ def test_a_node_of_the_first_release_has_a_row_and_findings():
     answer = Answer(SurveyedMember("n1", "n1:1"), body, sent_s=1000.0, took_s=0.01)
     shown_row = row_of(row, answer, [], RING)
     assert (shown_row["hints"], shown_row["keys"], shown_row["ready"]) == (2, None, True)
-    assert "WRONG" not in {each["word"] for each in findings_of([answer], None, {})}
+    assert "WRONG" not in {each["word"] for each in findings_of(survey_of([answer], None, {}))}
 
 
 def test_a_sample_in_figures_for_people():

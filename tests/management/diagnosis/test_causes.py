@@ -12,7 +12,7 @@ from cluster.management.diagnosis.causes import by_cause
 from cluster.management.diagnosis.checks import diagnose
 from tests.cli.commands.test_doctor import NODES, survey, without_third
 from tests.cli.commands.test_survey import three_nodes
-from tests.management.diagnosis.test_data_checks import seen_by, with_fields
+from tests.management.diagnosis.test_data_checks import seen_by, timers, with_fields
 from tests.management.diagnosis.test_load_checks import HEADROOM, REFUSALS, minutes
 
 CPU = "nodes are not overloaded"
@@ -26,7 +26,7 @@ IDLE = minutes(1, busy=0.1, cpu_s=0.5, shed=0)
 
 def busy_machine(samples=STARVED, slow=("n2",), lag_s=0.4, **metrics):
     """Return a survey in which n2 has every symptom of a busy machine."""
-    metrics |= {"loop_lag_seconds": {"p99": lag_s}, "refutations_total": 99}
+    metrics |= {"loop_lag_seconds": timers(*[lag_s] * 20), "refutations_total": 99}
     asked = seen_by("n2", metrics=[*metrics.items(), ("quorum_failures_total", 5)])
     late = [{"labels": {"node": each}, "value": 20} for each in ("n1", "n3")]
     asked.stats[0].body["metrics"]["hypercache_dist_member_recent_late_probes"] = {"series": late}

@@ -6,6 +6,7 @@ The surveyed nodes have 512 partitions, so 171 are 33 %. Their clocks show 1000 
 import attrs
 import pytest
 
+from cluster.core.telemetry.metrics import SECONDS_BOUNDS, Histogram
 from cluster.management.diagnosis.answers import Answer
 from cluster.management.diagnosis.checks import diagnose
 from cluster.management.diagnosis.data_checks import check_data
@@ -16,6 +17,14 @@ from tests.cli.commands.test_survey import RING, status, three_nodes
 DAY_S = 24 * 3600
 MIB = 1 << 20
 DISK = {"bytes": 1, "behind_s": 0.4, "failure": ""}
+
+
+def timers(*lags_s):
+    """Return the series of `loop_lag_seconds` after timers have fired this late."""
+    histogram = Histogram(SECONDS_BOUNDS)
+    for each in lags_s:
+        histogram.observe(each)
+    return {"labels": {}, **histogram.snapshot()}
 
 
 def seen_by(node, /, states="alive alive alive", metrics=(), **fields):

@@ -9,7 +9,7 @@ from cluster.management.diagnosis.checks import diagnose
 from cluster.management.diagnosis.findings import Survey
 from tests.cli.commands.test_survey import status
 from tests.core.telemetry.test_history import sample
-from tests.management.diagnosis.test_data_checks import MIB, seen_by
+from tests.management.diagnosis.test_data_checks import MIB, seen_by, timers
 
 HEADROOM = "the others can take the load of a node"
 REFUSALS = "no requests are refused for overload"
@@ -115,7 +115,7 @@ def test_more_nodes_are_not_advised_against_the_load_of_a_leader(check):
 
 
 def test_a_leader_whose_timers_are_late_is_known_by_its_metric():
-    asked = seen_by("n2", metrics=[("ordered_led", 1), ("loop_lag_seconds", {"p99": 0.2})])
+    asked = seen_by("n2", metrics=[("ordered_led", 1), ("loop_lag_seconds", timers(*[0.2] * 20))])
     assert "the leader (n2)" in finding(asked, "nodes are not overloaded").advice
 
 

@@ -9,6 +9,7 @@ from actors.testing import virtual
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.management.diagnosis.kit.clauses import names_in
+from tests.management.diagnosis.test_data_checks import timers
 from tests.management.diagnosis.test_member_checks import LOSSY_N3, with_gauge
 from tests.management.diagnosis.test_outage_checks import outage, troubles
 
@@ -58,7 +59,7 @@ async def test_a_slow_link_is_named_and_its_bytes_are_counted():
 def test_the_network_is_not_blamed_for_a_busy_node(gauge, check):
     survey = with_gauge(outage(), gauge, LOSSY_N3)
     assert [each.check for each in troubles(survey)] == [check]
-    lag = {"series": [{"labels": {}, "p99": 0.3}]}
+    lag = {"series": [timers(*[0.3] * 20)]}
     survey.stats[2].body["metrics"]["hypercache_dist_loop_lag_seconds"] = lag
     assert [each.check for each in troubles(survey)] == ["nodes are not overloaded"]
 
@@ -76,3 +77,19 @@ async def test_a_healed_partition_leaves_no_late_probes_and_no_warning():
         for node in cluster.names:
             assert cluster[node].counter("hypercache_dist_member_recent_late_probes") == 0
         assert await warnings(cluster) == {}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("sources", [["n1", "n2"], ["n1", "n2", "shell"]])
+@pytest.mark.parametrize("is_one_way", [True, False])
+@virtual()
+async def test_the_direction_of_a_cut_is_named_only_if_it_has_one(sources, is_one_way):
+    async with memory_cluster(3) as cluster:
+        await trio.sleep(3)
+        cluster.network.faults.clog(sources, "n3")
+        if not is_one_way:
+            cluster.network.faults.clog("n3", sources)
+        await trio.sleep(8)
+        first = next(iter((await warnings(cluster)).values()))
+    assert first["nodes"] == ["n3"]
+    assert ("from n1, n2 do not reach n3" in first["headline"]) == is_one_way

@@ -11,13 +11,13 @@ from cluster.management.diagnosis.answers import Answer, SurveyedMember
 from cluster.management.diagnosis.checks import diagnose
 from cluster.management.diagnosis.findings import Survey
 from cluster.management.diagnosis.host_checks import check_hosts, may_share_hosts
-from cluster.management.diagnosis.redis_checks import check_redis
+from cluster.management.diagnosis.setup_checks import check_setup
 from cluster.management.diagnosis.situation import Situation
 from tests.cli.commands.test_doctor import without_third
 from tests.cli.commands.test_survey import status, three_nodes
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import memory_cluster
-from tests.management.diagnosis.test_data_checks import DAY_S, DISK, seen_by
+from tests.management.diagnosis.test_data_checks import DAY_S, DISK, seen_by, timers, with_fields
 from tests.management.diagnosis.test_load_checks import finding
 
 NOW_S = 1000
@@ -71,7 +71,9 @@ def test_nodes_that_may_lead_differ_in_their_keyspace_events(other, seen):
         Answer(SurveyedMember(name, f"{name}:1"), status(name) | ports | fields)
         for name, fields in {"n1": {"keyspace_events": "AKE"}, "n2": other}.items()
     ]
-    assert [each.seen for each in check_redis(Situation.of(Survey((), statuses, [])))] == seen
+    assert [
+        each.seen for each in check_setup(Situation.of(Survey((), statuses, []))) if each.advice
+    ] == seen
 
 
 @pytest.mark.slow
@@ -152,3 +154,20 @@ async def test_people_get_one_line_for_the_checks_that_have_passed():
     assert b"Clocks" not in short
     assert short.endswith(b"ok: 23 of 24 checks have passed; --all lists them\n")
     assert b"Clocks" in (await world.run("doctor", "--all", for_people=True)).out
+
+
+@pytest.mark.parametrize(("late", "word"), [(3, "ok"), (20, "LOOK")])
+def test_the_late_timers_of_a_start_are_no_overload(late, word):
+    asked = seen_by("n1", metrics=[("loop_lag_seconds", timers(*[0.066] * late, *[0.001] * 20))])
+    assert finding(asked, "nodes are not overloaded").word == word
+
+
+@pytest.mark.parametrize(("took_s", "nodes"), [(0.1, []), (3.0, [("n2",)])])
+def test_a_long_script_is_named(took_s, nodes):
+    findings = diagnose(seen_by("n2", metrics=[("ordered_script_seconds", took_s)]))
+    assert [each.nodes for each in findings if each.check == "scripts are short"] == nodes
+
+
+def test_options_are_compared_only_among_the_nodes_that_report_them():
+    options = {"n1": {"options": {"--a": "1", "--b": "1"}}, "n2": {"options": {"--a": "1"}}}
+    assert {each.word for each in diagnose(with_fields(seen_by("n3"), **options))} == {"ok"}

@@ -119,6 +119,10 @@ class OrderedHost:
     on_events: Callable[[int, EventsCommitted], None] = lambda *_: None
     outbox: OrderedOutbox = attrs.field(factory=OrderedOutbox, init=False)
 
+    def record_decision(self, what: str) -> None:
+        """Add a line to the story."""
+        self.record("decision", what, 0, 0, "", 0.0)
+
     def record_wait(self, chain: int, what: str, since: float) -> None:
         """Trace the end of a wait."""
         if chain and (took_s := self.clock() - since) >= WAIT_MIN_S:

@@ -1,0 +1,93 @@
+"""Checks of `hypercache doctor` that compare the releases and options of the nodes.
+
+They read only fields of `status` that stay the same while a node runs.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping
+
+from cluster.config.redis_ports import PortKind
+from cluster.management.diagnosis.advice import with_restarts
+from cluster.management.diagnosis.findings import Finding, grouped, judged, nodes_that
+from cluster.management.diagnosis.situation import Situation
+
+
+def check_setup(situation: Situation) -> Iterator[Finding]:
+    """Run all checks of this module."""
+    yield from _options(situation)
+    yield from _event_options(situation)
+    yield _releases(situation)
+
+
+def _minority(by_node: Mapping[str, str]) -> list[str]:
+    """Return the nodes whose value fewer than half of all nodes have."""
+    counts = Counter(by_node.values())
+    return [node_id for node_id, each in by_node.items() if 2 * counts[each] < len(by_node)]
+
+
+def _options(situation: Situation) -> Iterator[Finding]:
+    """Compare each option among the nodes that report it. Those up to 0.8.0 report none."""
+    values = defaultdict[str, dict[str, str]](dict)
+    for node in situation.nodes:
+        for flag, text in node.status.get("options", {}).items():
+            values[flag][node.id] = text
+    differing = {flag: each for flag, each in values.items() if len({*each.values()}) > 1}
+    if not differing:
+        return
+    odd = sorted({node for each in differing.values() for node in _minority(each) or each})
+    advice = "give all nodes the same options: otherwise results depend on the node that is used"
+    yield judged(
+        "nodes have the same options",
+        "; ".join(f"{flag} {grouped(dict(sorted(x.items())))}" for flag, x in differing.items()),
+        with_restarts(situation, advice, odd),
+        headline=nodes_that(odd, "has different options", "have different options"),
+        is_warning=True,
+    ).about(odd)
+
+
+def _event_options(situation: Situation) -> Iterator[Finding]:
+    """Compare the nodes that may lead a database. Those of 0.5.0 do not tell their option."""
+    options = {
+        node.id: node.status["keyspace_events"] or "off"
+        for node in situation.nodes
+        if "keyspace_events" in node.status and any(node.status[kind.value] for kind in PortKind)
+    }
+    if len(set(options.values())) > 1:
+        advice = (
+            "give all nodes the same --notify-keyspace-events: unless a client has sent CONFIG "
+            "SET, subscribers get only the events that a database's leader is set to send"
+        )
+        yield judged(
+            "one setting for keyspace events",
+            grouped(options),
+            with_restarts(situation, advice),
+            headline="Nodes differ in --notify-keyspace-events",
+            is_warning=True,
+        ).about(_minority(options) or options)
+
+
+def _releases(situation: Situation) -> Finding:
+    versions = {
+        each.id: f"{each.status['release']} (protocol {each.status['protocol']})"
+        for each in situation.nodes
+    }
+    distinct = set(versions.values())
+    advice = (
+        "finish the upgrade, or roll back (docs/operating/upgrading.md#going-back): adjacent "
+        "releases are compatible, but should only be mixed temporarily"
+    )
+    minority = _minority(versions)
+    headline = "Nodes have different releases"
+    if 0 < len(minority) < len(versions):
+        headline = (
+            nodes_that(minority, "runs a different release", "run a different release")
+            + " than the rest"
+        )
+    return judged(
+        "one release",
+        grouped(versions) if len(distinct) > 1 else "",
+        with_restarts(situation, advice),
+        min(distinct),
+        headline=headline,
+        passed="Nodes have the same release",
+    ).about(minority or versions)
