@@ -95,6 +95,8 @@ LEFT_OUT = {
         "client/methods/test_lock.py::test_a_second_block_is_refused",
         "client/methods/test_lock.py::test_each_call_of_a_decorated_function",
         "client/methods/test_lock.py::test_wherever_a_signal_handler_raises",
+        # Depending on the order of tasks, it sends Ctrl-C twice, which ends pytest.
+        "cli/backups/test_backup.py::test_ctrl_c_ends_an_import_between_two_portions",
     ),
 }
 """For each release, prefixes of the tests that would hang or fail only sometimes, and why."""

@@ -263,10 +263,11 @@ async def test_ctrl_c_ends_an_import_between_two_portions(tmp_path, monkeypatch)
         await cache.set_many(NUMBERED)
         assert (await run(cluster, "export", file)).code == 0
         write = importing.Importer.write
+        unsent = [signal.SIGINT]  # only once, because a second Ctrl-C aborts the program
 
         async def interrupted(self, part, retry):
-            if self.done.written == 1000:
-                signal.raise_signal(signal.SIGINT)
+            if self.done.written == 1000 and unsent:
+                signal.raise_signal(unsent.pop())
             await write(self, part, retry)
 
         monkeypatch.setattr(importing.Importer, "write", interrupted)
