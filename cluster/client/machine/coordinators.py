@@ -19,19 +19,17 @@ After a client has changed its coordinator, keys may have to be taken over from 
 For a while this does not indicate other clients. Nodes of the first release do not report takeovers
 at all. While one of them is connected, all keys go to their first owners.
 
-A node stays coordinator unless it ranks LAST (`health`), or reports that it is far from the other
-nodes while most do not. All clients get that report, so they still agree on the common coordinator.
-A client's own distances affect only its own order. A client that has just started waits a moment
-for a node that it is dialling.
+A node stays coordinator while it is fit (`health`), unless it reports that it is far from
+the other nodes while most do not. All clients get that report, so they still agree on the common
+coordinator. A client's own distances affect only its own order. A client that has just started
+waits a moment for a node that it is dialling.
 """
 
 from collections.abc import Iterable, Sequence
-from functools import partial
 from math import inf
 from typing import Final
 
-from cluster.client.machine.health import Rank
-from cluster.client.machine.links import ClientLink
+from cluster.client.machine.links import ClientLink, best_ranked
 from cluster.core.distance import nearest
 from cluster.core.types import SUCCESSOR_MAX_MS, hash_of
 from cluster.wire.client_messages import DISTANT
@@ -98,7 +96,7 @@ class Coordinators:
 
     def set_links(self, links: Sequence[ClientLink], now: float) -> None:
         """Set the nodes that can be asked."""
-        fit = [link for link in links if link.rank is not Rank.LAST]
+        fit = [link for link in links if link.is_fit]
         central = [link for link in fit if not link.flags & DISTANT]
         is_loaded = any(now < link.busy_until for link in links)  # load can look like distance
         if 2 * len(central) > len(links) and not is_loaded:
@@ -137,12 +135,9 @@ class Coordinators:
             if link is not None and link.boot not in tried:
                 return link
         left = [link for link in self._links if link.boot not in tried]
-        return min(left, key=partial(self._rank, owners), default=None)
-
-    def _rank(self, owners: Sequence[str], link: ClientLink) -> tuple[int, ...]:
-        """Order the nodes if no owner is steady. Keys still spread over nodes as they did."""
-        place = owners.index(link.node_id) if link.node_id in owners else len(owners)
-        return link.node_id not in self._steady, *link.drawbacks, place
+        best = {x.node_id: x for x in [*filter(self.is_steady, left)] or best_ranked(left)}
+        # Owners come first, so that keys stay spread over the nodes even if none is steady.
+        return next((best[node] for node in (*owners, *best) if node in best), None)
 
     def is_steady(self, link: ClientLink) -> bool:
         """Whether a node stays the coordinator of its keys."""

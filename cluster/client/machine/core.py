@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cluster.client.machine.call_log import CallLog
 from cluster.client.machine.connector import Connector
-from cluster.client.machine.health import HealthState, Rank, ResponseTimes, rank_nodes
+from cluster.client.machine.health import HealthState, ResponseTimes, rank_nodes
 from cluster.client.machine.in_flight.answers import REPLY_TYPES, Answers
 from cluster.client.machine.in_flight.bundles import BYTES_MAX, FRAME_SHARE
 from cluster.client.machine.in_flight.operations import IN_FLIGHT_MAX, OperationsInFlight
@@ -733,7 +733,7 @@ class ClientCore:
         self._times.follow_majority(usable, now)
         ranks_until = rank_nodes(usable, len(self._links.members), self._links.busy_until, now)
         self._silence.probe_before_fallback(usable)
-        has_good_node = self._links.members and any(x.rank is not Rank.LAST for x in usable)
+        has_good_node = self._links.members and any(x.is_fit for x in usable)
         if expected and not has_good_node:
             usable = []  # Requests wait a moment for a better node.
         self._route_to(usable, now)

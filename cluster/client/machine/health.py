@@ -7,7 +7,7 @@ The state depends only on how long the node has owed an answer without sending a
 Any frame returns it to RESPONSIVE. Byte progress restarts the clock, and makes it TRANSFERRING.
 
 The estimate remembers the longest recent silence. `rank_nodes` combines both with what nodes report
-about themselves, and routing uses only the resulting `Rank`.
+about themselves, and every choice of a node uses the resulting `Rank`.
 
 Invariant: past delays and reported degradation each demote fewer than half of the nodes, and delays
 and the refusals of busy nodes together demote at most half. If most nodes are slow or shed load,
@@ -15,7 +15,7 @@ the cluster is overloaded, and moving requests would only make that worse.
 
 For example, n1 answers after 0.4 s while n2 and n3 answer at once. After 50 ms it is LATE, and its
 reads are hedged. After 0.3 s it is STALLED, and other nodes coordinate its registers. Its answer
-makes it RESPONSIVE, but it ranks LAST for another 8 s. Had n2 been as slow, both would rank FIRST.
+makes it RESPONSIVE, but it ranks UNFIT for another 8 s. Had n2 been as slow, both would rank FIRST.
 """
 
 import enum
@@ -80,15 +80,20 @@ class HealthState(enum.IntEnum):
     """The client reports it as unreachable."""
 
 
-class Rank(enum.Enum):
-    """Which new requests a node gets."""
+class Rank(enum.IntEnum):
+    """The order in which nodes are chosen, from best to worst."""
 
-    FIRST = enum.auto()
-    """All."""
-    COORDINATOR = enum.auto()
-    """Only those at LINEARIZABLE, where a second coordinator would compete with it."""
-    LAST = enum.auto()
-    """Only those for which there is no better node."""
+    FIRST = 0
+    SLOW = 1
+    """It was recently slower than most nodes, or is transferring a large frame."""
+    UNFIT = 2
+    """It recently refused requests, or stalled while most nodes did not."""
+    LATE = 3
+    """It may be frozen. That would lose a write, whereas a refused write can still move."""
+    DEGRADED = 4
+    """It reports a fault, and may look responsive only because it gets no requests."""
+    DRAINING = 5
+    SILENT = 6
 
 
 @attrs.define(eq=False, kw_only=True)
@@ -97,9 +102,8 @@ class NodeHealth:
 
     health: HealthState = HealthState.RESPONSIVE
     rank: Rank = Rank.FIRST
-    """Set only by `rank_nodes`."""
-    is_avoided: bool = False
-    """Whether it ranks LAST because it is degraded. Set only by `rank_nodes`."""
+    is_fit: bool = True
+    """Whether it is at worst slow or late. Only `rank_nodes` sets this and the rank."""
     heard_at: float = -inf
     """When the last frame of the node arrived."""
     progress_at: float = -inf
@@ -140,12 +144,6 @@ class NodeHealth:
     def silent(self) -> bool:
         """Whether the node is SILENT."""
         return self.health is HealthState.SILENT
-
-    @property
-    def drawbacks(self) -> tuple[bool, ...]:
-        """The reasons not to ask the node even if none is healthy, the most serious first."""
-        is_draining = self.refusing_until == inf
-        return self.silent, is_draining, self.is_avoided
 
     @property
     def silent_since(self) -> float:
@@ -280,16 +278,24 @@ def rank_nodes(nodes: Collection[NodeHealth], members: int, busy_until: float, n
     can_spare_degraded = 2 * len(degraded) < members and now >= busy_until
     expiries = [busy_until] if any(node.flags & (DEGRADED | DISTANT) for node in nodes) else []
     for node in nodes:
-        is_outlier = node in outliers
-        node.is_avoided = can_spare_degraded and node in degraded
+        has_stalled = node in outliers and node.has_stalled(now)
         is_shedding = can_spare_overloaded and now < node.shedding_until
-        is_unfit = node.is_avoided or is_shedding or now < node.refusing_until
-        if is_unfit or node.silent or (is_outlier and node.has_stalled(now)):
-            node.rank = Rank.LAST
-        elif is_outlier or node.health is not HealthState.RESPONSIVE:
-            node.rank = Rank.COORDINATOR
+        is_unfit = is_shedding or now < node.refusing_until or has_stalled
+        if node.silent:
+            node.rank = Rank.SILENT
+        elif node.refusing_until == inf:
+            node.rank = Rank.DRAINING
+        elif can_spare_degraded and node in degraded:
+            node.rank = Rank.DEGRADED
+        elif node.is_late:
+            node.rank = Rank.LATE
+        elif is_unfit:
+            node.rank = Rank.UNFIT
+        elif node in outliers or node.health is HealthState.TRANSFERRING:
+            node.rank = Rank.SLOW
         else:
             node.rank = Rank.FIRST
+        node.is_fit = node.rank <= Rank.LATE and not is_unfit
         expiries += (node.delay_until, node.refusing_until, node.shedding_until)
     expiries += (node.shedding_until + OVERLOAD_MEMORY_S for node in overloaded)
     return min((each for each in expiries if each > now), default=inf)

@@ -466,6 +466,12 @@ class Links:
                 del self.by_address[address]
 
 
+def best_ranked(links: Sequence[ClientLink]) -> list[ClientLink]:
+    """Return the links that share the best `Rank`, in the given order."""
+    best = min((link.rank for link in links), default=None)
+    return [link for link in links if link.rank is best]
+
+
 def _with_first(address: str, others: Iterable[str]) -> tuple[str, ...]:
     if address == UNKNOWN_ADDRESS:
         return tuple(others)

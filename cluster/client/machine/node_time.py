@@ -78,14 +78,12 @@ class NodeTime:
         return abs(self._reading_ms() - told_ms) > AGREE_MS
 
     def whom_to_ask(self) -> list[tuple[NodeId, bool]]:
-        """Return ring members, each with whether it is connected; healthy ones come first."""
+        """Return ring members, each with whether it is connected; the best ranked come first."""
         up = self._links.up.copy()
 
-        def rank(member: NodeId) -> tuple[bool, float]:
+        def rank(member: NodeId) -> tuple[float, float]:
             link = up.get(member)
-            is_unhealthy = link is None or not link.is_healthy
-            heard_at = -inf if link is None else link.heard_at
-            return is_unhealthy, -heard_at
+            return (inf, inf) if link is None else (link.rank, -link.heard_at)
 
         members = sorted(self._links.members, key=rank)[:ASKED_MAX]
         return [(member, member in up) for member in members]

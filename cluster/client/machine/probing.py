@@ -25,6 +25,7 @@ from cluster.client.machine.health import (
     CLOSE_AFTER_S,
     STALLED_AFTER_S,
     HealthState,
+    Rank,
     ResponseTimes,
 )
 from cluster.client.machine.heartbeat import ASLEEP_S, HEARTBEAT_S, Heartbeat, is_forgotten
@@ -246,11 +247,11 @@ class SilenceJudge:
 
         A node may only be waiting for a slow owner of one key. It then answers the probe at once.
         """
-        if any(link.is_avoided for link in links) and not any(link.is_healthy for link in links):
+        ranks = {link.rank for link in links}
+        if Rank.DEGRADED in ranks and Rank.FIRST not in ranks:
             for link in links:
-                if link.health >= HealthState.STALLED and not (
-                    link.is_avoided or link.has_stall_probe
-                ):
+                is_stalled = link.health >= HealthState.STALLED and link.rank is not Rank.DEGRADED
+                if is_stalled and not link.has_stall_probe:
                     link.has_stall_probe = True
                     self.probe([link])
 

@@ -30,7 +30,7 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from cluster.client.machine.coordinators import Coordinators
-from cluster.client.machine.links import ClientLink
+from cluster.client.machine.links import ClientLink, best_ranked
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
 from cluster.core.distance import nearest
 from cluster.core.key_limits import CLIENT_REQUEST_KEYS_MAX, ROUND_KEYS_MAX
@@ -88,8 +88,7 @@ class Router:
         self._prefer_owners = prefer_owners
         self._has_near_cache: Final = has_near_cache
         self._links: list[ClientLink] = []
-        self._healthy: list[ClientLink] = []
-        """The nodes to ask first: the healthy ones, or `_next_best` if there are none."""
+        self._best: list[ClientLink] = []
         self._routes: list[tuple[ClientLink, ...] | None] = [None]
         self._shift = HASH_BITS  # without a ring there is one partition without owners
         self._turn = 0
@@ -157,11 +156,11 @@ class Router:
     def set_links(self, links: Iterable[ClientLink], now: float) -> None:
         """Set the nodes that can be asked."""
         links = sorted(links, key=lambda link: link.node_id)
-        healthy = [link for link in links if link.is_healthy] or _next_best(links)
+        best = best_ranked(links)
         self.coordinators.set_links(links, now)
         distances = [link.distance_s for link in links]
-        if (links, healthy, distances) != (self._links, self._healthy, self._distances):
-            self._links, self._healthy, self._distances = links, healthy, distances
+        if (links, best, distances) != (self._links, self._best, self._distances):
+            self._links, self._best, self._distances = links, best, distances
             self.has_distant = any(distances)
             self._routes = [None] * len(self._routes)
 
@@ -180,8 +179,7 @@ class Router:
 
     def any_node(self, tried: Sequence[int] = ()) -> ClientLink | None:
         """Return a node for a request that every node can answer, a different one each time."""
-        healthy = [link for link in self._healthy if link.boot not in tried]
-        links = healthy or _next_best([link for link in self._links if link.boot not in tried])
+        links = self._best_untried(tried)
         self._turn += 1
         return links[self._turn % len(links)] if links else None
 
@@ -204,8 +202,7 @@ class Router:
             tried: boots of the nodes that must not be asked again.
             level: of the operation.
         """
-        links = [link for link in self._links if link.boot not in tried]
-        healthy = [link for link in self._healthy if link.boot not in tried] or _next_best(links)
+        links = self._best_untried(tried)
         if not links:
             return []
         self._turn += 1
@@ -215,7 +212,7 @@ class Router:
             bundles = self._by_coordinator(keys, indices, tried)
             keys_max = ROUND_KEYS_MAX
         else:
-            bundles = self._bundles(keys, indices, healthy, level)
+            bundles = self._bundles(keys, indices, links, level)
             keys_max = CLIENT_REQUEST_KEYS_MAX
         for members, candidates in bundles:
             chunks = split(members, keys_max, sizes, bytes_max)
@@ -224,15 +221,18 @@ class Router:
                 batches.append(NodeKeys(link, None if whole and len(chunk) == len(keys) else chunk))
         return batches
 
+    def _best_untried(self, tried: Sequence[int]) -> list[ClientLink]:
+        return best_ranked([x for x in self._links if x.boot not in tried]) if tried else self._best
+
     def _route(self, partition: int) -> tuple[ClientLink, ...]:
         """Return the nodes to choose from for a partition, best first; empty if there is none."""
-        healthy = {link.node_id: link for link in self._healthy}
+        best = {link.node_id: link for link in self._best}
         if len(self._links) > 1 and self.table is not None and self._prefer_owners:
             owners = self.table.rows[partition]
-            route = tuple(healthy[node_id] for node_id in owners if node_id in healthy)
+            route = tuple(best[node_id] for node_id in owners if node_id in best)
             if route:
                 return tuple(nearest(route)) if self.has_distant else route
-        links = self._healthy
+        links = self._best
         start = partition % len(links) if links else 0
         return (*links[start:], *links[:start])
 
@@ -283,16 +283,6 @@ class Router:
             for index in taken:
                 del left[index]
         return bundles
-
-
-def _next_best(links: list[ClientLink]) -> list[ClientLink]:
-    """Return the nodes to ask while none is healthy.
-
-    A degraded node gets no requests, so it is never late. It is still a worse choice than a node
-    that is briefly late, because a write that was sent to it cannot move elsewhere.
-    """
-    best = min(((link.drawbacks, link.is_late) for link in links), default=None)
-    return [link for link in links if (link.drawbacks, link.is_late) == best]
 
 
 def _nearest_owners(owners: Sequence[str], links: Sequence[ClientLink]) -> tuple[str, ...]:

@@ -75,7 +75,7 @@ def test_a_late_node_goes_on_coordinating():
     world.advance(0.25)
     link = world.core._links.up["n2"]
     assert link.is_late
-    assert link.rank is Rank.COORDINATOR
+    assert (link.rank, link.is_fit) == (Rank.LATE, True)
     world.hold_replies = world.hold_writes = set()
     world.release()
     third = world.decide(AtomicKind.INCREMENT, key, body=BY_ONE)

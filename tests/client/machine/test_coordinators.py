@@ -329,5 +329,5 @@ def test_a_node_is_passed_over_while_it_lags_much_more_than_most(lags_s, chosen)
 def test_keys_keep_their_coordinators_if_all_nodes_are_overloaded():
     coordinators = Coordinators()
     coordinators.share([b"key"])
-    coordinators.set_links(links_of(THREE, rank=Rank.LAST), 0.0)
+    coordinators.set_links(links_of(THREE, rank=Rank.UNFIT, is_fit=False), 0.0)
     assert coordinators.of(b"key", ("n3", "n1", "n2")).node_id == "n3"

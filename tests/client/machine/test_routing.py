@@ -36,7 +36,7 @@ def router_of(view, connected, *, healthy=None, **options):
         link = ClientLink(address_of(node_id), RetryDelays(0.1, 1.0, random.Random(1)))
         link.state, link.node_id, link.boot = LinkState.UP, node_id, 100 + number
         if healthy is not None and node_id not in healthy:
-            link.health, link.rank = HealthState.SILENT, Rank.LAST
+            link.health, link.rank, link.is_fit = HealthState.SILENT, Rank.SILENT, False
         links.append(link)
     router.set_links(links, 0.0)
     return router, links

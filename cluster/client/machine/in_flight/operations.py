@@ -255,13 +255,13 @@ class OperationsInFlight:
     ) -> bool:
         """Whether even an unsent request has to stay with a late node.
 
-        A sent write cannot move, so it stays if only degraded, draining or silent nodes remain.
+        A write cannot move once it is sent, so it waits here if all other nodes rank worse.
         """
         if operation.level is Level.LINEARIZABLE and self._router.coordinators.is_steady(link):
             return True  # A second coordinator would compete with this one for the register.
         if operation.moves_freely:
             return False
-        return type(operation) is ControlOperation or self.placement.is_best_remaining(link, tried)
+        return type(operation) is ControlOperation or self.placement.outranks_untried(link, tried)
 
     # ---------------------------------------------------------------- time
 

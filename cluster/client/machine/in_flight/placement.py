@@ -185,12 +185,10 @@ class KeyPlacement:
         untried = (link for link in self._usable_links() if link.boot not in tried)
         return any(link.request_tag_max >= operation.tag for link in untried)
 
-    def is_best_remaining(self, link: ClientLink, tried: Sequence[int]) -> bool:
-        """Whether every usable node that was not tried has worse drawbacks than this one."""
+    def outranks_untried(self, link: ClientLink, tried: Sequence[int]) -> bool:
+        """Whether this node ranks better than every usable node that was not tried."""
         untried = (other for other in self._usable_links() if other.boot not in tried)
-        return link.node_id not in self.absent and all(
-            link.drawbacks < other.drawbacks for other in untried
-        )
+        return link.node_id not in self.absent and all(link.rank < other.rank for other in untried)
 
     def nodes_if_all_outdated(self, operation: BatchOperation) -> list[str]:
         """Return the usable nodes if all their releases lack this request; otherwise nothing."""

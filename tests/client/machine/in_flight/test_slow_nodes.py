@@ -202,23 +202,25 @@ def ranks_at(links, now):
     return [link.rank for link in links]
 
 
-@pytest.mark.parametrize("code", [FailureCode.OVERLOADED, FailureCode.DRAINING])
-def test_a_slowdown_does_not_excuse_a_node_that_refuses(code):
+@pytest.mark.parametrize(
+    ("code", "rank"), [(FailureCode.OVERLOADED, Rank.UNFIT), (FailureCode.DRAINING, Rank.DRAINING)]
+)
+def test_a_slowdown_does_not_excuse_a_node_that_refuses(code, rank):
     links = [NodeHealth(delay_s=1.0, delay_until=20.0) for _ in range(3)]
     links[0].note_refusal(code, 0.5, 10.0)
-    assert ranks_at(links, 10.2) == [Rank.LAST, Rank.FIRST, Rank.FIRST]
+    assert ranks_at(links, 10.2) == [rank, Rank.FIRST, Rank.FIRST]
 
 
 def busy_nodes(count):
     return [NodeHealth(busy_until=inf) for _ in range(count)]
 
 
-@pytest.mark.parametrize(("busy_until", "rank"), [(10.0, Rank.FIRST), (-inf, Rank.LAST)])
+@pytest.mark.parametrize(("busy_until", "rank"), [(10.0, Rank.FIRST), (-inf, Rank.UNFIT)])
 def test_only_a_busy_node_keeps_its_share_if_it_refuses_and_another_is_slow(busy_until, rank):
     slow = NodeHealth(delay_s=0.8, delay_until=10.0)
     links = [NodeHealth(busy_until=busy_until), *busy_nodes(1), slow]
     links[0].note_refusal(FailureCode.OVERLOADED, 1.0, 0.0)
-    assert ranks_at(links, 0.5) == [rank, Rank.FIRST, Rank.LAST]
+    assert ranks_at(links, 0.5) == [rank, Rank.FIRST, Rank.UNFIT]
 
 
 @pytest.mark.parametrize(
@@ -228,7 +230,7 @@ def test_at_most_half_of_the_nodes_are_avoided_while_they_shed_load(count, shedd
     links = busy_nodes(count)
     for link in links[:shedding]:
         link.note_refusal(FailureCode.OVERLOADED, 1.0, 0.0)
-    assert ranks_at(links, 0.5).count(Rank.LAST) == avoided
+    assert ranks_at(links, 0.5).count(Rank.UNFIT) == avoided
     assert rank_nodes(links, count, -inf, 0.5) == 1.0
     assert ranks_at(links, 1.0) == [Rank.FIRST] * count
 
@@ -240,16 +242,18 @@ def test_a_shedding_node_is_avoided_once_the_refusal_of_another_is_forgotten():
     links[1].note_refusal(FailureCode.OVERLOADED, 1.0, forgotten_at - 0.5)
     assert ranks_at(links, forgotten_at - 0.5) == [Rank.FIRST] * 3
     assert rank_nodes(links, 3, -inf, forgotten_at - 0.5) == forgotten_at
-    assert ranks_at(links, forgotten_at) == [Rank.FIRST, Rank.LAST, Rank.FIRST]
+    assert ranks_at(links, forgotten_at) == [Rank.FIRST, Rank.UNFIT, Rank.FIRST]
 
 
-@pytest.mark.parametrize("code", [FailureCode.UNAVAILABLE, FailureCode.DRAINING])
-def test_an_overloaded_cluster_does_not_excuse_other_refusals(code):
+@pytest.mark.parametrize(
+    ("code", "rank"), [(FailureCode.UNAVAILABLE, Rank.UNFIT), (FailureCode.DRAINING, Rank.DRAINING)]
+)
+def test_an_overloaded_cluster_does_not_excuse_other_refusals(code, rank):
     links = busy_nodes(3)
     for link in links:
         link.note_refusal(FailureCode.OVERLOADED, 1.0, 0.0)
     links[0].note_refusal(code, 0.0, 0.0)
-    assert ranks_at(links, 0.5) == [Rank.LAST, Rank.FIRST, Rank.FIRST]
+    assert ranks_at(links, 0.5) == [rank, Rank.FIRST, Rank.FIRST]
 
 
 @pytest.mark.parametrize(
