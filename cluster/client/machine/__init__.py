@@ -8,7 +8,7 @@ blocks, and only one thread at a time may call the core.
 Each module imports only those listed below it:
 
     core                     dispatches events to the modules below
-    connector, silence       opens connections; detects late and silent nodes
+    connector, probing       opens connections; detects late and silent nodes
     direct                   the direct path to a key's owners
     in_flight                sends, bundles, retries and fails operations
     routing, output          chooses the node to ask; defines the actions for drivers

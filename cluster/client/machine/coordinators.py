@@ -1,28 +1,27 @@
 """Chooses the node that coordinates a key at level LINEARIZABLE.
 
-Writing a key again through the same coordinator takes one round of messages, through another one
-two. Requests to the same node also share frames. So a client keeps using one coordinator for a key:
-the first of its owners in an order that differs from client to client, so that the load is spread
-over all nodes.
+Rewriting a key takes one round of messages through the same coordinator, but two through another.
+Requests to the same node also share frames. So a client sticks to one coordinator per key. To
+spread the load, each client sorts the key's owners in its own random order and uses the first.
 
-**If several clients use a key**, they should all use the same coordinator, which runs their
-requests one after the other. Otherwise the coordinators outbid each other's ballots, and some
-outcomes may stay unknown. This common coordinator is the first owner of the key. A client uses it
+**If several clients use a key**, they should all use the same coordinator, which serializes their
+requests. Otherwise the coordinators outbid each other's ballots, and some outcomes may stay
+unknown. This common coordinator is the key's first owner in ring order. A client uses it
 
 * for atomic operations, since they are meant for keys that other clients change, too, and for all
   other operations on the same keys;
-* for keys that a node had to take over from another coordinator, according to its answer;
-* for all keys, for a minute or longer, if many keys had to be taken over. Then other clients use
-  the same keys, possibly more than can be remembered.
+* for keys that a node reports having taken over from another coordinator;
+* for all keys, for a minute or longer, after many takeovers. Other clients then use the same keys,
+  possibly more than this client can remember.
 
-After a client has changed its coordinator, keys may have to be taken over from its own earlier one.
-For a while this does not indicate other clients. Nodes of the first release do not report takeovers
-at all. While one of them is connected, all keys go to their first owners.
+Takeovers are ignored for a while after the client changes coordinators, because it may have caused
+them itself. Nodes of the first release do not report takeovers, so while one is connected, all keys
+go to their first owners.
 
-A node stays coordinator while it is fit (`health`), unless it reports that it is far from
-the other nodes while most do not. All clients get that report, so they still agree on the common
-coordinator. A client's own distances affect only its own order. A client that has just started
-waits a moment for a node that it is dialling.
+A node is *steady*, and keeps its keys even while it is late, unless it is not fit (`health`) or
+reports that it is far from the other nodes while most do not. All clients get that report, so they
+still agree on the common coordinator. The distances that a client measures affect only its own
+order. A client that has just started waits briefly for a node that it is dialling.
 """
 
 from collections.abc import Iterable, Sequence
@@ -35,67 +34,59 @@ from cluster.core.types import SUCCESSOR_MAX_MS, hash_of
 from cluster.wire.client_messages import DISTANT
 
 TELLS_FROM_TAG: Final = 7
-"""Nodes that know requests up to this tag report the keys that they had to take over."""
+"""Nodes whose highest request tag is at least this report takeovers."""
 
 KEYS_REMEMBERED: Final = 5_000
-"""Shared keys that are remembered at least; there are never more than twice as many."""
+"""The client remembers at least this many of the latest shared keys, and up to twice as many."""
 
 JUDGED: Final = 256
 CONTENDED_MAX: Final = 32
-"""If more than `CONTENDED_MAX` of the latest `JUDGED` keys had to be taken over, all keys count as
-shared.
-"""
+"""All keys count as shared if over `CONTENDED_MAX` of the last `JUDGED` keys were taken over."""
 
 TOGETHER_FIRST_S: Final = 60.0
 TOGETHER_MAX_S: Final = 3_600.0
-"""Seconds for which all keys go to their first owners: the first time, and at most. The time
-doubles each time.
-"""
+"""Initial and maximum time for which all keys go to their first owners; see `contended`."""
 
 TRACE_S: Final = SUCCESSOR_MAX_MS / 1_000
-"""Seconds for which a node may write a key without a prepare, so that another coordinator reports a
-takeover.
-"""
+"""How long a coordinator may skip the prepare phase. Replacing it earlier counts as a takeover."""
 
 
 class Coordinators:
-    """Chooses the coordinator of each key at level LINEARIZABLE; see the module.
+    """Chooses the coordinator of each key at level LINEARIZABLE.
 
     Args:
-        order: a random number, by which this client orders the owners of a key.
+        order: a random number that determines this client's order of a key's owners.
     """
 
     def __init__(self, order: int = 0) -> None:
         self.expected: frozenset[str] = frozenset()
-        """Nodes that are likely to be connected in a moment."""
+        """Nodes that are likely to connect soon."""
         self.together_until = -inf
-        """Until then all keys go to their first owners."""
+        """Until this time, all keys go to their first owners."""
         self._together_s = TOGETHER_FIRST_S
         self._order: Final = order
         self._orders: dict[Sequence[str], Sequence[str]] = {}
-        """For each tuple of owners the same owners in the order of this client."""
+        """Maps each tuple of owners to the same owners in this client's order."""
         self._links: Sequence[ClientLink] = ()
         self._steady: dict[str, ClientLink] = {}
         self._far: set[str] = set()
         self._gone: set[str] = set()
-        """Nodes that could be asked before, but cannot now."""
+        """Nodes that were steady earlier, but are not now."""
         self._uses_own_order = False
         self._ignores_takeovers_until = -inf
-        """Until then keys may have been taken over from this client's own earlier coordinator."""
+        """Until this time, takeovers may result from this client's own change of coordinators."""
         self._shared: dict[bytes, None] = {}
         self._shared_before: dict[bytes, None] = {}
-        """Keys that other clients use, too, in two generations."""
+        """The current and the previous generation of keys that other clients also use."""
         self._asked = 0
         self._contended = 0.0
-        """How many keys were requested from this client's own coordinators, and how many of the
-        latest had to be taken over.
-        """
+        """Recent counts of the keys routed in this client's own order, and of takeovers."""
 
     def __len__(self) -> int:
         return len(self._shared) + len(self._shared_before)
 
     def set_links(self, links: Sequence[ClientLink], now: float) -> None:
-        """Set the nodes that can be asked."""
+        """Update which nodes are steady, given the usable links."""
         fit = [link for link in links if link.is_fit]
         central = [link for link in fit if not link.flags & DISTANT]
         is_loaded = any(now < link.busy_until for link in links)  # load can look like distance
@@ -112,18 +103,18 @@ class Coordinators:
         )
         has_any_returned = not self._gone.isdisjoint(steady)
         begins_own_order = use_own_order and (has_new_order or not self._uses_own_order)
-        if lost or has_any_returned or begins_own_order:  # keys get other coordinators
+        if lost or has_any_returned or begins_own_order:  # keys change their coordinators
             self._ignores_takeovers_until = now + TRACE_S if self._asked else now
         self._gone = (self._gone | lost) - steady.keys()
         self._links, self._steady, self._uses_own_order = links, steady, use_own_order
 
     def of(self, key: bytes, owners: Sequence[str], tried: Sequence[int] = ()) -> ClientLink | None:
-        """Return the node to ask for a key; None if there is none yet.
+        """Return the coordinator for a key, or None if none is available yet.
 
         Args:
             key: the key.
-            owners: the owners of the key, in the order of the ring.
-            tried: boots of the nodes that must not be asked again.
+            owners: the key's owners in ring order.
+            tried: boot ids of the nodes that must not be asked again.
         """
         if self._uses_own_order and key not in self._shared and key not in self._shared_before:
             self._asked += 1
@@ -140,31 +131,31 @@ class Coordinators:
         return next((best[node] for node in (*owners, *best) if node in best), None)
 
     def is_steady(self, link: ClientLink) -> bool:
-        """Whether a node stays the coordinator of its keys."""
+        """Whether the node remains the coordinator of its keys."""
         return link.node_id in self._steady
 
     def share(self, keys: Iterable[bytes]) -> None:
-        """Remember keys that other clients use, too, or are expected to use."""
+        """Remember keys that other clients use or are expected to use."""
         self._shared.update(dict.fromkeys(keys))
         if len(self._shared) >= KEYS_REMEMBERED:
             self._shared_before, self._shared = self._shared, {}
 
     def contended(self, keys: Sequence[bytes], now: float) -> bool:
-        """Note keys that a node had to take over from another coordinator.
+        """Record keys that a node took over from another coordinator.
 
         Returns:
-            Whether so many were taken over that all keys go to their first owners for a while.
+            Whether there were so many takeovers that all keys now go to their first owners.
         """
         if not self._uses_own_order or now < self._ignores_takeovers_until:
             return False
         self.share(keys)
-        # Scale both counts down, so that they stand for the latest `JUDGED` keys.
+        # Scale both counts down so that they represent the last `JUDGED` keys.
         scale = min(1.0, JUDGED / (self._asked or 1))
         self._contended = self._contended * scale + len(keys)
         self._asked = min(self._asked, JUDGED)
         if self._contended <= CONTENDED_MAX:
             return False
-        # The period doubles if the last one has ended less than its own length ago.
+        # The period doubles if the previous one ended less than its own length ago.
         is_again = now < self.together_until + self._together_s
         self._together_s = (
             min(2 * self._together_s, TOGETHER_MAX_S) if is_again else TOGETHER_FIRST_S

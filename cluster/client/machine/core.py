@@ -1,15 +1,14 @@
 """The client as a pure state machine: it takes events and returns actions.
 
-`ClientCore` has no sockets and no clock. A driver passes events in, and carries out the `actions`:
-connections to close, addresses to dial, connections with messages to send, and completed
-operations. It fetches the messages with `flush`, which marks them as sent. It calls `tick` at the
-time that the actions give.
+`ClientCore` has no sockets and no clock. A driver passes events in and performs the `actions`,
+which list connections to close, addresses to dial, connections to flush and completed operations.
+The driver fetches outgoing messages with `flush`, which marks them as sent, and calls `tick` at
+`actions.wake_at`.
 
-`connector` decides which connections to keep, `silence` which nodes are late, `routing` which node
-to ask, `in_flight` what happens to a request and its answer, and `direct` the same for the direct
-path. `seen_stamps` has the stamps that this session has seen. This module passes each event to
-them. Whenever the ring, the connected nodes or their health change, it tells all of them in one
-place: `_reroute`.
+This module dispatches each event to the others. `connector` decides which connections to keep,
+`probing` detects late nodes, and `routing` chooses the node to ask. `in_flight` tracks requests to
+coordinators, `direct` tracks those on the direct path, and `seen_stamps` remembers the session's
+stamps. `_reroute` updates the routes whenever the ring, the connections or a node's health change.
 """
 
 import random
@@ -49,26 +48,24 @@ if TYPE_CHECKING:
     from cluster.core.ring.ring import RingView
 
 KEYS_BEFORE_DIRECT: Final = 32
-"""Keys that a client requests through coordinators before it uses the direct path."""
+"""Number of keys that a client requests through coordinators before it opens the direct path."""
 
 REPORT_TAG: Final = 18
 """The tag of `CallReport`, which nodes up to release 0.2.0 do not know."""
 
 REPORTS_HELD_S: Final = 30.0
-"""Most seconds for which a report waits because nodes are busy."""
+"""Maximum time for which a call report is held back because nodes are busy."""
 
 TRACED_BITS: Final = 0xFFFFFFFF
 """The part of a session id that names the client in traces; see `chain_of`."""
 
 SETTLED_EVERY: Final = 256
-"""Requests to a node after which the client tells it which outcomes to drop from its reply
-cache.
-"""
+"""After this many requests, the client tells a node which outcomes to drop from its reply cache."""
 
 REROUTE_SHARE: Final = 0.25
 REROUTE_DELAY_S: Final = 0.01
-"""New connections and shorter distances take effect once they concern this share of the connected
-nodes, or after this delay. Rerouting visits every node, so doing it for each one is quadratic.
+"""New connections and shorter distances take effect once they affect this share of the connected
+nodes, or after this delay. Rerouting visits every node, so doing it per change is quadratic.
 """
 
 
@@ -77,19 +74,17 @@ class ClientCore:
 
     Args:
         seeds: addresses that are dialled first, and again whenever no node is connected.
-        rng: randomness for the jitter of dialling and of retries.
+        rng: the source of jitter for dialling and retries.
         now: seconds on the client's clock.
-        in_flight_max: most operations in flight; further ones fail with `Overloaded`.
-        bundle: whether small requests to the same node are sent as one.
-        prefer_owners: whether requests for single keys go to their owners; if not, they go to any
-            node.
-        direct: whether the client uses the direct path: it sends to the replicas of a key and
-            counts their answers itself. None: where that is faster.
+        in_flight_max: maximum number of operations in flight; further ones fail with `Overloaded`.
+        bundle: whether small requests to the same node are combined.
+        prefer_owners: whether single-key requests go to the key's owners rather than to any node.
+        direct: whether to use the direct path, on which the client contacts a key's replicas
+            itself. With None, it is used only where it is faster.
         session_id: 64 random bits that identify this client to nodes.
-        members: addresses of the nodes by id, from an earlier session; they are dialled besides the
-            seeds.
-        home: the cluster of that session.
-        on_new_home: called with the seed at which the client goes over to a new cluster.
+        members: node addresses by id from an earlier session, dialled in addition to the seeds.
+        home: the cluster of that earlier session.
+        on_new_home: called with the seed address when the client switches to a new cluster.
     """
 
     def __init__(
@@ -113,11 +108,11 @@ class ClientCore:
         self.actions: Final = Actions()
         self.calls: Final = CallLog(session_id)
         self.feed: Feed | None = None
-        """Receives invalidations for the near cache and watches; None: there were none."""
+        """Receives invalidations. None until a near cache or a watch needs them."""
         self.value_bytes_max = inf
-        """Largest value in bytes that the nodes store; infinite until a node has sent its limit."""
+        """Maximum value size that the nodes accept; infinite until a node has sent its limit."""
 
-        # These parts know which nodes can be asked.
+        # These components track which nodes are usable.
         self._connector: Final = Connector(self._links, self.actions, on_new_home)
         self._router: Final = Router(
             prefer_owners=prefer_owners,
@@ -129,11 +124,11 @@ class ClientCore:
             self._links, self._times, self.actions, rng, self._connector.close
         )
         self._routes_until = inf
-        """When routes change next, because a node is no longer avoided or expected to connect."""
+        """When to recompute the routes, e.g. because a node is no longer avoided or expected."""
         self._deferred_changes = 0
-        """Connections and distances that the routes do not reflect yet."""
+        """Number of new connections and distances that the routes do not reflect yet."""
 
-        # These parts send requests to coordinators, and take their answers.
+        # These components send requests to coordinators and handle the answers.
         self._operations = OperationsInFlight(
             self.session,
             self._router, self._links, self._times, rng, now, self.actions, in_flight_max,
@@ -151,14 +146,14 @@ class ClientCore:
         )
         self._may_bundle: Final = bundle
         self._header = FrameHeader(clock=0, epoch=0, digest=0)
-        """The header of the last frame; the next one has it, too, unless the clock has advanced."""
+        """The header for outgoing frames, reused until the clock or the ring changes."""
 
         self._polls: Polls | None = None
         """None until a shared near cache polls."""
         self._direct: DirectQuorums | None = None
-        """The direct path; None: it is not used, or not yet."""
+        """The direct path, or None while it is not in use."""
         self._keys_before_direct = KEYS_BEFORE_DIRECT
-        """Keys that are still requested through coordinators before the direct path is used."""
+        """Number of keys that still go to coordinators before the direct path opens."""
         self._may_go_direct: Final = direct is not False
         if direct:
             self._open_direct_path(always=True)
@@ -168,7 +163,7 @@ class ClientCore:
 
     @property
     def view(self) -> "RingView | None":
-        """The ring by which requests are routed."""
+        """The current ring with its owners, or None if no ring is known."""
         return self._router.view
 
     @property
@@ -188,20 +183,20 @@ class ClientCore:
 
     @property
     def can_poll(self) -> bool:
-        """Whether all connected nodes support shared near caches. Any thread may ask."""
+        """Whether all connected nodes support shared near caches. Safe to read from any thread."""
         return all(link.request_tag_max >= POLL_TAG for link in self._links.up.copy().values())
 
     @property
     def awaited_probe_at(self) -> float:
-        """When the latest unanswered probe was sent, or -inf. Any thread may ask."""
+        """When the latest unanswered probe was sent, or -inf. Safe to read from any thread."""
         return self._silence.awaited_probe_at
 
     def renew_session(self, session_id: int) -> None:
-        """Take another session id, unless a write can be completed only with the present one."""
+        """Switch to a new session id, unless a pending write needs the current one."""
         assert not self._links.up, "all nodes know a client by the same id"
         if self._operations.needs_session:
             return
-        if self._requests.last_id or self.calls.pending:  # its calls may still be reported
+        if self._requests.last_id or self.calls.pending:  # keep its identity in traces
             session_id = (session_id & ~TRACED_BITS) | (self.session_id & TRACED_BITS)
         self._requests.session_id = session_id
         self.calls.session_id = session_id
@@ -219,11 +214,11 @@ class ClientCore:
         return self._links.all_away
 
     def explain_wait(self, address: str, reason: str) -> None:
-        """Say what the first attempt to connect to an address waits for, for `failures`."""
+        """Record what the first connection attempt to an address is waiting for; see `failures`."""
         self._links.explain_wait(address, reason)
 
     def failures(self) -> str:
-        """Return every address without a connection, with the reason; empty if all have one."""
+        """Describe why each unconnected address has failed; empty if all are connected."""
         return self._links.failures()
 
     def statistics(self) -> Statistics:
@@ -255,9 +250,9 @@ class ClientCore:
     # ---------------------------------------------------------------- operations
 
     def submit(self, operation: BatchOperation) -> None:
-        """Start an operation; it is returned in `Actions.completed`.
+        """Start an operation, which appears in `Actions.completed` when it ends.
 
-        Usually it takes the direct path. The first `KEYS_BEFORE_DIRECT` keys go to coordinators.
+        If enabled, the direct path takes it, usually only after `KEYS_BEFORE_DIRECT` earlier keys.
         """
         if type(operation) is PollOperation:
             self._poll(operation)
@@ -277,24 +272,24 @@ class ClientCore:
         self._polls.submit(operation)
 
     def forget(self, operation: BatchOperation) -> None:
-        """Drop an operation whose caller has left; it is not returned."""
+        """Drop an operation whose caller has stopped waiting, without reporting its completion."""
         self._operations.forget(operation)
 
     def close(self, reason: str) -> None:
-        """Complete every operation with an error that has the given reason."""
+        """Fail all operations with the given reason."""
         self._operations.close(reason)
 
     def _count_towards_direct_path(self, key_count: int) -> None:
-        """Open the direct path after enough keys. A short program saves the time to import it."""
+        """Open the direct path after enough keys, so that short programs need not import it."""
         if self._keys_before_direct > 0:
             self._keys_before_direct -= key_count
             return
         self._open_direct_path(always=False)
-        self._routes_until = AT_ONCE  # the next tick tells the direct path which nodes it can ask
+        self._routes_until = AT_ONCE  # the next tick gives the direct path its links
         self.actions.wake_by(self._routes_until)
 
     def _open_direct_path(self, *, always: bool) -> None:
-        """Submit operations to the direct path from now on; `always`: even where it is slower."""
+        """Start using the direct path. With `always`, use it even where it is slower."""
         from cluster.client.machine.direct.path import DirectQuorums  # noqa: PLC0415 - see above
 
         assert self._direct is None, "a second direct path would lose the rounds of the first"
@@ -314,7 +309,7 @@ class ClientCore:
         """Handle a completed handshake with the node at an address."""
         was_connected = bool(self._links.up)
         self._admit(self._links.by_address[address], welcome, now)
-        if not was_connected:  # offers wait only while no node is connected
+        if not was_connected:  # offers are pending only while no node is connected
             self._decide_offers(now)
 
     def disconnected(self, address: str, reason: str, now: float) -> None:
@@ -337,7 +332,7 @@ class ClientCore:
         self._connector.dial(now)
 
     def seeks(self, node_id: str) -> bool:
-        """Whether the client keeps a connection to this node, or tries to."""
+        """Whether the client tries to stay connected to this node."""
         return node_id in self._links.members or node_id in self._links.outsiders
 
     def seek(self, node_id: str, address: str, now: float) -> None:
@@ -346,12 +341,12 @@ class ClientCore:
         self._connector.dial(now)
 
     def follow(self, absent: frozenset[str], boots: Mapping[str, int], now: float) -> None:
-        """Give a node's own client that node's view of the members, which an idle client lacks.
+        """Pass a node's membership view to its internal client, which learns nothing while idle.
 
         Args:
             absent: the members that the node cannot reach. They get no new requests, but stay
                 connected, since they may still answer earlier ones.
-            boots: those of the other members. A connection to an earlier boot is replaced.
+            boots: boot ids of the other members. A connection to an earlier boot is replaced.
             now: seconds on the client's clock.
         """
         self._operations.absent = absent
@@ -364,7 +359,7 @@ class ClientCore:
         self._operations.place_waiting()
 
     def _admit(self, link: ClientLink, welcome: Welcome, now: float) -> None:
-        """If the connector admits a node, take its limits and its ring, and send it requests."""
+        """Adopt a node's limits and ring and start using it, if the connector admits it."""
         is_additional = bool(self._links.up) and welcome.node_id not in self._links.up
         node = self._connector.admit(link, welcome)
         if node is None:
@@ -375,8 +370,8 @@ class ClientCore:
         self.time.welcomed(welcome.wall_ms, now)
         link.wall_offset_ms = welcome.wall_ms - now * MS_PER_S if welcome.wall_ms else None
         self._adopt_limits(link, welcome)
-        # The ring of the only node holds even if it seems older: a cluster that was lost completely
-        # may have been bootstrapped again, from epoch 1.
+        # Trust the only connected node's ring even if it seems older: a cluster that was lost
+        # completely may have been bootstrapped again from epoch 1.
         known = None if node.is_first else self._router.ring
         has_news = True
         if node.ring is not None and self._connector.check_ring(link, node.ring, known):
@@ -386,7 +381,7 @@ class ClientCore:
             self._reroute(now)
         else:
             self._reroute_soon(now)
-        if link.is_up:  # the steps above close a connection that is of no use
+        if link.is_up:  # the steps above may have closed the connection
             if self._direct is not None:
                 self._direct.learn_boot(link.node_id, link.boot)
             self._operations.connected(link, now)
@@ -399,7 +394,7 @@ class ClientCore:
             link.bundle_bytes_max = min(BYTES_MAX, welcome.frame_max // FRAME_SHARE)
 
     def _decide_offers(self, now: float) -> None:
-        """Refuse a new cluster once the client's own has answered; take it once that is gone."""
+        """Refuse a new cluster if the original one has answered, or switch if that one is gone."""
         for link in self._connector.release_offers(now):
             assert link.offer is not None, "each offer is decided once"
             self._admit(link, link.offer, now)
@@ -407,10 +402,10 @@ class ClientCore:
     # ---------------------------------------------------------------- frames to nodes
 
     def flush(self, address: str, now: float) -> Flush | None:
-        """Return the messages to send now; None if there are none.
+        """Return the messages to send now, or None if there are none.
 
-        Call it again if `Flush.has_more`. After that, `Actions.flushes` has the address again once
-        there are messages.
+        Call it again while `Flush.has_more` is true. After that, the address reappears in
+        `Actions.flushes` when there are new messages.
         """
         link = self._links.by_address[address]
         link.gathering = False
@@ -447,12 +442,12 @@ class ClientCore:
         if link.unsettled >= SETTLED_EVERY:
             link.unsettled = 0
             messages.append(Settled(self._requests.settled_below()))
-        if self.feed is not None:  # the node has to follow a key before it reads the key
+        if self.feed is not None:  # subscribe to a key's changes before reading it
             messages[:0] = self.feed.asks(link, messages, self._router.ring)
 
     def _check_quiet(self, link: ClientLink, now: float) -> bool:
-        """Return whether the outbox of a quiet node is held; a forgotten connection is closed."""
-        # After a pause of the process, a request may come before the tick that checks idle links.
+        """Return whether to hold back a quiet node's outbox. Close it if it was idle too long."""
+        # After a process pause, a request may arrive before the tick that checks idle links.
         if self._silence.close_if_forgotten(link, now):
             return True
         return self._requests.has_unsent_write(link) and self._silence.hold_writes(link, now)
@@ -470,7 +465,7 @@ class ClientCore:
         return Flush(without_ring, [request], has_more=True)
 
     def send_now(self, address: str) -> None:
-        """Send the requests that have waited for an answer of this node."""
+        """Send the requests that were waiting for an answer from this node."""
         link = self._links.by_address[address]
         if link.outbox:
             self._requests.send_now(link)
@@ -487,18 +482,18 @@ class ClientCore:
             self._operations.fail(part, InvalidValue(reason))
 
     def reports(self, now: float, *, is_last: bool) -> tuple[str, Flush] | None:
-        """Take the calls to report, with the address of the node that was heard last.
+        """Take the pending call reports, addressed to the node that sent the latest frame.
 
-        A report is sent once. So it waits for a node that was heard since its call began: the
-        silence that has failed the call would swallow the report, too. If no node is heard
-        otherwise, `tick` probes one. Reports also wait while nodes are busy.
+        Reports are never resent, and the outage that failed a call could lose its report, too. So a
+        report waits until a node has sent a frame since the call began, and `tick` probes a node if
+        necessary. Reports also wait while nodes are busy.
 
         Args:
             now: seconds on the client's clock.
-            is_last: whether the client closes, so that no report can wait.
+            is_last: whether the client is closing, so that reports cannot wait.
 
         Returns:
-            The address and its frame; None if there is nothing to send now.
+            The address and the frame, or None if there is nothing to send now.
         """
         connected = self._links.up.values()
         takers = [link for link in connected if link.request_tag_max >= REPORT_TAG]
@@ -527,10 +522,10 @@ class ClientCore:
         now: float,
         health_flags: int = 0,
     ) -> bool:
-        """Handle a frame that has arrived on a connection, with the health flags of its node.
+        """Handle an incoming frame and the health flags that it carries.
 
         Returns:
-            Whether requests have waited for this frame. The next `send_now` sends them. Until
+            Whether requests were waiting for this frame. The next `send_now` sends them. Until
             then, callers that were just answered may add further requests.
         """
         link = self._links.by_address[address]
@@ -554,7 +549,7 @@ class ClientCore:
             else:
                 self._handle_notice(link, message, now)
         if self._silence.heard(link, now):
-            # The node is back. While all nodes were late, their requests had nowhere else to go.
+            # The node has recovered, so it can take over requests from nodes that are still late.
             self._reroute(now)
             self._hedge(self._silence.awaited(), now)
         if self._router.is_behind:
@@ -568,7 +563,7 @@ class ClientCore:
         self._links.by_address[address].progress_at = now
 
     def _handle_health_flags(self, link: ClientLink, health_flags: int, now: float) -> None:
-        """Route around a newly degraded or distant node, also with the writes held for it."""
+        """Route around a newly degraded or distant node, and move the writes held for it."""
         if self._links.note_health_flags(link, health_flags, now):
             self._reroute(now)
             if not self._router.coordinators.is_steady(link):
@@ -589,7 +584,7 @@ class ClientCore:
             self._connector.close(link, f"a client does not accept {type(message).__name__}")
 
     def _handle_ring(self, link: ClientLink, message: RingState, now: float) -> None:
-        """Adopt the ring that a node has sent, unless it is outdated or of another cluster."""
+        """Adopt the ring that a node has sent, unless it is outdated or from another cluster."""
         distance_before_s = link.distance_s
         self._silence.probe_answered(link, now)
         ring = self._connector.read_ring(link, message)
@@ -604,9 +599,9 @@ class ClientCore:
             self._reroute_soon(now)
 
     def _handle_goodbye(self, link: ClientLink, goodbye: Refused, now: float) -> None:
-        """Leave a node that shuts down cleanly. It has not read the requests that it still owes.
+        """Disconnect from a node that is shutting down cleanly, and move its unanswered requests.
 
-        If messages were lost, it may have answered them, so the connection counts as broken.
+        The node has not read them. But if messages were lost, it may have, so they cannot move.
         """
         self._connector.close(link, goodbye.message)
         self._reroute(now)
@@ -623,7 +618,7 @@ class ClientCore:
             self._reroute(now)
 
     def _handle_contention(self, keys: Sequence[bytes], now: float) -> None:
-        """Note registers that other clients use, too, so that all ask the same coordinator."""
+        """Record contended registers, so that all clients send them to the same coordinator."""
         if self._router.coordinators.contended(keys, now):
             self._reroute(now)
 
@@ -657,7 +652,7 @@ class ClientCore:
         )
 
     def _act_on_silence(self, now: float, planned_at: float) -> None:
-        """Route around the nodes that are judged late in the tick that was planned for a time."""
+        """Detect late nodes and route around them. `planned_at` is when this tick was due."""
         troubled = self._silence.judge(now, planned_at)
         if troubled:
             self._reroute(now)
@@ -673,13 +668,13 @@ class ClientCore:
                 self._silence.probe_others(now)
 
     def _avoid_late_owners(self, late: Sequence[ClientLink], now: float) -> None:
-        """Route around the nodes that have kept a round of the direct path waiting."""
+        """Route around owners that a direct round has waited for too long."""
         self._silence.mark_late(late, now)
         self._reroute(now)
         self._hedge(late, now)
 
     def _hedge(self, late: Sequence[ClientLink], now: float) -> None:
-        """Ask other nodes for what the late nodes have not answered."""
+        """Hedge the reads of these nodes, and move their unsent requests."""
         for link in late:
             self._operations.hedge(link, now)
 
@@ -688,7 +683,7 @@ class ClientCore:
     def _adopt_ring(
         self, link: ClientLink, cluster_ids: Sequence[int], ring: RingSpec, now: float
     ) -> bool:
-        """Make a node's ring the current one; returns whether owners or addresses may be new."""
+        """Adopt a node's ring, and return whether owners or addresses may have changed."""
         known = self._router.ring
         if known is None or ring.digest != known.digest:
             self._change_owners(ring, now)
@@ -699,20 +694,20 @@ class ClientCore:
         return has_news
 
     def _change_owners(self, ring: RingSpec, now: float) -> None:
-        """Tell the router, the near cache and the direct path that another ring holds."""
-        # Only current owners send invalidations, so a client with a near cache asks them at once.
+        """Pass a new ring to the router, the near cache and the direct path."""
+        # Only current owners send invalidations, so a near cache needs the new ring at once.
         self._router.set_ring(ring, now if self.feed is None else None)
         self._header = FrameHeader(clock=0, epoch=ring.epoch, digest=ring.digest)
         if self.feed is not None:
             self.feed.moved(ring)
         if self._direct is not None:
-            if unheard := self._direct.unheard(now):  # these nodes must not take the rounds over
+            if unheard := self._direct.unheard(now):  # keep the rounds from moving to these nodes
                 self._links.adopt(ring.everyone())
                 self._avoid_late_owners(unheard, now)
             self._direct.restart()
 
     def _reroute_soon(self, now: float) -> None:
-        """Batch a change that leaves the current routes usable. Nothing waits if a node is late."""
+        """Defer a reroute while the current routes remain usable, unless a node is late."""
         is_batch_full = self._deferred_changes + 1 >= REROUTE_SHARE * len(self._links.up)
         if is_batch_full or self._operations.fail_fast.has_late:
             self._reroute(now)

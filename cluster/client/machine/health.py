@@ -45,8 +45,9 @@ USUAL_MIN_S: Final = LATE_MIN_S / LATE_RATIO
 USUAL_MAX_S: Final = LATE_MAX_S / LATE_RATIO
 
 QUIET_RATIO: Final = 10.0
-"""An idle node is probed before a write after this many times the limit for LATE. This keeps probes
-rare for a caller that calls all the time, however slow the cluster is."""
+"""A node that has been idle for this multiple of the LATE limit is probed before a write. This
+keeps probes rare for a busy caller, however slow the cluster is.
+"""
 
 MEMORY_RATIO: Final = 20.0
 MEMORY_MAX_S: Final = 10.0
@@ -58,11 +59,12 @@ OUTLIER_RATIO: Final = 1.5
 
 AVOID_UNAVAILABLE_S: Final = 1.0
 AVOID_OVERLOADED_S: Final = 0.1
-"""Seconds for which a node is expected to repeat these refusals. It may ask for more."""
+"""How long a node is expected to repeat each refusal. An overloaded node may ask for longer."""
 
 OVERLOAD_MEMORY_S: Final = 5.0
-"""Seconds for which a busy node still counts as overloaded after that. Such nodes refuse in
-bursts, so a node that has not refused for a moment rarely has spare capacity."""
+"""How long a busy node still counts as overloaded after `shedding_until`. Such nodes refuse in
+bursts, so a short gap between refusals rarely means spare capacity.
+"""
 
 
 class HealthState(enum.IntEnum):
@@ -75,7 +77,7 @@ class HealthState(enum.IntEnum):
     LATE = 2
     """Its reads are sent to other nodes as well."""
     STALLED = 3
-    """A request of several rounds could hardly finish there in time."""
+    """A request that needs several rounds is unlikely to finish there in time."""
     SILENT = 4
     """The client reports it as unreachable."""
 
@@ -109,7 +111,7 @@ class NodeHealth:
     progress_at: float = -inf
     """When a large frame to or from the node last made progress; see `core.progress`."""
     unanswered_since: float = inf
-    """Since when a request is unanswered without any other answer; inf: no answer is pending."""
+    """When the client began to wait for the node's next answer, or inf if none is pending."""
     delay_s: float = 0.0
     delay_until: float = -inf
     """The longest recent silence, and when it is forgotten."""
@@ -127,7 +129,7 @@ class NodeHealth:
 
     @property
     def travel_s(self) -> float:
-        """How much of a silence the node's distance excuses."""
+        """The part of a silence that the node's distance explains."""
         return min(self.distance_s, USUAL_MAX_S)
 
     @property
@@ -147,7 +149,7 @@ class NodeHealth:
 
     @property
     def silent_since(self) -> float:
-        """When the current silence began; inf: no answer is pending."""
+        """When the current silence began, or inf if no answer is pending."""
         return max(self.unanswered_since, self.progress_at)
 
     def is_transferring(self, now: float) -> bool:
@@ -163,7 +165,7 @@ class NodeHealth:
         return self.delay_at(now) >= STALLED_AFTER_S
 
     def worsen(self, health: HealthState, silence_s: float, now: float) -> None:
-        """Record a silence, and the state that it implies unless the node is in a worse one."""
+        """Record a silence, and move the node to `health` unless its state is already worse."""
         assert health >= HealthState.LATE, "a transfer is not a delay"
         self.health = max(self.health, health)
         self.delay_s = max(self.delay_at(now), silence_s)
@@ -217,7 +219,7 @@ class ResponseTimes:
         self._derive_limits()
 
     def note_loss(self, node: NodeHealth, now: float) -> None:
-        """Learn the usual time anew after a lost frame, since losses were mistaken for delays."""
+        """Reset the usual time after a lost frame, because losses were mistaken for delays."""
         node.unanswered_since = now
         self._usual.value_s = USUAL_MIN_S
         self._derive_limits()
@@ -258,7 +260,7 @@ class ResponseTimes:
         usual_s = self._usual.value_s
         self.late_after_s = LATE_RATIO * max(usual_s, self._majority_s)
         self.quiet_after_s = QUIET_RATIO * self.late_after_s
-        self.quick_s = USUAL_MIN_S if usual_s <= USUAL_MIN_S else 0.0  # it gets no lower
+        self.quick_s = USUAL_MIN_S if usual_s <= USUAL_MIN_S else 0.0  # already at its minimum
 
 
 def rank_nodes(nodes: Collection[NodeHealth], members: int, busy_until: float, now: float) -> float:

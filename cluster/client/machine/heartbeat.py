@@ -1,12 +1,12 @@
-"""Requests for the ring that a client sends by itself, to check connections and find members.
+"""Schedules background ring requests, which check idle connections and find missing members.
 
-They have two purposes. Firewalls silently drop idle connections. So after a while without messages
-the client asks the node, and if there is no answer, it replaces the connection before a call needs
-it. And while a ring member is not connected, the client asks another one now and then whether that
-member has moved: the ring has the current address of each member.
+Firewalls silently drop idle connections. So the client probes a node that has been idle for a
+while, and if there is no answer, replaces the connection before a call needs it. While a ring
+member is not connected, the client also asks the other nodes periodically for their ring, which has
+each member's current address.
 
-If the whole process was paused, for instance because the machine was asleep, the connections were
-idle for too long. They are replaced without a check.
+If the whole process was paused, for instance because the machine was asleep, the connections have
+been idle for too long. They are replaced without a check.
 """
 
 import random
@@ -18,18 +18,16 @@ from cluster.client.machine.links import ClientLink
 from cluster.core.backoff import RetryDelays
 
 HEARTBEAT_S: Final = 15.0
-"""Seconds without a message after which a node is asked. Firewalls drop idle connections after a
-minute, most of them later.
+"""Idle time after which a node is probed. Firewalls drop idle connections after a minute or
+more.
 """
 
 ASLEEP_S: Final = 3 * HEARTBEAT_S
-"""Seconds without a message after which a connection is replaced: this process was paused."""
+"""Idle time after which a connection is replaced, because the process must have been paused."""
 
 SEEK_FIRST_S: Final = 0.5
 SEEK_MAX_S: Final = 5.0
-"""First and longest pause between requests for the address of a ring member that is not
-connected.
-"""
+"""Initial and maximum interval between ring requests while a member is not connected."""
 
 
 class Heartbeat:
@@ -43,7 +41,7 @@ class Heartbeat:
         self._turn = 0
 
     def seek(self, now: float, *, is_complete: bool) -> None:
-        """Handle a change of the connected nodes; `is_complete`: all ring members are connected."""
+        """Reschedule after connections change. `is_complete` means all members are connected."""
         if is_complete:
             self._seek_at = inf
             self._backoff.reset()
@@ -52,7 +50,7 @@ class Heartbeat:
         self.at = min(self.at, self._seek_at, now + HEARTBEAT_S)
 
     def due(self, links: Sequence[ClientLink], now: float) -> list[ClientLink]:
-        """Return the links whose nodes should be asked now; `links` has all connected ones."""
+        """Given all connected links, return those to probe now, and schedule the next check."""
         quiet_until = {link: link.heard_at + HEARTBEAT_S for link in links if _is_quiet(link)}
         asked = [link for link in quiet_until if quiet_until[link] <= now]
         if self._seek_at <= now and links:

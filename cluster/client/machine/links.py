@@ -1,16 +1,16 @@
-"""Decides which addresses to dial and when: those of the seeds and of the ring members.
+"""Decides which seed and member addresses to dial, and when.
 
-Every ring member gets one connection, whatever address it was found at. The seeds are dialled until
-a node has sent a ring, and again whenever no node is connected. This goes on for ever, with
-backoff, so that the client finds a cluster that has moved while the client was cut off.
+Each ring member gets one connection, at whichever address it was found. The seeds are dialled until
+a node has sent a ring, and again whenever no node is connected. Dialling continues indefinitely
+with backoff, so that the client finds a cluster that moved while the client was cut off.
 
-Id and boot identify a node. An address does not: two addresses may lead to the same node, and an
-address may later lead to another node. So each connection has a link of its own, and the link of a
-broken connection does not change any more. A node may also restart at another address. Its peers
-send the new address with the ring, some earlier than others, so older addresses are kept as well.
+A node is identified by its id and boot, not by its address: two addresses may lead to the same
+node, and an address may later lead to another node. So each connection has its own link, which is
+not reused once the connection breaks. A node may also restart at another address. Its peers do not
+all learn the new address at once, so the client keeps older addresses as well.
 
-Any of these addresses may lead to another cluster by now. The client stays with its `Home`, unless
-that is gone and a seed leads to a new cluster of the same name.
+Any of these addresses may now belong to another cluster. The client stays with its `Home`, unless
+that is gone and a seed leads to a new cluster with the same name.
 """
 
 import enum
@@ -34,33 +34,31 @@ from cluster.wire.handshake import Welcome
 
 DIAL_BACKOFF_FIRST_S: Final = 0.1
 DIAL_BACKOFF_MAX_S: Final = 2.0
-"""First and longest pause in seconds before an address is dialled again. So calls work again at
-most `DIAL_BACKOFF_MAX_S` after a node is back.
+"""Initial and maximum delay before an address is redialled. The client thus reconnects at most
+`DIAL_BACKOFF_MAX_S` after a node is back.
 """
 
 AWAY_AFTER_S: Final = 0.5
-"""Seconds after the last connection was lost before calls fail, so that callers do not notice a
-node that opens its port again.
+"""Grace period after the last connection is lost before calls fail. It hides a node that briefly
+closes and reopens its port.
 """
 
 ADDRESSES_MAX: Final = 4
-"""Most addresses that are kept for one ring member."""
+"""Maximum number of addresses kept per ring member."""
 
 REASONS_MAX: Final = 16
-"""Most addresses in the text of an error, since each failed call gets its own text."""
+"""Maximum number of addresses in an error message, since each failed call builds its own."""
 
 SECOND_WAY_S: Final = 10.0
-"""Seconds before an address is dialled again that led to an already connected node or to another
+"""Delay before redialling an address that led to an already connected node or to another
 cluster.
 """
 
 EXPECTED_S: Final = 0.25
-"""Seconds for which a ring member that is dialled for the first time is expected to answer at any
-moment.
-"""
+"""How long after first dialling a ring member the client expects it to connect at any moment."""
 
 BUSY_S: Final = 10.0
-"""Seconds for which the word of a node that it is busy explains why nodes are silent."""
+"""How long after a node's busy flag the client attributes silence to load."""
 
 FIRST_DIAL: Final = "no answer yet"
 """The reason for a missing connection until the first attempt to connect has ended."""
@@ -76,13 +74,10 @@ class LinkState(enum.Enum):
     """The state of the connection to an address."""
 
     DOWN = enum.auto()
-    """No connection."""
     DIALLING = enum.auto()
-    """The driver tries to open one."""
     UP = enum.auto()
     """The handshake with the node is complete."""
     CLOSING = enum.auto()
-    """The driver is closing the connection."""
 
 
 @attrs.define(eq=False)
@@ -97,51 +92,51 @@ class ClientLink(NodeHealth):
     """When to dial next while DOWN, on the client's clock."""
     dialled_at: float = -inf
     failed_dial_at: float = -inf
-    """When the attempt before this one began, if it failed."""
+    """When the previous connection attempt began, if it failed."""
     offer: Welcome | None = None
-    """The answer of a new cluster at this seed. It waits while the client looks for its own."""
+    """A new cluster's handshake at this seed, on hold while the client looks for its own."""
     lost_at: float = inf
     """When the connection broke."""
     reason: str = FIRST_DIAL
-    """Why there is no connection; empty: there is one."""
+    """Why there is no connection; empty while it is up."""
     is_away: bool = False
     """Whether the last attempt to connect failed, or the last connection was closed as silent."""
     was_forgotten: bool = False
-    """Whether it was closed because it was idle for too long, and not after a failure."""
+    """Whether it was closed for being idle too long, rather than after a failure."""
     is_second_way: bool = False
-    """Whether the node there has another connection, or is of another cluster."""
+    """Whether the node at this address is already connected, or belongs to another cluster."""
     cluster: str = ""
     node_id: str = ""
     boot: int = 0
     heard_count: int = 0
     """How many messages have arrived."""
     reading: int = 0
-    """The clock reading in the last frame; 0: there was none."""
+    """The clock reading in the last frame, or 0 if there was none."""
     wall_offset_ms: float | None = None
-    """How far the node's wall clock is ahead of the client's clock; None: it has not told it."""
+    """How far the node's wall clock is ahead of the client's clock, or None if unknown."""
     request_tag_max: int = 0
-    """The highest tag of requests that the node knows."""
+    """The highest request tag that the node supports."""
     takes_any_keys: bool = False
-    """Whether the node may get a whole batch, see `Welcome`."""
+    """Whether the node accepts keys that it does not own in a batch; see `Welcome`."""
     tells_ring: bool = False
-    """Whether the node has a ring, so that it answers requests for it."""
+    """Whether the node has a ring. Without one, it does not answer probes."""
     is_to_tell: bool = False
-    """Whether the node should be asked for its ring."""
+    """Whether a probe is waiting to be sent."""
     probed_at: float = -inf
-    """When it was last asked for that."""
+    """When the last probe was sent."""
     has_stall_probe: bool = False
-    """Whether it was probed during this silence to tell a slow request from a frozen node."""
+    """Whether it was probed during this silence, to distinguish a slow request from a freeze."""
     measure_at: float = -inf
-    """When to measure its distance again, if it is far or slow; inf: a probe is pending."""
+    """When to measure its distance again if it is far or slow, or inf while a probe is pending."""
     to_inquire: list[int] = attrs.field(factory=list)
-    """The ids of the requests that the node should be asked about; see `in_flight.inquiries`."""
+    """The request ids for the next inquiry; see `in_flight.inquiries`."""
     told_unreached: list[str] = attrs.field(factory=list)
-    """The members that the last request for the ring has named; see `Links.unreached`."""
+    """The unreachable members that the last probe reported; see `Links.unreached`."""
     failed_at: float = -inf
-    """When a request last timed out at the node, or the node reached too few owners for one."""
+    """When a request last timed out at the node, or failed there for lack of reachable owners."""
 
     bundle_bytes_max: int = 0
-    """Most bytes of keys and values in a bundle; 0: requests are not bundled."""
+    """Maximum size of a bundle's keys and values. 0 disables bundling."""
     outbox: list[int] = attrs.field(factory=list)
     """Ids of requests that the driver has not fetched yet."""
     direct: list[Any] = attrs.field(factory=list)
@@ -149,15 +144,15 @@ class ClientLink(NodeHealth):
     poll: Poll | None = None
     """The poll of a shared near cache that the driver has not fetched yet."""
     boots_heard: int = 0
-    """The sum of the boots that the node reported last."""
+    """A checksum of the boot ids that the node last reported."""
     gathering: bool = False
     """Whether a frame is about to be sent; messages that are added now go with it."""
     writing: bool = False
-    """Whether the driver will ask for the next messages by itself."""
+    """Whether the driver will call `flush` again without being asked."""
     outstanding: int = 0
-    """Requests sent to the node whose callers still wait."""
+    """Number of sent requests whose callers are still waiting."""
     unsettled: int = 0
-    """Requests sent since the node was last told which outcomes it can drop."""
+    """Number of requests sent since the node was last told which outcomes it can drop."""
 
     @property
     def is_up(self) -> bool:
@@ -165,7 +160,7 @@ class ClientLink(NodeHealth):
         return self.state is LinkState.UP
 
     def is_unheard(self, late: Iterable["ClientLink"]) -> bool:
-        """Whether the node was not asked, and was silent, since the late ones were asked."""
+        """Whether the node owes no answer and has sent nothing since the late nodes were asked."""
         since = min(link.unanswered_since for link in late)
         return self.unanswered_since == inf and self.heard_at <= since
 
@@ -178,7 +173,7 @@ class ClientLink(NodeHealth):
         return max(1, round(self.wall_offset_ms + when * MS_PER_S))
 
     def has_missed_messages(self, sent_count: int) -> bool:
-        """Whether messages were lost, if the node has sent so many; 0: it does not tell."""
+        """Whether messages were lost, given how many the node has sent (0 if it does not say)."""
         has_told_count = sent_count > 0
         return has_told_count and sent_count != self.heard_count
 
@@ -200,24 +195,21 @@ class Links:
         self.dial_at = -inf
         """When `due` will return the next link to dial."""
         self.all_away = False
-        """Whether no node is connected, and connecting has failed at every address, so that
-        requests would wait in vain.
-        """
+        """Whether no node is connected and every address has failed, so waiting is pointless."""
         self._seeds = tuple(dict.fromkeys(seeds))
         self._rng = rng
         self.members: Mapping[str, tuple[str, ...]] = members
-        """The addresses of each ring member by id, the newest first. This mapping is replaced,
-        never changed, so that other threads and forked processes may read it.
+        """Each ring member's addresses, newest first. The mapping is replaced rather than mutated,
+        so that other threads and forked processes can read it.
         """
         self.home = home
         """The cluster of this client; None until a node has sent a ring."""
         self.outsiders: Final[dict[str, str]] = {}
-        """By id, the addresses of nodes outside the ring that get control requests. Each stays
-        until a dial fails."""
+        """Addresses of non-members that get control requests, by id. Dropped when a dial fails."""
         self.busy_until = -inf
-        """Until when nodes are spared all but requests, since one has said that it is busy."""
+        """Until this time, the client minimises background traffic because a node reported load."""
         self._distant: Sequence[str] = ()
-        """From the last `Welcome`. No call waits for these members to connect."""
+        """The distant members in the last `Welcome`. Calls do not wait for them to connect."""
         self._lost_at = -inf
         """When the last connection was lost."""
         self._silent_since = inf
@@ -228,9 +220,9 @@ class Links:
         return next((link for link in up if wanted in (link.node_id, link.address)), None)
 
     def note_silence(self) -> float:
-        """Update and return since when all nodes have been silent; inf: a node answers.
+        """Update and return the time since which all nodes are silent, or inf if any answers.
 
-        The silence continues while connections that were closed because of it are dialled again.
+        The silence continues while the connections that it caused to close are being redialled.
         """
         up = self.up.values()
         if up and all(link.is_late for link in up):
@@ -241,7 +233,7 @@ class Links:
         return self._silent_since
 
     def note_health_flags(self, link: ClientLink, health_flags: int, now: float) -> bool:
-        """Take what a node says about itself; returns whether the routes have to be renewed."""
+        """Record a node's health flags, and return whether the routes must be recomputed."""
         has_changed = bool((link.flags ^ health_flags) & ~BUSY)
         link.flags = health_flags
         if health_flags & BUSY:
@@ -256,10 +248,10 @@ class Links:
         return now < self.busy_until and 2 * busy > len(self.up)
 
     def lacking_since(self, owners: Sequence[str], level: Level) -> float:
-        """Return since when fewer of these owners answer than a level needs; inf: enough do."""
+        """Return since when too few of these owners answer for the level, or inf if enough do."""
         links = [self.up[node] for node in owners if node in self.up]
         late = sorted(link.unanswered_since for link in links if link.is_late)
-        if not late:  # also while no ring is known, and so no owner
+        if not late:  # including when no ring is known, so `owners` is empty
             return inf
         spare_count = len(owners) - level.needed(len(owners))
         return late[spare_count] if len(late) > spare_count else inf
@@ -280,7 +272,7 @@ class Links:
         return self.members.keys() <= self.up.keys()
 
     def is_known(self, link: ClientLink, ring: RingSpec) -> bool:
-        """Whether a member repeats the very ring that was adopted last, so that nothing is new."""
+        """Whether a member has sent the ring that was last adopted, so there is nothing new."""
         if self.home is None or self.home.ring is not ring:
             return False
         member = ring.member(link.node_id)
@@ -288,7 +280,7 @@ class Links:
         return member is not None and self.members[member.id][:1] == (member.address,)
 
     def note_home(self, name: str, cluster_ids: Sequence[int], ring: RingSpec) -> None:
-        """Take the latest description of this client's cluster."""
+        """Update `home` from a node's latest description of the cluster."""
         seeds = frozenset[str]() if self.home is None else self.home.known_seeds
         if self.home is None or self.home.ring is not ring:
             seeds |= {each.address for each in ring.everyone()}.intersection(self._seeds)
@@ -302,7 +294,7 @@ class Links:
         return address in self.home.leading_seeds(self._seeds)
 
     def offers(self) -> list[ClientLink]:
-        """Return the links at which a new cluster waits, in the order of dialling."""
+        """Return the links with a pending offer from a new cluster, in dialling order."""
         links = (link for link in self.by_address.values() if link.offer is not None)
         return sorted(links, key=lambda link: link.dialled_at)
 
@@ -322,7 +314,7 @@ class Links:
         self.outsiders.clear()
 
     def adopt(self, members: Iterable[RingMember]) -> None:
-        """Connect to the members of a new ring from now on."""
+        """Replace the members with those of a new ring, keeping their earlier addresses."""
         known = self.members
         self.members = {
             member.id: _with_first(member.address, known.get(member.id, ())) for member in members
@@ -357,7 +349,7 @@ class Links:
         return other
 
     def lost(self, link: ClientLink, reason: str, now: float) -> None:
-        """Handle a failed or ended connection: a new link takes its place."""
+        """Replace a failed or closed link with a new one, and schedule its next dial."""
         was_dialled = link.state is LinkState.DIALLING
         if was_dialled:  # a node outside the ring gets only one attempt
             for node_id, address in list(self.outsiders.items()):
@@ -368,7 +360,7 @@ class Links:
         self.withdraw(link)
         link.state, link.lost_at, link.reason = LinkState.DOWN, now, reason
         delay_s = 0.0 if link.was_forgotten else link.backoff.next_delay()
-        if was_dialled and link.dialled_at > self.busy_until:  # a timeout counts as the pause
+        if was_dialled and link.dialled_at > self.busy_until:  # the attempt counts as backoff
             delay_s = max(0.0, link.dialled_at + delay_s - now)
         self.by_address[link.address] = ClientLink(
             link.address,
@@ -386,7 +378,7 @@ class Links:
                 each.dial_at = min(each.dial_at, now + DIAL_BACKOFF_MAX_S)
 
     def withdraw(self, link: ClientLink) -> None:
-        """Send no more requests by this link."""
+        """Stop sending requests on this link."""
         if self.up.get(link.node_id) is link:
             del self.up[link.node_id]
 
@@ -401,10 +393,10 @@ class Links:
         return due
 
     def expected(self, now: float) -> tuple[frozenset[str], float]:
-        """Return the members that are dialled for the first time, and until when to expect one.
+        """Return the members that are being dialled for the first time, and when that next ends.
 
-        While only nodes without a ring have answered, these are the addresses of the other seeds.
-        They are expected for a moment after each such answer.
+        If only nodes without a ring have answered, return the other seeds' addresses instead. They
+        are expected for `EXPECTED_S` after each such answer.
         """
         first_dials = [
             link
@@ -431,15 +423,15 @@ class Links:
         return [link for node_id, link in self.up.items() if node_id not in self.members]
 
     def explain_wait(self, address: str, reason: str) -> None:
-        """Say what the first attempt to connect waits for. The reason of a failed one stays."""
+        """Record what the first connection attempt is waiting for, unless it has a reason."""
         link = self.by_address.get(address)
         if link is not None and link.reason == FIRST_DIAL:
             link.reason = reason
 
     def failures(self) -> str:
-        """Return the addresses without a connection, each with the reason; empty if all have one.
+        """Describe why each unconnected address has failed; empty if all are connected.
 
-        The text is a `NotAccepted` if one of the reasons is.
+        The result is a `NotAccepted` if any of the reasons is.
         """
         down = [link for link in self.by_address.values() if not link.is_up]
         more = f"; and {len(down) - REASONS_MAX} more" if len(down) > REASONS_MAX else ""
@@ -447,7 +439,7 @@ class Links:
         return NotAccepted(text) if any(type(link.reason) is NotAccepted for link in down) else text
 
     def _sought(self) -> list[ClientLink]:
-        """Return the links to the addresses of ring members and seeds that should be dialled."""
+        """Return the links that should be connected, creating any that are missing."""
         away = [self.members[node_id] for node_id in self.members if node_id not in self.up]
         away += [(each,) for node_id, each in self.outsiders.items() if node_id not in self.up]
         seeds = () if self.up and self.members else self._seeds
@@ -479,6 +471,6 @@ def _with_first(address: str, others: Iterable[str]) -> tuple[str, ...]:
 
 
 def _why_down(link: ClientLink) -> str:
-    """Return why a link has no connection, with its address; most reasons contain it already."""
+    """Return why a link is down, adding its address unless the reason already contains it."""
     reason = link.reason or "closing"
     return reason if link.address in reason else f"{link.address}: {reason}"

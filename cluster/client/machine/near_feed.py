@@ -1,13 +1,12 @@
 """Subscribes a client with a near cache or watches to invalidations, and handles them.
 
-A client follows partitions: it asks a node to send invalidations for all keys in them. When it asks
-a node for a key, the same frame starts with the request to follow the partition of that key. So no
-change can get lost between the answer and the first invalidation. Nearly always the node is an
-owner, so it gets all writes.
+To *follow* a partition is to ask a node for invalidations of all its keys. The frame that first
+requests a key begins with the request to follow its partition, so no change can slip in between the
+answer and the first invalidation. The node is nearly always an owner, and so sees all writes.
 
-No operation waits for invalidations, and no guarantee depends on them. But if some may be missing
-(after a gap in their numbers, a lost connection or a change of the ring), all entries of those
-partitions are removed, as no further invalidations would come for them. Watches read again.
+No operation waits for invalidations, and no guarantee depends on them. But if some may have been
+missed (after a gap in their sequence numbers, a lost connection or a ring change), all entries in
+the affected partitions are removed, and watches read their keys again.
 """
 
 import threading
@@ -27,21 +26,19 @@ if TYPE_CHECKING:  # short programs never compute the owners
     from cluster.core.ring.ring import RingView
 
 FOLLOW_TAG: Final = 16
-"""The tag of a `Follow` on the wire; nodes of older releases do not know it."""
+"""The wire tag of `Follow`, which older nodes do not support."""
 
 IN_VAIN_MAX: Final = 1000
-"""Invalidations of one node for keys that are not cached, after which the client stops following
-partitions without entries.
-"""
+"""After this many invalidations of uncached keys from one node, idle partitions are unfollowed."""
 
 
 @attrs.define(eq=False)
 class _Followed:
-    """The state of the invalidations that one node sends to the client."""
+    """The client's subscription at one node."""
 
     partitions: set[int] = attrs.field(factory=set)
     number: int = 0
-    """The number of its last message."""
+    """The sequence number of the node's last `Changed` message."""
     in_vain: int = 0
 
 
@@ -55,15 +52,14 @@ class WatchedKey:
 
 
 class Feed:
-    """The partitions that the client follows at all nodes.
+    """The client's subscriptions at all nodes.
 
     Args:
-        on_changed: called with invalidations in the form of `Changed`; returns for how many of them
-            the key was cached.
+        on_changed: takes the payload of a `Changed`, and returns how many of its keys were cached.
         on_missed: called with partitions for which invalidations may be missing, and the number of
             partitions in the ring.
         held: takes the number of partitions in the ring, and returns those that have cached keys.
-            None: there is no near cache, so only watched keys are followed.
+            None if there is no near cache, in which case only watched keys are followed.
     """
 
     def __init__(
@@ -76,9 +72,9 @@ class Feed:
         self._drop = on_missed
         self._held = held
         self._watches: Final = WeakKeyDictionary[WatchedKey, int]()
-        """With the hashes of their keys."""
+        """Maps each watch to the hash of its key."""
         self._latest: Final = WeakValueDictionary[int, WatchedKey]()
-        """By the hash of a key, the watch that has read it last."""
+        """Maps each key hash to the watch that read the key last."""
         self._lock: Final = threading.RLock()  # any thread may begin a watch
         self._at: dict[ClientLink, _Followed] = {}
         self._followed: set[int] = set()
@@ -92,7 +88,7 @@ class Feed:
         return bool(self._at)
 
     def watch(self, watched: WatchedKey) -> None:
-        """Wake a watch whenever its key may have changed, until it is garbage."""
+        """Wake a watch whenever its key may have changed, until it is garbage collected."""
         with self._lock:
             self._watches[watched] = hashed = hash_of(watched.key)
             self._latest[hashed] = watched
@@ -134,7 +130,7 @@ class Feed:
         return (Follow(bytes(bits)),)
 
     def _leave_idle_partitions(self, known: _Followed, asked: set[int]) -> None:
-        """Stop following the partitions at a node in which no key is asked, watched or cached."""
+        """Unfollow a node's partitions that have no requested, watched or cached keys."""
         known.in_vain = 0
         shift = partition_shift(self._partitions)
         watched = {hashed >> shift for _, hashed in self.watches()}
@@ -143,14 +139,14 @@ class Feed:
             idle -= self._held(self._partitions)
         known.partitions -= idle
         self._followed -= idle
-        self._on_missed(idle, self._partitions)  # the answer to a read may be under way
+        self._on_missed(idle, self._partitions)  # the answer to a read may be in transit
 
     def met(self, nodes: AbstractSet[str], view: "RingView") -> None:
-        """Note which nodes answer now; they may own partitions that are followed elsewhere.
+        """Unfollow partitions at non-owners once one of their owners is among the healthy `nodes`.
 
-        That happens at the start, when one connection serves all keys, and while the client avoids
-        the owners. A node that is not an owner does not get the writes of a partition. So its
-        entries are removed, and the next read follows the partition at an owner.
+        The client follows non-owners at startup, when one connection serves all keys, and while it
+        avoids the owners. A non-owner does not see a partition's writes. So the partition's entries
+        are removed, and the next read follows it at an owner.
         """
         self.moved(view)
         for link, known in self._at.items():
@@ -190,7 +186,7 @@ class Feed:
             self._leave(link)
 
     def moved(self, ring: RingSpec) -> None:
-        """Subscribe to the partitions again after a ring change, since they may have new owners."""
+        """Drop all subscriptions if the ring has changed, since partitions may have new owners."""
         if ring.digest != self._ring_digest:
             for link in list(self._at):
                 self.lost(link)

@@ -1,15 +1,15 @@
-"""The wall clock of the nodes, by which values expire.
+"""Tracks the nodes' wall clock, which determines when values expire.
 
-Every answer has a reading of a node's hybrid clock. As a rule that is the time. But readings never
-go back: after the clocks were set back, they stand still until the time has caught up. So the
-client checks them against the wall clock that nodes have told, in a handshake or in their status,
-plus the time that has passed since. While the two agree, the readings are the time.
+Every answer carries a reading of the node's hybrid clock, which normally equals the wall time. But
+readings never decrease: after the clocks are set back, they stall until the wall time catches up.
+So the client compares them with the *reported time*: the wall clock from a node's handshake or
+status, plus the time elapsed since. While the two agree, the client uses the readings.
 
-If they differ, a caller that needs the time asks the nodes again (`drivers.time_check`). If the
-readings are ahead of the answer, the told time counts. Further corrections do not show in readings
-that stand still, so the question is repeated every few seconds until the two agree.
+If they differ, a caller that needs the time queries the nodes again (`drivers.time_check`). If the
+readings are still ahead, the reported time is used. Stalled readings would hide any further clock
+corrections, so the query is repeated every few seconds until the two agree.
 
-The wall clock of the client's machine is never used.
+The client machine's own wall clock is never used.
 """
 
 from collections.abc import Sequence
@@ -23,25 +23,25 @@ if TYPE_CHECKING:  # links are loaded only when a client connects
     from cluster.client.machine.links import ClientLink, Links
 
 AGREE_MS: Final = OFFSET_MAX_MS_DEFAULT
-"""Clocks that differ by no more than this agree."""
+"""The maximum difference between two clocks that count as agreeing."""
 
 ASK_EVERY_S: Final = 2.0
-"""Least time between two questions for the time."""
+"""Minimum interval between time queries."""
 
 ASKED_MAX: Final = 5
-"""Most ring members that are asked for the time."""
+"""Maximum number of ring members to query for the time."""
 
 
 class NodeTime:
-    """What a client knows of the wall clock of the nodes.
+    """The client's estimate of the nodes' wall clock.
 
     An offset is how far a wall clock is ahead of the client's clock, in milliseconds. Any thread
-    may call this class. A race can only cost a further question.
+    may use this class, since a race can only cause an extra query.
 
     Attributes:
-        last_heard: the link of the last frame. Its reading counts even if it has ended since.
-        asked_at: when a caller last began to ask for the time.
-        answered: the event that is set when that caller has finished; None: nobody has asked.
+        last_heard: the link of the last frame. Its reading counts even if it has since closed.
+        asked_at: when a caller last began a time query.
+        answered: an event that is set when that query ends, or None before the first query.
     """
 
     def __init__(self, links: "Links") -> None:
@@ -50,16 +50,16 @@ class NodeTime:
         self.answered: Any = None
         self._links: Final = links
         self._offset_ms: float | None = None
-        """The offset of the told time; None: the nodes are of a release that tells none."""
+        """The offset of the reported time, or None if no node has reported one."""
         self._are_readings_ahead = False
 
     def welcomed(self, wall_ms: int, now: float) -> None:
-        """Take the clock in the first handshake. It may be wrong, so it only confirms readings."""
+        """Record the wall clock from the first handshake. It only serves to confirm readings."""
         if wall_ms and self._offset_ms is None:
             self._offset_ms = wall_ms - now * MS_PER_S
 
     def wall_ms(self, now: float) -> float:
-        """Return the time of the nodes in milliseconds since the epoch, just after an answer."""
+        """Return the nodes' time in milliseconds since the epoch. Call it just after an answer."""
         reading_ms = self._reading_ms()
         if self._are_readings_ahead and self._offset_ms is not None:
             return min(reading_ms, now * MS_PER_S + self._offset_ms)
@@ -70,7 +70,7 @@ class NodeTime:
         return 0 if self.is_in_doubt() else self._reading_ms()
 
     def is_in_doubt(self) -> bool:
-        """Whether the readings differed from the told time when the last frame arrived."""
+        """Whether the readings differed from the reported time when the last frame arrived."""
         links = self._heard()
         if self._offset_ms is None or not links:
             return False
@@ -78,7 +78,7 @@ class NodeTime:
         return abs(self._reading_ms() - told_ms) > AGREE_MS
 
     def whom_to_ask(self) -> list[tuple[NodeId, bool]]:
-        """Return ring members, each with whether it is connected; the best ranked come first."""
+        """Return the members to query, best rank first, each with whether it is connected."""
         up = self._links.up.copy()
 
         def rank(member: NodeId) -> tuple[float, float]:
@@ -89,9 +89,9 @@ class NodeTime:
         return [(member, member in up) for member in members]
 
     def told(self, offsets_ms: Sequence[float], asked: int, now: float) -> bool:
-        """Take the clocks that some of the asked members have told; returns whether they suffice.
+        """Record the offsets reported by some of `asked` members, and return whether they suffice.
 
-        As among the nodes, the time of a majority counts, and without a majority the lowest clock.
+        Like the nodes, use the majority's time, or the lowest clock if no majority agrees.
         """
         offset_ms = _agreed(sorted(offsets_ms), asked)
         if offset_ms is None:
@@ -111,7 +111,7 @@ class NodeTime:
 
 
 def _agreed(ascending_ms: Sequence[float], asked: int) -> float | None:
-    """Return the offset that counts; None if further members have to tell theirs."""
+    """Return the agreed offset, or None if more members have to report theirs."""
     majority = asked // 2 + 1
     for lowest_ms, highest_ms in zip(ascending_ms, ascending_ms[majority - 1 :], strict=False):
         if highest_ms - lowest_ms <= AGREE_MS:

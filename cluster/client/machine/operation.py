@@ -1,7 +1,7 @@
-"""The operations of callers, and the parts of them that go to single nodes.
+"""Callers' operations, and the parts of them that go to individual nodes.
 
-A `BatchOperation` is one call of a user: a batch of keys with one level, one deadline and an
-outcome per key. It is sent in one or more parts (`NodePart`), each a request to one node.
+A `BatchOperation` is one user call: a batch of keys with one level, one deadline and an outcome per
+key. It is sent in one or more parts (`NodePart`), each a request to one node.
 
 These classes only hold data and build wire messages. `in_flight.operations` decides which node is
 asked, and `in_flight.answers` what an answer means.
@@ -40,14 +40,12 @@ Request = ClientRequest | ControlRequest
 
 
 ANY_RELEASE_TAG: Final = 0
-"""Stands for the tags of requests that nodes of every release know."""
+"""The tag required by requests that every release supports."""
 
 EXPIRE_TAG: Final = 7
 
 DIRECT_TAG: Final = 10
-"""The highest tag of the direct path's requests. Nodes that know it can continue writes that a
-client has started on the direct path.
-"""
+"""The highest request tag of the direct path. Nodes that support it can continue direct writes."""
 
 POLL_TAG: Final = 29
 
@@ -65,7 +63,7 @@ class _Mark(enum.Enum):
 
 
 OPEN: Final = _Mark.OPEN
-"""Stands for the outcome of a key that has none yet."""
+"""Placeholder for a key that has no outcome yet."""
 
 
 @attrs.define(eq=False)
@@ -77,9 +75,9 @@ class BatchOperation:
     """
 
     meets_others: ClassVar[bool] = False
-    """Whether it is meant for keys that other clients change, too."""
+    """Whether this kind of operation is meant for keys that other clients also change."""
     needs_tag: ClassVar[int] = ANY_RELEASE_TAG
-    """The tag of its request if older nodes do not know it."""
+    """The tag of its request, if older nodes do not support it."""
 
     level: Level
     deadline: float
@@ -89,39 +87,38 @@ class BatchOperation:
     open: int = attrs.field(init=False)
     """The number of keys without an outcome."""
     request_ids: tuple[int, ...] = attrs.field(init=False, default=())
-    """All ids of its requests so far."""
+    """The ids of all its requests so far."""
     backoff: RetryDelays | None = attrs.field(init=False, default=None)
-    """The pauses before its retries; None: it was not put off yet."""
+    """The delays between its retries, or None until the first one is needed."""
     silent_node: str = attrs.field(init=False, default="")
-    """A node that had a part of it and gave no answer, so that another node was asked."""
+    """A node that did not answer a part of it, to be named in the error after a timeout."""
     asked: int = attrs.field(init=False, default=0)
     answered: int = attrs.field(init=False, default=0)
     epoch: int = attrs.field(init=False, default=0)
     done: bool = attrs.field(init=False, default=False)
-    """Whether every key has its outcome, or the caller has left."""
+    """Whether every key has its outcome, or the caller has stopped waiting."""
     marks: Sequence[bytes] = attrs.field(init=False, default=())
-    """At level ONE: what the session had seen of each key when it began; see `SeenStamps`."""
+    """At level ONE, each key's session mark when the operation began; see `SeenStamps`."""
     has_stale_answer: bool = attrs.field(init=False, default=False)
-    """Whether an owner has answered something older than one of these marks."""
+    """Whether an owner has returned a record that is stale according to `marks`."""
     at_quorum: frozenset[int] = attrs.field(init=False, default=frozenset())
-    """The keys, by index, for which a majority is asked after that; see `KeyPlacement`."""
+    """Indices of the keys that are retried at QUORUM after stale answers; see `KeyPlacement`."""
     tried: dict[int, bytes] = attrs.field(init=False, factory=dict)
-    """The stamps with which the direct path has tried to write a key, by its index, the latest
-    last. An owner may have stored one of them, so the coordinator that continues the write gets
-    them.
+    """Maps a key's index to the stamps that the direct path has tried, concatenated oldest first.
+    An owner may have stored one of them, so they are passed to the coordinator that takes over.
     """
     alone: bool = attrs.field(init=False, default=False)
     """Whether its requests are no longer bundled with others."""
     is_retry: bool = attrs.field(init=False, default=False)
     """Whether it repeats a failed operation in the background, and so needs retry budget."""
     trace: bytes = attrs.field(init=False, default=b"")
-    """The span of the caller, sent with its requests; empty: it is not traced."""
+    """The caller's trace context, which is sent with its requests; empty if it is not traced."""
     origin: tuple[str, float, Any, Any] | None = attrs.field(init=False, default=None)
-    """Name, start, enclosing call and span, until `call_log` has seen its end."""
+    """The name, start time, enclosing call and span. `call_log` clears this at the end."""
     steps: tuple[list[Step], ...] = attrs.field(init=False, default=())
-    """The attempts and answers of each request that has carried some of it."""
+    """The attempts and answers of each request that carried any of its keys."""
     chain: int = attrs.field(init=False, default=0)
-    """The chain of its first request that has carried nothing else; 0: there is none."""
+    """The chain id of its first request that was not shared with other operations, or 0."""
     error: ClusterError | None = attrs.field(init=False, default=None)
     """The error of one of its keys."""
     waiter: Any = attrs.field(init=False, default=None)
@@ -133,7 +130,7 @@ class BatchOperation:
 
     @property
     def tag(self) -> int:
-        """The highest tag that a node must know to execute this."""
+        """The request tag that a node must support to execute this operation."""
         return DIRECT_TAG if self.tried else self.needs_tag
 
     @property
@@ -142,11 +139,11 @@ class BatchOperation:
         return False
 
     def request(self, request_id: int, indices: Sequence[int] | None) -> Request:
-        """Make the wire message for some of the keys, or for all (None)."""
+        """Build the wire message for some of the keys, or for all if `indices` is None."""
         raise NotImplementedError
 
     def is_searching(self, indices: Sequence[int]) -> bool:
-        """Whether keys go from owner to owner after a stale answer, with a majority yet to ask."""
+        """Whether these keys are trying other owners after a stale answer, and not yet QUORUM."""
         return self.has_stale_answer and not self.at_quorum.issuperset(indices)
 
     def _level_of(self, indices: Sequence[int] | None) -> Level:
@@ -155,9 +152,9 @@ class BatchOperation:
         return max(self.level, Level.QUORUM) if first in self.at_quorum else self.level
 
     def try_with(self, stamp: Stamp, indices: Sequence[int]) -> None:
-        """Note a stamp with which the direct path tries to write these keys.
+        """Record a stamp with which the direct path is about to write these keys.
 
-        All of these keys have been tried with the same stamps before.
+        All of the keys must have been tried with the same stamps so far.
         """
         self.tried.update(dict.fromkeys(indices, self._tried_of(indices) + stamp))
 
@@ -195,12 +192,12 @@ class BatchOperation:
             self.set_outcome(index, outcome)
 
     def set_outcomes(self, indices: Sequence[int], outcomes: list[Any]) -> None:
-        """Give each of these keys its outcome, which is no error."""
+        """Set one outcome per key. None of them may be an error."""
         if self.open == len(self.keys) == len(outcomes) == 1:
             self.outcomes = outcomes
             self.open = 0
             return
-        if type(indices) is range:  # as above
+        if type(indices) is range:  # nearly always all keys are open
             piece, count = slice(indices.start, indices.stop), len(indices)
             if self.outcomes[piece].count(OPEN) == count == len(outcomes):
                 self.outcomes[piece] = outcomes
@@ -215,8 +212,8 @@ class ReadOperation(BatchOperation):
     """Reads keys. The outcome of a key is its record, or None."""
 
     known: bytes = b""
-    """For a single key: a record with a value that the caller has, so that nodes need not send that
-    value again. The outcome is whole all the same.
+    """The record that the caller of a single-key read already has, so that nodes need not resend
+    its value. The outcome still includes the value.
     """
 
     @property
@@ -269,7 +266,7 @@ class DeleteOperation(BatchOperation):
 
 @attrs.define(eq=False)
 class TouchOperation(BatchOperation):
-    """Prolongs keys. The outcome of a key is its stamp, empty if the key is absent."""
+    """Extends the TTL of keys. The outcome of a key is its stamp, or empty if it is absent."""
 
     ttl_ms: int
 
@@ -329,9 +326,9 @@ class ControlOperation(BatchOperation):
     topic: str
     arguments: Mapping[str, str | int | float | bool]
     node: str | None
-    """Id or address of the node to ask; None: any node."""
+    """The id or address of the node to ask, or None for any node."""
     relayed_to: str = attrs.field(init=False, default="")
-    """The id of that node if it is not connected, so that another one relays the request."""
+    """The id of `node` if it is not connected, so that another node relays the request."""
 
     @property
     def moves_freely(self) -> bool:
@@ -340,7 +337,7 @@ class ControlOperation(BatchOperation):
 
     @property
     def awaits_member(self) -> bool:
-        """Whether a relay has not reached the node, and the request is safe to repeat."""
+        """Whether a relayed request failed to reach the node, and is safe to repeat."""
         is_unreached = bool(self.relayed_to) and isinstance(self.outcomes[0], Unavailable)
         return is_unreached and self.topic in QUESTIONS
 
@@ -364,7 +361,7 @@ class PollOperation(BatchOperation):
     continues: "PollOperation | None" = None
     """The operation that has sent the requests, if this one only waits for more replies."""
     replies: dict[str, PollReply] = attrs.field(factory=dict)
-    """Replies are still added after the operation is done."""
+    """The replies by node id. Later replies are added even after the operation is done."""
 
 
 @attrs.define(eq=False)
@@ -378,29 +375,27 @@ class NodePart:
     request_id: int
     operation: BatchOperation
     indices: Sequence[int] | None
-    """The keys of the operation by index; None: all, in order."""
+    """The indices of its keys in the operation, or None for all keys in order."""
     message: Request
     link: "ClientLink"
     tried: tuple[int, ...]
-    """Boots of the nodes that refused these keys before."""
+    """Boot ids of the nodes that were already tried for these keys."""
     sent: bool = False
     """Whether it may have been sent, on this connection or an earlier one."""
     on_wire: bool = False
     """Whether it is counted in the link's `outstanding`."""
     bundle_id: int = 0
-    """The id of the bundle in which it was sent, and will be sent again; 0: it was sent alone."""
+    """The id of the bundle in which it was sent and must be resent, or 0 if it was sent alone."""
     repeat_until: float | None = None
-    """Not None: this is a retry, so that a refusal does not tell whether the first copy was
-    executed. The node recognises retries until this time at least.
+    """For a resend, the time until which the node is sure to recognise it; otherwise None. If a
+    resend is refused, the first copy may still have been executed.
     """
     put_off: bool = False
-    """Whether its retry was refused, and will be made again."""
+    """Whether its resend was refused, and another is scheduled."""
     elsewhere: frozenset[int] = frozenset()
-    """Keys that were requested from another node as well, by index, because this node is late. If
-    it refuses them, that does not count.
-    """
+    """Indices of the keys that were hedged to another node. This node's refusals are ignored."""
     steps: list[Step] | None = None
-    """The attempt and answer of the request in which it was sent last."""
+    """The attempt and answer of the last request that carried it."""
 
     def index_of(self, position: int) -> int:
         """Return the index in the operation of the key at a position in the message."""
@@ -418,7 +413,7 @@ class NodePart:
 
 
 def rows(column: list[bytes], indices: Sequence[int] | None) -> list[bytes]:
-    """Return the chosen rows of a column; None: all."""
+    """Return the items of `column` at these indices, or all of them if `indices` is None."""
     if indices is None or len(indices) == len(column) == 1:
         return column
     if type(indices) is range:  # slices of a batch are ranges

@@ -9,7 +9,7 @@ from cluster.client.machine.operation import BatchOperation
 from cluster.wire.client_messages import FrameHeader
 
 AT_ONCE: Final = 0.0
-"""A time on the client's clock that has always passed."""
+"""A time on the client's clock that is always in the past."""
 
 
 @attrs.define(eq=False)
@@ -19,7 +19,7 @@ class Actions:
     Attributes:
         dirty: whether there are actions to take.
         wake_at: call `tick` no later than this.
-        closes: (address, reason) of connections to close; `disconnected` is still to be called.
+        closes: (address, reason) of connections to close. The driver must then call `disconnected`.
         dials: addresses to dial.
         flushes: addresses whose writer should call `flush`.
         completed: operations for which every key has its outcome.
@@ -40,18 +40,18 @@ class Actions:
         return taken
 
     def wake_by(self, when: float) -> None:
-        """Have `tick` called at this time at the latest."""
+        """Make sure that `tick` is called no later than `when`."""
         self.wake_at = min(self.wake_at, when)
 
 
 @attrs.define(eq=False)
 class Flush:
-    """The messages to send on one connection now, in one frame or several if one is too small.
+    """The messages to send on one connection now, in as many frames as they need.
 
     Attributes:
-        header: of the frames.
-        messages: in the order in which they leave.
-        has_more: whether further messages may wait for the connection.
+        header: the header for each frame.
+        messages: the messages in sending order.
+        has_more: whether more messages may be waiting, so that `flush` must be called again.
     """
 
     header: FrameHeader

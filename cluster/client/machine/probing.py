@@ -1,19 +1,19 @@
-"""Runs the timers of the health model (`health`): it checks nodes, probes them, and gives them up.
+"""Runs the timers of the health model (`health`): checks, probes and disconnects nodes.
 
 A node that owes no answer reveals nothing about its health. The longer it has been idle, the less
 the client relies on it: it is probed before a write (`QUIET_RATIO`), then probed anyway
 (`HEARTBEAT_S`), and after a pause of the whole process its connection is replaced (`ASLEEP_S`).
 
-A *probe* is a request for the ring, which a node answers at once. It names the members that do
-not answer this client, for the node's story. This module moves no requests and changes no routes:
+A *probe* is a request for the ring, which a node answers at once. It lists the members that this
+client cannot reach, for the `story` timeline. This module moves no requests and changes no routes:
 it tells `core` when that is needed.
 
-A write that a node has got can go to no other one, so it fails if that node has frozen. A write
+A write that has been sent cannot move to another node, so it fails if its node has frozen. A write
 that is *held* until a quiet node has answered a probe can still move when the node becomes late.
 
-A busy node is silent, too, and a probe costs it nearly as much as a request. If each slow answer
-caused probes, a hundred clients could keep a cluster busy with these alone. So once a node has
-said that it is busy, all nodes are spared most probes for a while.
+A busy node is also silent, and a probe costs it nearly as much as a request. If every slow answer
+triggered probes, a hundred clients could saturate a cluster with probes alone. So once any node
+reports that it is busy, the client suspends most probes for a while.
 """
 
 import random
@@ -34,30 +34,32 @@ from cluster.client.machine.output import Actions
 from cluster.core.distance import NEAR_S, RoundTrips
 
 BUSY_CLOSE_AFTER_S: Final = 20.0
-"""Takes the place of `CLOSE_AFTER_S` while nodes are busy. A new connection costs a node as much as
-ten requests, so it would never catch up with hundreds of clients that dial again and again."""
+"""Replaces `CLOSE_AFTER_S` while nodes are busy. A new connection costs a node as much as ten
+requests, so it would never catch up if hundreds of clients kept reconnecting.
+"""
 
 BUSY_SILENCE_S: Final = 6.5
-"""That ends if no node has reported being busy for this long: a firewall may have dropped all
-connections."""
+"""`BUSY_CLOSE_AFTER_S` stops applying this long after the last busy flag, because a firewall may
+have dropped all connections.
+"""
 
 HANDSHAKE_TRIPS_MIN: Final = 2
 """Opening a connection takes at least this many round trips."""
 
 CONFIRM_AFTER_S: Final = 2.0
-"""Pause between the probes that confirm a greater distance. Only a node in use gets them."""
+"""Interval between the probes that confirm a greater distance. Idle nodes do not get them."""
 
 FORGOTTEN: Final = f"nothing was sent for {ASLEEP_S:.0f} s: this client stalled"
 
 
 class SilenceJudge:
-    """Decides what the silence of each connected node means, and when to check it again.
+    """Decides what each connected node's silence means, and when to check it again.
 
     Args:
         links: the connections.
-        times: knows how long answers usually take.
-        actions: get the connections that have a probe to send, and the time of the next check.
-        rng: randomness for the jitter of probes.
+        times: provides the usual response time.
+        actions: receives the connections that have a probe to send, and the time of the next check.
+        rng: the source of jitter for probes.
         close: closes a connection, with a reason.
     """
 
@@ -92,16 +94,16 @@ class SilenceJudge:
     # ---------------------------------------------------------------- nodes that owe an answer
 
     def sent(self, link: ClientLink) -> None:
-        """Note a frame to a node, so that the node is judged as soon as it can be late."""
+        """After sending a frame, schedule a check for the earliest time the node can be late."""
         late_at = link.unanswered_since + self._times.late_after_s
         if late_at < self._judge_at:
             self._judge_at = late_at
             self._actions.wake_by(late_at)
 
     def heard(self, link: ClientLink, now: float) -> bool:
-        """End the silence of a node after its frame; returns whether its state has changed."""
+        """End a node's silence after a frame, and return whether its health state changed."""
         has_changed = link.health is not HealthState.RESPONSIVE
-        if link.has_stall_probe:  # only the wait for the probe says how fast the node is
+        if link.has_stall_probe:  # measure the probe's round trip, not the slow request's
             link.has_stall_probe = False
             link.unanswered_since = max(link.unanswered_since, link.probed_at)
         took_s = now - link.unanswered_since
@@ -114,7 +116,7 @@ class SilenceJudge:
         return has_changed
 
     def judge(self, now: float, planned_at: float) -> dict[ClientLink, HealthState]:
-        """Check the nodes that owe an answer; returns troubled ones, with their previous state.
+        """Check the nodes that owe an answer, and map those needing action to their prior state.
 
         Args:
             now: seconds on the client's clock.
@@ -142,13 +144,13 @@ class SilenceJudge:
         return troubled
 
     def _close_at(self, link: ClientLink) -> float:
-        """Return when a silent node loses its connection; later while nodes are busy."""
+        """Return when to disconnect a silent node, which is later while nodes are busy."""
         reported_at = self._links.busy_until - BUSY_S
         spared_until = min(reported_at + BUSY_SILENCE_S, link.unanswered_since + BUSY_CLOSE_AFTER_S)
         return max(link.silent_since + CLOSE_AFTER_S, spared_until)
 
     def mark_late(self, links: Sequence[ClientLink], now: float) -> None:
-        """Count nodes as late that a round of the direct path has waited for, and probe them."""
+        """Mark and probe the nodes that a direct round has found to be late."""
         for link in links:
             link.worsen(HealthState.LATE, self._times.late_after_s, now)
         self.probe(links)
@@ -168,9 +170,9 @@ class SilenceJudge:
             self.probe(self._heartbeat.due(list(self._links.up.values()), now))
 
     def close_if_forgotten(self, link: ClientLink, now: float) -> bool:
-        """Close a connection if it was idle for too long; returns whether it was.
+        """Close a connection that has been idle for too long, and return whether it was closed.
 
-        The whole process was paused then, so the other such connections are closed with it.
+        This implies that the whole process was paused, so other such connections are closed too.
         """
         if not is_forgotten(link, now):
             return False
@@ -195,8 +197,8 @@ class SilenceJudge:
             self.probe([link])
 
     def probe_answered(self, link: ClientLink, now: float) -> None:
-        """Take a sample of a node's distance, and allow the next one soon if it suggests a rise."""
-        if link.measure_at < inf:  # the node has sent its ring unasked
+        """Sample a node's distance, and allow the next sample soon if it seems to have grown."""
+        if link.measure_at < inf:  # no probe is pending, so the ring was unsolicited
             return
         took_s = now - link.probed_at
         if now >= self._links.busy_until or took_s < link.distance_s:
@@ -220,10 +222,10 @@ class SilenceJudge:
                 self._actions.dirty = True
 
     def ask_for_signs(self, now: float) -> None:
-        """Probe the late nodes, before calls fail because of them.
+        """Probe the late nodes before calls fail because of them.
 
-        While nodes are busy, late answers are mostly on the way, and probes would add to the load.
-        But answers may also be lost, so a silent node still gets one probe in `CLOSE_AFTER_S`.
+        While nodes are busy, most late answers are on their way, and probes would add to the load.
+        But answers can also be lost, so each node still gets one probe per `CLOSE_AFTER_S`.
         """
         late = self.awaited()
         if now < self._links.busy_until:
@@ -232,10 +234,10 @@ class SilenceJudge:
         self.probe(late)
 
     def probe_others(self, now: float) -> None:
-        """Probe the idle nodes that were not heard since the late ones were asked.
+        """Probe the idle nodes that have sent nothing since the late nodes were asked.
 
         Their answers show whether the client is cut off from all nodes, or only from the late ones.
-        A node that is late with a mere probe causes none: its held writes move on by themselves.
+        An overdue probe alone does not trigger this, because the writes held for it move anyway.
         """
         late = self.awaited()
         assert late, "the silence of the others is measured from that of a late node"
@@ -243,9 +245,9 @@ class SilenceJudge:
             self.probe([link for link in self._links.up.values() if link.is_unheard(late)])
 
     def probe_before_fallback(self, links: Sequence[ClientLink]) -> None:
-        """Probe the stalled nodes, if a degraded one would get the requests once they are silent.
+        """Probe stalled nodes if a degraded node would get their requests once they are silent.
 
-        A node may only be waiting for a slow owner of one key. It then answers the probe at once.
+        A stalled node may only be waiting for one key's slow owner, and will then answer at once.
         """
         ranks = {link.rank for link in links}
         if Rank.DEGRADED in ranks and Rank.FIRST not in ranks:
@@ -256,7 +258,7 @@ class SilenceJudge:
                     self.probe([link])
 
     def probe_unless_heard_after(self, since: float, now: float) -> None:
-        """Probe an idle node, unless any node was heard after a time, or nodes are busy."""
+        """Probe one idle node, unless any node has sent a frame after `since` or nodes are busy."""
         if now < self._links.busy_until:
             return
         links = self._links.up.values()
@@ -264,7 +266,7 @@ class SilenceJudge:
             self.probe([link for link in links if link.unanswered_since == inf][:1])
 
     def hold_writes(self, link: ClientLink, now: float) -> bool:
-        """Decide whether writes wait for a sign of life of a quiet node, and plan a probe if so."""
+        """Return whether writes must wait until a quiet node answers, and plan a probe if so."""
         # With one node, writes cannot move elsewhere. A node without a ring answers no probe.
         if len(self._links.up) == 1 or not link.tells_ring:
             return False
@@ -277,9 +279,9 @@ class SilenceJudge:
         return True
 
     def tell_unreached(self, now: float) -> None:
-        """Probe the nodes that answer, if their last probe has named other unreached members.
+        """Probe responsive nodes if the unreachable members have changed since their last probe.
 
-        A node that was not heard since the silent ones were asked may be just as busy as they are.
+        Skip nodes that have sent nothing since the silent ones were asked: they may be as busy.
         """
         if now < self._links.busy_until:
             return
@@ -290,7 +292,7 @@ class SilenceJudge:
         self.probe([link for link in answering if link.told_unreached != unreached])
 
     def probe_sent(self, link: ClientLink, now: float) -> None:
-        """Note that the probe for a node leaves now, and begin to wait for its answer."""
+        """Record that a probe is being sent, and start waiting for its answer."""
         assert link.is_to_tell, "only a planned probe is sent"
         link.is_to_tell = False
         link.probed_at = now

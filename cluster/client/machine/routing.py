@@ -1,25 +1,24 @@
 """Decides which node to ask for which key.
 
-Requests for a key go to one of its owners, since these coordinate it without a detour: the
-nearest healthy owner, or any node if no owner is connected. Among equally good owners the client
-prefers one to which a frame is about to be sent: on both sides a further frame costs a hundred
-times as much as a further message in a frame.
+Only the nodes with the best `Rank` are candidates. A single key goes to the nearest candidate that
+owns it, which saves a hop, or to any candidate if none does. Among equally good owners, the client
+prefers one that is about to be sent a frame: on both sides, an extra frame costs a hundred times as
+much as an extra message in a frame.
 
 A batch goes to one coordinator, the node that owns most of its keys, which sends one message to
-each other node. Very large batches are split among the nodes that are equally good. Each batch
-starts with another node, so that the load is spread.
+each other node. Equally good nodes take turns to spread the load, and share very large batches.
 
-In some cases each key has to go to one of its owners: at level ONE, for a near cache, and if a node
-says so (`Welcome.takes_any_keys`). Then the batch goes to as few of them as a greedy choice finds.
+Each key has to go to one of its own owners at level ONE, with a near cache, and if a node requires
+it (`Welcome.takes_any_keys`). The batch is then split greedily among as few owners as possible.
 
 At level LINEARIZABLE other rules apply: see `coordinators`.
 
-During a ring change the current owners are asked, since target owners may still lack keys. Owners
-that stay are asked first.
+During a ring change the current owners are asked, since target owners may still lack keys. Those
+that will remain owners are asked first.
 
-Computing the owners of all partitions takes some milliseconds, in a large ring many, during which
-all callers would wait. So for a new ring this is done in slices between answers. Up to `BEHIND_S`
-requests are routed by the previous ring: any node forwards them to the current owners.
+Computing the owners of all partitions blocks every caller for milliseconds, and longer in a large
+ring. So a new ring is computed in slices between answers. For up to `BEHIND_S`, requests are routed
+by the previous ring, which is safe because any node forwards them to the current owners.
 """
 
 from collections import Counter
@@ -43,35 +42,31 @@ if TYPE_CHECKING:
     from cluster.core.slices import Steps
 
 BEHIND_S: Final = 0.25
-"""Seconds for which requests are routed by the previous ring. Owners that are not computed by then
-are computed at once.
-"""
+"""How long requests may use the previous ring. Any remaining owners are then computed in one go."""
 JOINED_MAX: Final = 64
-"""Requests in a frame up to which further ones are added. More would save little and leave other
+"""A pending frame attracts requests until it has this many. More would save little and leave other
 nodes idle.
 """
 KEY_OVERHEAD_BYTES: Final = 32
-"""Most bytes that encoding adds to a key and its body, in any codec, apart from the base 64 of
-JSON.
-"""
+"""Maximum bytes that any codec adds to a key and its body, not counting JSON's base64 expansion."""
 
 
 @attrs.frozen
 class NodeKeys:
-    """The keys, by index, for which one node is asked; None: all keys."""
+    """A node and the indices of the keys to request from it, or None for all keys."""
 
     link: ClientLink
     indices: Sequence[int] | None
 
 
 class Router:
-    """Routes requests by the ring and the connected nodes.
+    """Routes requests according to the ring and the connected nodes.
 
     Args:
-        prefer_owners: whether requests for single keys go to their owners; if not, they go to any
-            node.
-        order: a random number, see `Coordinators`.
-        has_near_cache: whether the client has one now: only owners send invalidations.
+        prefer_owners: whether single-key requests go to the key's owners rather than to any node.
+        order: a random number; see `Coordinators`.
+        has_near_cache: returns whether the client has a near cache, which must read from owners
+            because only they send invalidations.
     """
 
     def __init__(
@@ -99,15 +94,15 @@ class Router:
         """Computes the owners in `ring`, while requests are routed by the previous ring."""
         self._behind_until = 0.0
         self.is_behind = False
-        """Whether they are; then `catch_up` must be called regularly."""
+        """Whether the previous ring is still in use. If so, `catch_up` must be called regularly."""
 
     def set_ring(self, ring: RingSpec, now: float | None = None) -> None:
-        """Route requests by a new ring from now on.
+        """Switch to a new ring.
 
         Args:
             ring: the new ring.
-            now: seconds on the client's clock, to route by the previous ring for a while, if there
-                was one; None: use the new ring at once.
+            now: seconds on the client's clock. If given, the previous ring stays in use while the
+                new owners are computed. With None, the new ring is used at once.
         """
         table = self._table if self._view is None else self.table
         self.ring = ring
@@ -125,7 +120,7 @@ class Router:
         self._routes = [None] * ring.virtual_nodes
 
     def catch_up(self, now: float) -> None:
-        """Compute one slice of the new ring's owners; after `BEHIND_S` use the new ring."""
+        """Compute one slice of the new ring's owners, or switch to it after `BEHIND_S`."""
         if self._making is not None and now < self._behind_until:
             next(self._making, None)
         else:
@@ -135,10 +130,10 @@ class Router:
 
     @property
     def view(self) -> "RingView | None":
-        """The ring with its owners; None: no ring is known.
+        """The ring with its owners, or None if no ring is known.
 
-        The owners are computed when they are first needed, which takes as long as everything else
-        in a short program. With a single node they are never needed.
+        The owners are computed lazily, because that takes as long as everything else in a short
+        program. With a single node they are never needed.
         """
         if self._view is None and self.ring is not None:
             from cluster.core.ring.ring import RingView  # noqa: PLC0415 - short programs do without
@@ -154,7 +149,7 @@ class Router:
         return self._table
 
     def set_links(self, links: Iterable[ClientLink], now: float) -> None:
-        """Set the nodes that can be asked."""
+        """Set the usable nodes, and clear the cached routes if they are affected."""
         links = sorted(links, key=lambda link: link.node_id)
         best = best_ranked(links)
         self.coordinators.set_links(links, now)
@@ -165,7 +160,7 @@ class Router:
             self._routes = [None] * len(self._routes)
 
     def one(self, key: bytes, level: Level = Level.QUORUM) -> ClientLink | None:
-        """Return the node to ask for one key; None if there is none yet."""
+        """Return the node to ask for one key, or None if none is available yet."""
         if level is Level.LINEARIZABLE and self._prefer_owners:
             return self.coordinators.of(key, self.owners(key))
         partition = hash_of(key) >> self._shift
@@ -178,7 +173,7 @@ class Router:
         return route[0] if route else None
 
     def any_node(self, tried: Sequence[int] = ()) -> ClientLink | None:
-        """Return a node for a request that every node can answer, a different one each time."""
+        """Return the next best-ranked node in rotation, for a request that any node can answer."""
         links = self._best_untried(tried)
         self._turn += 1
         return links[self._turn % len(links)] if links else None
@@ -192,15 +187,15 @@ class Router:
         tried: Sequence[int] = (),
         level: Level = Level.QUORUM,
     ) -> list[NodeKeys]:
-        """Distribute keys over nodes; empty if there is no node left to ask.
+        """Distribute keys over nodes. Return an empty list if no node can be asked.
 
         Args:
             keys: all keys of the operation.
             indices: the keys to distribute.
             sizes: bytes of each key with its value, by index; empty if all fit into one message.
-            bytes_max: most bytes in one message.
-            tried: boots of the nodes that must not be asked again.
-            level: of the operation.
+            bytes_max: the maximum size of one message.
+            tried: boot ids of the nodes that must not be asked again.
+            level: the operation's level.
         """
         links = self._best_untried(tried)
         if not links:
@@ -244,7 +239,7 @@ class Router:
     def _by_coordinator(
         self, keys: Sequence[bytes], indices: Sequence[int], tried: Sequence[int]
     ) -> list[tuple[Sequence[int], list[ClientLink]]]:
-        """Group keys by their coordinator; empty if one of these is about to be connected."""
+        """Group keys by coordinator; empty if any coordinator is not available yet."""
         members: dict[ClientLink, list[int]] = {}
         for index in indices:
             link = self.coordinators.of(keys[index], self.owners(keys[index]), tried)
@@ -256,7 +251,7 @@ class Router:
     def _bundles(
         self, keys: Sequence[bytes], indices: Sequence[int], links: list[ClientLink], level: Level
     ) -> list[tuple[Sequence[int], list[ClientLink]]]:
-        """Group keys that are sent together; returns each group with the nodes to choose from."""
+        """Group the keys to send together, and return each group with its candidate nodes."""
         table = None if len(self._links) == 1 else self.table
         if table is None:
             return [(indices, links)]
@@ -290,7 +285,7 @@ def _nearest_owners(owners: Sequence[str], links: Sequence[ClientLink]) -> tuple
 
 
 def _stayers_first(view: "RingView") -> "Table":
-    """Return the table of current owners, in each row first those that stay owners."""
+    """Return the table of current owners, with those that will remain owners first in each row."""
     target = view.target_table
     assert target is not None, "the ring is changing"
     rows = []
@@ -301,7 +296,7 @@ def _stayers_first(view: "RingView") -> "Table":
 
 
 def sizes_of(operation: BatchOperation, bytes_max: int) -> list[int]:
-    """Return the bytes of each key with its value; empty if all together are within the limit."""
+    """Return the size of each key with its value; empty if the total is within the limit."""
     keys = operation.keys
     bodies = operation.bodies if isinstance(operation, WriteOperation | AtomicOperation) else ()
     total = sum(map(len, keys)) + sum(map(len, bodies)) + KEY_OVERHEAD_BYTES * len(keys)
@@ -317,9 +312,9 @@ def sizes_of(operation: BatchOperation, bytes_max: int) -> list[int]:
 def split(
     indices: Sequence[int], keys_max: int, sizes: Sequence[int] = (), bytes_max: int = 0
 ) -> list[Sequence[int]]:
-    """Cut keys into pieces of at most `keys_max` and, if sizes are given, of limited bytes.
+    """Split keys into pieces of at most `keys_max` keys and, given `sizes`, `bytes_max` bytes.
 
-    A single key larger than the limit is a piece of its own.
+    A key that exceeds `bytes_max` by itself gets its own piece.
     """
     if not sizes:
         steps = range(0, len(indices), keys_max)

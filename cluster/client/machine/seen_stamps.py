@@ -1,25 +1,25 @@
 """Remembers the highest clock reading and the newest stamps that a session has seen.
 
 The clock reading is sent in every frame, so that every coordinator makes stamps above those that
-the session has seen (causality). The stamps are needed at level ONE only. There an owner may return
-an older record than this session has already written or read. The caller does not get such an
-answer ("read your writes" and "monotonic reads": Terry et al., "Session Guarantees for Weakly
+the session has seen (causality). The stamps are needed only at level ONE, where an owner may return
+an older record than this session has already written or read. Such an answer never reaches the
+caller ("read your writes" and "monotonic reads": Terry et al., "Session Guarantees for Weakly
 Consistent Replicated Data", PDIS 1994).
 
-A mark is the stamp of a record, followed by its flags and expiry if it is a tombstone or expires.
-Owners purge such a record in the end. After that the answer "absent" is not older than the mark.
+A *mark* is a record's stamp, followed by its flags and expiry if it is a tombstone or expires.
+Owners eventually purge such records, so for these marks a miss is not necessarily stale.
 
-Any other record may disappear as well, without the session knowing it: another client deletes it or
-makes it expire, or it is evicted, and then its tombstone or marker is purged. Or it was only at an
-owner that is away. So a majority has the last word (`conclude`). If that has nothing as new as the
-mark, the caller gets a miss. The stamp stays, so that no older value follows.
+Any other record can also disappear without the session's knowledge: another client deletes or
+expires it, or it is evicted, and its tombstone or marker is then purged. Or its only copy is at an
+unreachable owner. So a majority has the last word (`conclude`). If it has nothing as new as the
+mark, the caller gets a miss. The stamp is kept, so that no older value is returned later.
 
-"Absent" has no stamp, and an owner that was cut off may still hold a value that the others have
-evicted. So after a miss, only a majority can bring back the value of the mark (`is_stale`).
+A miss has no stamp, and an owner that was cut off may still hold a value that the others have
+evicted. So after a miss, only a majority can bring back the marked value (`is_stale`).
 
-Stamps of level LINEARIZABLE are above all others (`core.storage.clock`), and a key stops being a
-register when it is deleted and purged. So an ordinary record may be newer than the mark of a
-register although its stamp is lower. It is newer if its clock reading is later and more than one
+Stamps at level LINEARIZABLE sort above all others (`core.storage.clock`), but a key stops being a
+register when it is deleted and purged. So an ordinary record may be newer than a register's mark
+although its stamp is lower. It counts as newer if its clock reading is later and more than one
 owner was asked (`_outdates`).
 """
 
@@ -32,7 +32,7 @@ from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot, wall_ms_o
 from cluster.core.types import COUNTER_BITS
 
 KEYS_REMEMBERED: Final = 10_000
-"""Keys whose newest stamp a session remembers at least; there are never more than twice as many."""
+"""A session remembers the marks of at least this many recent keys, and up to twice as many."""
 
 _NOTHING: Final = b""
 _TOMBSTONE: Final = bytes((rec.TOMBSTONE,))
@@ -40,26 +40,26 @@ _EXPIRES: Final = bytes((rec.EXPIRES,))
 _EXPIRY_END: Final = rec.HEADER_BYTES + rec.EXPIRY_BYTES
 
 _MISSED: Final = _EXPIRES + b"\xff" * rec.EXPIRY_BYTES
-"""Ends a mark after a miss that may be older or newer than it. That is an expiry which never comes,
-and above all others, so neither "absent" nor the value is taken from a single owner.
+"""The mark suffix after a miss that may be older or newer than the mark. It encodes an infinite
+expiry that sorts above all others, so a single owner can confirm neither a miss nor the value.
 """
 _UNSEALED: Final = _EXPIRES
-"""Ends the mark of a register of which only the expiry marker was seen, from an owner that may have
-missed a touch. That is an expiry which has passed, and below all others.
+"""The mark suffix for a register whose expiry marker came from an owner that may have missed a
+touch. It encodes an expiry in the past that sorts below all others.
 """
 
 
 class SeenStamps:
     """The highest clock reading and the newest stamps that a session has seen.
 
-    Marks are kept in two generations. New ones go to the young generation; once it is full, it
-    replaces the old one. This limits their number at the cost of one dict store per key; a strict
-    order of use would need two.
+    Marks are kept in two generations. New ones go to the young generation, which replaces the old
+    one when it is full. This bounds their number at the cost of one dict write per key, whereas
+    strict LRU order would need two.
 
     Args:
         keys_remembered: the size of a generation.
-        reached_ms: returns a time that the nodes have reached. By default no expiry is known to
-            have passed.
+        reached_ms: returns a time that the nodes have certainly reached. By default no expiry is
+            known to have passed.
     """
 
     __slots__ = ("_limit", "_newest", "_old", "_reached_ms", "_young", "ages", "clock")
@@ -70,9 +70,7 @@ class SeenStamps:
         self.clock = 0
         """Hybrid clock reading: milliseconds << 16 | counter."""
         self.ages = 0
-        """How often the young generation has replaced the old one: a mark survives this once, but
-        not twice.
-        """
+        """How often the generations have rotated. A mark survives one rotation, but not two."""
         self._limit = keys_remembered
         self._reached_ms = reached_ms
         self._young: dict[bytes, bytes] = {}
@@ -97,7 +95,7 @@ class SeenStamps:
             expiry_ms = (wall_ms_of(stamp)) + ttl_ms
             mark = stamp + _EXPIRES + expiry_ms.to_bytes(rec.EXPIRY_BYTES, "big")
         if mark >= self._newest:
-            self._newest = mark  # above all marks, so no mark can get lower
+            self._newest = mark  # it exceeds all marks, so overwriting is safe
             if len(keys) == 1:
                 self._young[keys[0]] = mark
             else:
@@ -133,21 +131,21 @@ class SeenStamps:
             self._age()
 
     def touched(self, keys: Sequence[bytes], stamps: Sequence[bytes], ttl_ms: int) -> None:
-        """Note that the existing ones of these keys were prolonged; a `ttl_ms` of 0: for ever."""
+        """Record a new TTL for the keys that have a stamp. A `ttl_ms` of 0 means no expiry."""
         expiry_ms = (self.clock >> COUNTER_BITS) + ttl_ms
         suffix = _EXPIRES + expiry_ms.to_bytes(rec.EXPIRY_BYTES, "big") if ttl_ms else b""
         for key, stamp in zip(keys, stamps, strict=True):
-            if stamp and self.mark_of(key) != stamp:  # else it never expires, as before
+            if stamp and self.mark_of(key) != stamp:  # a key without expiry keeps none
                 self._raise(key, stamp + suffix)
         if len(self._young) >= self._limit:
             self._age()
 
     def mark_of(self, key: bytes) -> bytes:
-        """Return the mark of a key; empty: the session has not seen it."""
+        """Return a key's mark, which is empty if the session does not remember the key."""
         return self._young.get(key) or self._old.get(key, _NOTHING)
 
     def is_older(self, mark: bytes, record: bytes | None) -> bool:
-        """Whether a record or its stamp is below a mark. "Absent" is, unless the mark may end."""
+        """Whether a record or stamp is older than a mark. None is, unless the key may be gone."""
         if not mark:
             return False
         if record is not None:
@@ -159,12 +157,12 @@ class SeenStamps:
         return self.is_older(mark, record) or (record is not None and _comes_back(record, mark))
 
     def conclude(self, key: bytes, mark: bytes, record: bytes | None) -> bytes | None:
-        """Return the outcome of a read at ONE from the answer of a majority; None: a miss.
+        """Return the outcome of a read at ONE from a majority's answer, or None for a miss.
 
         Args:
             key: the key.
-            mark: the mark of the key when the read began. If the session has seen something else
-                since, the answer says nothing about that.
+            mark: the key's mark when the read began. If the session has seen something else since,
+                this answer must not reset the newer mark.
             record: the answer.
         """
         if record is not None and not _is_current(record, mark):
@@ -201,7 +199,7 @@ class SeenStamps:
 
 
 def _ending_without_value(record: bytes) -> bytes:
-    """Return what follows the stamp in the mark of a tombstone or an expiry marker."""
+    """Return the mark suffix for a tombstone or an expiry marker."""
     if rec.is_tombstone(record):
         return _TOMBSTONE
     if is_ballot(record) and not rec.ends_by_its_ballot(record):
@@ -210,9 +208,9 @@ def _ending_without_value(record: bytes) -> bytes:
 
 
 def _is_current(record: bytes, mark: bytes) -> bool:
-    """Whether the record of a majority is at least as new as a mark.
+    """Whether a majority's record is at least as new as a mark.
 
-    A touch gives a register a higher ballot, which its marker shows and its value does not.
+    A touch raises a register's ballot, which shows in its expiry marker but not in its value.
     """
     if record[:STAMP_BYTES] >= mark[:STAMP_BYTES] or _outdates(record, mark):
         return True
@@ -220,7 +218,7 @@ def _is_current(record: bytes, mark: bytes) -> bool:
 
 
 def _comes_back(record: bytes, mark: bytes) -> bool:
-    """Whether a record has the value of a mark, after the session has found the key absent."""
+    """Whether a record brings back the marked value after the session has seen the key absent."""
     if mark[STAMP_BYTES:] not in (_MISSED, _TOMBSTONE):
         return False
     has_value = bool(record[rec.FLAGS_AT] & rec.ENCODING_MASK)
@@ -228,7 +226,7 @@ def _comes_back(record: bytes, mark: bytes) -> bool:
 
 
 def _outdates(mark: bytes, known: bytes) -> bool:
-    """Whether an ordinary mark is newer than that of a register, which was purged since."""
+    """Whether an ordinary mark is newer than the mark of a register that has since been purged."""
     if not known or is_ballot(mark) or not is_ballot(known):
         return False
     return hlc_of(mark) > hlc_of(known)

@@ -16,9 +16,9 @@ class LinkStatistics:
         address: `host:port`.
         node_id: the node at this address; empty while there is no connection.
         state: `down`, `dialling`, `up` or `closing`.
-        reason: why there is no connection; empty: there is one.
-        waiting: requests that were not sent yet.
-        outstanding: requests that were sent, but not answered yet.
+        reason: why there is no connection; empty while it is up.
+        waiting: requests that have not been sent yet.
+        outstanding: requests that have been sent but not yet answered.
         silent: whether the node has not answered for a while, so that others are asked first.
         away: whether the last attempt to connect has failed.
         distance_s: the round-trip time that routing assumes; 0 if it is below 10 ms.
@@ -37,13 +37,13 @@ class LinkStatistics:
 
 @attrs.define(kw_only=True)
 class LoadStatistics:
-    """Problems of the cluster in `get_or_load`, which still returned the value of the loader.
+    """Counts the problems that `get_or_load` tolerated by still returning a value.
 
     Attributes:
         without_cluster: values that were loaded because the cluster did not answer, or had no room
             for the lease.
-        not_stored: values that the cluster did not store: too large, of a type that cannot be
-            stored, no room, no answer.
+        not_stored: values that were not stored because they were too large or of an unsupported
+            type, or because the cluster was full or did not answer.
         unreadable: stored values that could not be decoded, and were loaded again.
         failed_refreshes: failed attempts to reload a stale value.
         last_fault: the text of the last of these errors.
@@ -67,14 +67,14 @@ class NearStatistics:
 
     Attributes:
         hits: keys that were served from the near cache.
-        misses: keys for which nodes were asked.
-        renewed: the part of the misses that refreshed an entry shortly before its lease ended.
-        ended_by_lease: entries for which nodes were asked again after the lease.
+        misses: keys that had to be read from the nodes.
+        renewed: misses that refreshed an entry shortly before its lease ended.
+        ended_by_lease: entries that were read again because their lease had ended.
         ended_by_write: entries that were removed because this client wrote the key.
         ended_by_push: entries that were removed because of an invalidation from a node.
         ended_for_room: entries that were removed to make room for others.
         entries: keys in the near cache.
-        bytes: memory that they take.
+        bytes: the memory that these entries use.
         age_mean_s: average age in seconds of the values served, counted from when the nodes were
             asked.
         age_max_s: age in seconds of the oldest value that was ever served.
@@ -109,25 +109,25 @@ class Statistics:
     Attributes:
         in_flight: operations whose callers are waiting.
         completed: requests that were answered without any refusal.
-        late_replies: answers for which no caller waited any more.
-        moved_keys: keys for which another node was asked after the first.
+        late_replies: answers that arrived after their callers had stopped waiting.
+        moved_keys: keys that were moved to another node.
         retried_keys: keys that were retried after a pause.
         retries_refused: retries that were not made because the retry budget was used up.
         resent_writes: writes sent again to the same node, after a broken connection or a loss.
-        ring_epoch: epoch of the ring by which requests are routed; 0: no ring is known.
-        ring_conflicts: rings from nodes that conflicted with the known one: of the same epoch but
-            different, or of another cluster.
-        clock: the highest clock reading of a node that was seen.
+        ring_epoch: epoch of the ring by which requests are routed; 0 if no ring is known.
+        ring_conflicts: rings that belonged to another cluster, or differed from the known ring
+            despite having the same epoch.
+        clock: the highest clock reading that the session has seen.
         session_keys: keys whose newest seen stamp is remembered.
         links: the connection to each known address.
-        loads: problems of the cluster in `get_or_load`.
-        near: counters of the near cache; None: the client has none.
+        loads: problems that `get_or_load` tolerated.
+        near: counters of the near cache, or None if the client has none.
         direct: operations that were started on the direct path: the client asked the owners itself.
-        unreported_calls: slow or failed calls that no node was told about, as there were too many.
+        unreported_calls: slow or failed calls that were not reported because of the rate limit.
         handed_over: how often a coordinator had to continue an operation of the direct path.
-        failed_watch_reads: reads of `watch` that have failed, and were repeated.
-        inquiries: how often a node was asked whether it has the requests that waited long.
-        lost_requests: requests that were sent again after that, as they or their answers were lost.
+        failed_watch_reads: reads by `watch` that failed and were retried.
+        inquiries: how often a node was asked whether it still has overdue requests.
+        lost_requests: requests that were resent because they or their answers were lost.
         overload_pauses: how often this client has paused after a refusal by an overloaded cluster.
     """
 

@@ -1,7 +1,7 @@
 """Decides which operations take the direct path.
 
-The direct path is only an attempt: an operation that it hands over to a coordinator costs more than
-if it had gone there at once. So after each hand-over the path rests for some operations.
+An operation that the direct path hands over to a coordinator costs more than one that goes there at
+once. So each hand-over starts a *rest*: a number of operations that skip the direct path.
 """
 
 from typing import Final
@@ -18,19 +18,15 @@ from cluster.client.machine.routing import Router, sizes_of
 from cluster.core.types import Level
 
 DIRECT_IN_FLIGHT_MAX: Final = 64
-"""With at least this many operations in flight, large bundles to one coordinator are as fast, if it
-owns all keys.
-"""
+"""From this many operations in flight, bundles to a coordinator that owns all keys are as fast."""
 
 DIRECT_BYTES_MAX: Final = 256 * 1024
-"""Operations with more bytes of keys and values are sent once, to a coordinator, instead of to each
-owner.
-"""
+"""Larger operations go to a coordinator, so that the client does not send a copy to each owner."""
 
 REST_FIRST: Final = 8
 REST_MAX: Final = 1024
-"""Operations that go to a coordinator after one had to be handed over, unless the client always
-uses the direct path. The number doubles each time, and halves after each operation that succeeded.
+"""Minimum and maximum length of a rest, in operations. It doubles with each hand-over and halves
+with each success. A client that always uses the direct path never rests.
 """
 
 _LEVELS: Final[dict[type[BatchOperation], tuple[Level, ...]]] = {
@@ -38,16 +34,16 @@ _LEVELS: Final[dict[type[BatchOperation], tuple[Level, ...]]] = {
     WriteOperation: (Level.QUORUM, Level.ALL),
     DeleteOperation: (Level.QUORUM, Level.ALL),
 }
-"""The kinds of operations for the direct path, with their levels. A write at ONE is sent only once,
-and at LINEARIZABLE a coordinator has to order the requests.
+"""The operation types and levels that can take the direct path. A write at ONE is cheaper to send
+once than to every owner, and at LINEARIZABLE a coordinator has to order the requests.
 """
 
 
 class PathChoice:
-    """Chooses between the direct path and a coordinator, by how the latest operations went.
+    """Chooses between the direct path and a coordinator, based on recent hand-overs.
 
     Args:
-        router: knows the ring.
+        router: provides the ring.
         always: whether to use the direct path wherever possible, or only where it is faster.
     """
 
@@ -55,7 +51,7 @@ class PathChoice:
         self._router: Final = router
         self._always: Final = always
         self._rest = 0
-        """Operations that still go to coordinators before the direct path is tried again."""
+        """Number of operations left in the current rest."""
         self._next_rest = REST_FIRST
 
     def choose_direct(self, in_flight: int) -> bool:
@@ -80,7 +76,7 @@ class PathChoice:
 
 
 def suits_direct_path(operation: BatchOperation, request_bytes_max: int) -> bool:
-    """Whether an operation is of a kind, level and size for the direct path."""
+    """Whether an operation's type, level and size allow the direct path."""
     if operation.level not in _LEVELS.get(type(operation), ()):
         return False
     is_single = len(operation.keys) == 1
@@ -89,4 +85,4 @@ def suits_direct_path(operation: BatchOperation, request_bytes_max: int) -> bool
     bytes_max = min(DIRECT_BYTES_MAX, request_bytes_max)
     if is_single:
         return body_bytes(operation) <= bytes_max
-    return not sizes_of(operation, bytes_max)  # It lists the sizes only if they exceed the limit.
+    return not sizes_of(operation, bytes_max)  # The list is empty if the total is within the limit.

@@ -1,16 +1,15 @@
-"""The clock for the stamps that a client makes itself: it follows the clocks of the nodes.
+"""The clock for client-made stamps, which follows the nodes' clocks.
 
-The wall clock of the client's machine may be wrong by hours, and is never used. Every frame of a
-node has a reading of its clock, taken when the frame was written. From then on the client counts
-the time that passes. So its stamps are behind by the time that a frame travels, which is less than
-the clocks of nodes differ. So a client that writes a key after another client rarely meets a higher
-stamp.
+The client's own wall clock may be wrong by hours, and is never used. Instead, every frame carries
+the node's clock reading, and the client adds the time elapsed since it arrived. The result lags by
+the frame's travel time, which is less than the skew between nodes. So a client that writes a key
+after another client rarely finds a higher stamp.
 
-The reading in a delayed frame is too old. So a lower reading changes the clock only slowly, unless
-the client knows when it has asked for that frame (`fall_back`).
+A delayed frame carries a stale reading. Lower readings therefore pull the clock down only slowly,
+unless the client knows when it requested the frame (`fall_back`).
 
-Readings stay ahead of the time after the clocks of the nodes were set back, and so does this clock.
-So it can show that a value has not expired, but not that it has. `machine.node_time` has the time.
+If the nodes' wall clocks are set back, their readings stay ahead of the real time, and so does this
+clock. It can thus prove that a value has not expired, but not that it has; see `machine.node_time`.
 """
 
 from typing import Final
@@ -20,8 +19,8 @@ from cluster.core.storage.clock import client_boot, stamp
 from cluster.core.types import COUNTER_BITS, MS_PER_S, Stamp
 
 AHEAD_MAX_MS: Final = 250
-"""How far ahead of the clock of the nodes a reading may be for the client to follow it. Nodes
-accept no more from a client.
+"""The client ignores readings further ahead of the nodes' clock, because nodes would refuse
+them.
 """
 
 
@@ -30,9 +29,7 @@ FALLS_MS_PER_S: Final = 10.0
 
 
 _ROUNDING_MS: Final = 0.01
-"""More than the rounding error of such times, so that a reading that just arrived is returned
-unchanged.
-"""
+"""Covers floating-point error, so that `wall_ms` never falls below a reading that just arrived."""
 
 
 class ClusterClock:
@@ -44,15 +41,15 @@ class ClusterClock:
         self.is_known = False
         """Whether any node has sent its clock."""
         self._heard = 0
-        """The last reading of a node; 0: there was none."""
+        """The last reading from a node, or 0 before the first."""
         self._at = 0.0
         """When the last reading arrived."""
         self._offset_ms = 0.0
-        """How far the clock of the nodes is ahead of the client's."""
+        """How far the nodes' clock is ahead of the client's."""
         self._last = 0
 
     def hear(self, reading: int, now: float) -> None:
-        """Note the reading in a frame of a node; 0: the frame has none."""
+        """Record the clock reading from a frame. A reading of 0 means that the frame has none."""
         if reading:
             offset_ms = (reading >> COUNTER_BITS) - now * MS_PER_S
             if self._heard and offset_ms < self._offset_ms:
@@ -62,19 +59,19 @@ class ClusterClock:
             self.is_known = True
 
     def fall_back(self, asked_at: float) -> None:
-        """Follow the last reading at once if it shows that this clock is far ahead.
+        """Set the clock back at once if the last reading proves that it is far ahead.
 
         Args:
-            asked_at: when the request was sent whose answer had that reading.
+            asked_at: when the client sent the request whose answer carried that reading.
         """
         most_ms = (self._heard >> COUNTER_BITS) - asked_at * MS_PER_S
         if self._offset_ms > most_ms + AHEAD_MAX_MS:
             self._offset_ms = most_ms
 
     def wall_ms(self, now: float) -> int:
-        """Return the clock of the nodes in milliseconds; only `fall_back` sets it back.
+        """Return the nodes' clock in milliseconds. Only `fall_back` makes it jump backwards.
 
-        It is never below the last reading, so a record that has expired there is not visible.
+        It is never below the last reading, so a record that has expired at that node stays hidden.
         """
         return int(now * MS_PER_S + self._offset_ms + _ROUNDING_MS)
 
@@ -94,7 +91,7 @@ class ClusterClock:
         return reading
 
     def reach(self, reading: int, now: float) -> bool:
-        """Make the next readings exceed that of an owner; returns False if it is too far ahead."""
+        """Make later readings exceed an owner's reading. Return False if it is too far ahead."""
         if (reading >> COUNTER_BITS) - self.wall_ms(now) > AHEAD_MAX_MS:
             return False
         self._last = max(self._last, reading)
@@ -102,7 +99,7 @@ class ClusterClock:
 
 
 class SessionStamps:
-    """Makes the stamps of a session's writes: a reading of the clock, and the session's id."""
+    """Makes the stamps for a session's writes from a clock reading and the session id."""
 
     def __init__(self, clock: ClusterClock, session: SeenStamps, session_id: int) -> None:
         self._clock: Final = clock
@@ -110,11 +107,11 @@ class SessionStamps:
         self._boot = client_boot(session_id)
 
     def renew_session(self, session_id: int) -> None:
-        """Stamp further writes with the id of another session."""
+        """Use a new session id in later stamps."""
         self._boot = client_boot(session_id)
 
     def new_stamp(self, now: float) -> Stamp:
-        """Return a stamp above all that were made before; the session counts it as seen."""
+        """Return a stamp above all earlier ones, and advance the session's clock to it."""
         reading = self._clock.tick(now, self._session.clock)
         self._session.observe(reading)
         return stamp(reading, self._boot)

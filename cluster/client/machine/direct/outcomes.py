@@ -1,4 +1,4 @@
-"""The two ends of a key on the direct path: it gets its outcome, or a coordinator takes over."""
+"""Finishes keys on the direct path: each gets its outcome or is handed over to a coordinator."""
 
 from collections.abc import Iterable
 from typing import Any, Final
@@ -22,13 +22,13 @@ from cluster.core.storage.record import with_known
 
 
 class DirectOutcomes:
-    """Completes keys or hands them over. Operations that are done already are skipped.
+    """Completes keys or hands them over, skipping operations that are already done.
 
     Args:
-        session: learns the stamps that callers see.
-        router: knows the epoch of the ring.
+        session: records the stamps that callers see.
+        router: provides the ring's epoch.
         operations: completes operations, and sends keys to coordinators.
-        choice: learns of each hand-over.
+        choice: is notified of each hand-over.
     """
 
     def __init__(
@@ -46,7 +46,7 @@ class DirectOutcomes:
         self._choice: Final = choice
 
     def settle(self, piece: Piece, outcome: Any, asked: int) -> None:
-        """Give keys their outcome. A read at ONE that is older than the session is handed over.
+        """Set the outcome of keys. A read at ONE that is stale for the session is handed over.
 
         Args:
             piece: the keys.
@@ -82,21 +82,21 @@ class DirectOutcomes:
         self._operations.open.complete_if_ready(operation)
 
     def hand_over(self, pieces: Iterable[Piece]) -> None:
-        """Let a coordinator continue with keys at once."""
+        """Hand keys over to a coordinator immediately."""
         for operation, indices in pieces:
             if not operation.done:
                 self._count_hand_over()
                 self._operations.take_over(operation, indices)
 
     def hand_over_later(self, pieces: Iterable[Piece], overload: Refused, now: float) -> None:
-        """Hand over keys that a busy owner has refused. This is a retry, so it needs budget."""
+        """Hand over keys that a busy owner refused, after a pause and within the retry budget."""
         for operation, indices in pieces:
             if not operation.done:
                 self._count_hand_over()
                 self._operations.take_over_later(operation, indices, overload, now)
 
     def _is_any_stale(self, piece: Piece, records: Iterable[bytes | None]) -> bool:
-        """Whether the answer to a read at ONE has a record that its session must not get."""
+        """Whether a read at ONE returned a record older than the session has seen."""
         operation, indices = piece
         marks = map(operation.marks.__getitem__, indices)
         return any(map(self._session.is_stale, marks, records))

@@ -31,7 +31,7 @@ from cluster.core.types import Level, NodeId, hash_of
 
 
 class _RoundPlan(NamedTuple):
-    """What all rounds with the same owners and level have in common; see `DirectRound`."""
+    """What all rounds with the same owners and level share; see `DirectRound` for the fields."""
 
     owners: tuple[NodeId, ...]
     need: int
@@ -41,19 +41,19 @@ class _RoundPlan(NamedTuple):
 
 
 class OwnerChoice:
-    """The nodes that the direct path can ask, and whose turn it is."""
+    """Tracks the nodes that the direct path can use, and rotates reads among them."""
 
     def __init__(self, router: Router) -> None:
         self._router: Final = router
         self._usable: dict[NodeId, ClientLink] = {}
-        """Healthy nodes whose release has the direct path."""
+        """Healthy nodes whose release supports the direct path."""
         self._ways: dict[int, Way] = {}
-        """The ways found so far, by group of partitions; empty: the group needs a coordinator."""
+        """The cached way of each partition group; empty if the group needs a coordinator."""
         self._plans: dict[tuple[Way, Level], _RoundPlan] = {}
         self._turn = 0
 
     def set_links(self, links: Iterable[ClientLink]) -> None:
-        """Set the nodes that can be asked."""
+        """Replace the usable nodes, and clear everything that was derived from them."""
         self._ways.clear()
         self._plans.clear()
         self._usable = {
@@ -63,12 +63,12 @@ class OwnerChoice:
         }
 
     def forget_ways(self) -> None:
-        """Forget the ways found so far, since the ring has changed."""
+        """Clear the cached ways after a ring change."""
         self._ways.clear()
 
     def ways_of(self, keys: Sequence[bytes]) -> Sequence[Way]:
-        """Return the different ways of these keys; empty if any key needs a coordinator."""
-        # This comes first because the router computes its view on demand, which takes long.
+        """Return the distinct ways of these keys; empty if any key needs a coordinator."""
+        # Check this first, because the router computes its view lazily and that is slow.
         if len(self._usable) <= 1 or self._router.is_behind:
             return ()
         view = self._router.view
@@ -85,7 +85,7 @@ class OwnerChoice:
         return ways if all(ways) else ()
 
     def _way_of(self, view: RingView, group: int) -> Way:
-        """Return and remember the way of a group of partitions; empty if it needs a coordinator."""
+        """Return and cache the way of a partition group; empty if it needs a coordinator."""
         if group not in self._ways:
             owners, target_owners = view.owner_sets[group]
             links = tuple(self._usable[node] for node in owners if node in self._usable)
@@ -100,36 +100,36 @@ class OwnerChoice:
         return view.owner_sets_of(keys)
 
     def draw_index(self, indices: Sequence[int]) -> int:
-        """Draw the key of a batch at ONE whose first owner is asked.
+        """Pick a pseudo-random key from a batch at ONE. The batch goes to that key's first owner.
 
-        A first owner evicts the keys of which it sees no reads, so each of them needs its turns. A
-        plain rotation could fall into step with a program that repeats a few batches.
+        A first owner evicts keys for which it sees no reads, so each one must get some. A plain
+        rotation could fall into step with a program that repeats a few batches.
         """
         self._turn += 1
         return indices[hash_of(b"%d" % self._turn) % len(indices)]
 
     def new_round(self, traits: RoundTraits, way: Way, first_key: bytes) -> DirectRound:
-        """Make an empty round, and choose which owners of its first key it asks."""
+        """Create an empty round, and choose which of the first key's owners it asks."""
         kind, level, _ = traits
         owners, need, keys_max, readers = self._plans.get((way, level)) or self._plan(way, level)
         if kind is not ReadOperation:
             return DirectWrites(need, owners, way, dict.fromkeys(way), traits, keys_max, len(way))
         if level is Level.ONE and (link := self._router.one(first_key)) and link in way:
-            # This owner coordinates the writes of the key, so it has them first.
+            # This owner coordinates the key's writes, so it receives them first.
             return DirectReads(need, owners, way, {link: None}, traits, keys_max, need)
         self._turn += 1
         asked = readers[self._turn % len(readers)].copy()
         return DirectReads(need, owners, way, asked, traits, keys_max, need)
 
     def widen(self, round_: DirectRound, way: Way) -> Sequence[ClientLink]:
-        """Let a round ask enough owners of a further way; returns the owners that are new to it."""
+        """Extend a round to enough owners of another way, and return the added owners."""
         assert round_.request_id == NOT_SENT, "the owners of a round are fixed once it is sent"
         round_.is_mixed = True
         near = nearest(way, round_.asked_per_key) if self._router.has_distant else way
         return round_.widen(near, self._turn)
 
     def _plan(self, way: Way, level: Level) -> _RoundPlan:
-        """Compute and remember the plan for rounds of this way and level."""
+        """Compute and cache the plan for this way and level."""
         assert len(way) > 1, "a single owner coordinates its keys itself"
         need = level.needed(len(way))
         # In a larger ring each node gets only a share of a round, so more keys may join.
@@ -147,5 +147,5 @@ class OwnerChoice:
 
 
 def nodes_per_owner(ring: RingSpec | None) -> float:
-    """Return by how many times the ring members outnumber the owners of a key."""
+    """Return the ring size divided by the replication factor, but at least 1."""
     return 1.0 if ring is None else max(1.0, len(ring.members) / ring.replication_factor)

@@ -1,30 +1,30 @@
-"""The direct path: the client sends to the replicas of a key and counts their answers itself.
+"""The direct path: the client sends to a key's replicas and counts their answers itself.
 
-Without a coordinator each request saves one hop in each direction, and a batch takes half the work.
-A round (`rounds`) is one message to each node, with the keys that it owns. Single keys that wait at
-the same moment share one, and a batch has one for each thousand keys. A round is in turn:
+Skipping the coordinator saves one hop in each direction, and halves the work for a batch.
 
-* unsent: further keys can join it (`unsent`),
-* open: it was sent, and callers wait for its answers,
-* done, if it writes: every caller has its outcome, and only stragglers are missing,
+A round (`rounds`) sends each node one message with the keys that it owns. Concurrent single-key
+operations share a round, and a batch uses one per thousand keys. A round has these stages:
+
+* unsent: more keys can join it (`unsent`),
+* open: it has been sent, and callers are waiting for the answers,
+* done (writes only): every caller has its outcome, and only stragglers have yet to answer,
 * closed: further answers are ignored.
 
-The client handles the frequent, simple cases: a write that enough owners accept, with a new stamp
-if a majority refuses the first; and a read for which all answers agree. It hands everything else
-over to a coordinator, through `in_flight.operations`: if an owner cannot be reached, recovers its
-replicas, is late or refuses, if answers differ or are older than the session, for registers, and
-after a change of the ring.
+The client handles only the common cases: a write that enough owners accept, restamped if a majority
+refuses the first stamp, and a read whose answers all agree. Everything else is handed over to a
+coordinator through `in_flight.operations`: unreachable, recovering, late or refusing owners,
+answers that differ or are stale for the session, registers, and ring changes.
 
-A write that is handed over includes the stamps with which it was tried (`BatchOperation.tried`),
-since an owner may have stored it. The coordinator continues with the latest of them.
+A handed-over write carries the stamps that were already tried (`BatchOperation.tried`), because an
+owner may have stored it. The coordinator continues with the latest stamp.
 
-If owners are late or overloaded, a hand-over makes busy nodes do the same work twice. So it counts
-as a retry (`in_flight.budget`). Without budget, a late round waits until half of its time has
-passed, and one that was refused fails, unless enough other owners have refused nothing lately.
+If owners are late or overloaded, a hand-over makes busy nodes repeat work, so it counts as a retry
+(`in_flight.budget`). When the budget is empty, a late round waits until half of its time has
+passed, and a refused round fails unless enough other owners have had no recent refusals.
 
-An owner that does not acknowledge a completed write may have missed it. The client tells another
-owner that has the write, which then keeps a hint. If the client exits before that, the effect is
-the same as when a coordinator exits.
+An owner that does not acknowledge a completed write may have missed it. The client then asks an
+owner that has the write to keep a hint. If the client exits first, the effect is the same as when a
+coordinator exits.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -76,27 +76,25 @@ _REPLIES: Final = frozenset((ReplicaWriteReply, ReplicaReadReply, Refused))
 """The types of messages that may answer a round."""
 
 DELIVERY_S: Final = 0.5
-"""Seconds after which an owner counts as having missed a completed write that it has not
-acknowledged.
-"""
+"""An owner that has not acknowledged a completed write after this time is assumed to lack it."""
 
 _LASTING: Final = frozenset(
     (FailureCode.FULL, FailureCode.OVERLOADED, FailureCode.WARMING, FailureCode.CLOCK_SKEW)
 )
-"""Refusals that the next write would probably meet, too."""
+"""Refusals that are likely to recur on the next write."""
 
 
 class DirectQuorums:
-    """The direct path of one client. It owns the rounds that were sent.
+    """The direct path of one client, which tracks the rounds that have been sent.
 
     Args:
         always: whether to use the direct path wherever possible, or only where it is faster.
-        session_id: of this client.
-        session: the stamps that it has seen.
-        router: knows the owners.
-        operations: sends to coordinators what the client cannot do itself.
-        times: knows how long answers usually take.
-        on_refusal: lets an overloaded node be asked last, so that it gets no hand-overs.
+        session_id: this client's session id.
+        session: the stamps that the session has seen.
+        router: provides the owners.
+        operations: takes over the operations that need a coordinator.
+        times: provides the usual response time.
+        on_refusal: demotes an overloaded node, so that it gets no hand-overs.
     """
 
     def __init__(
@@ -113,7 +111,7 @@ class DirectQuorums:
         self.wake_at = inf
         """When `tick` must be called."""
         self.begun = 0
-        """Operations that were started on the direct path."""
+        """Number of operations that were started on the direct path."""
         self.clock: Final = ClusterClock()
         self._operations: Final = operations
         self._router: Final = router
@@ -128,9 +126,9 @@ class DirectQuorums:
         self._sent: dict[int, DirectRound] = {}
         """Rounds that are open or done, by request id and in the order of sending."""
         self._boots: dict[NodeId, BootId] = {}
-        """The latest known boot of each node: answers of older ones do not count any more."""
+        """Each node's latest known boot id. Answers from earlier boots no longer count."""
         self._heard_at = 0.0
-        """When the last message of any node arrived. It is the time for events that bring none."""
+        """When the last message arrived. Used as the current time where no `now` is passed."""
 
     @property
     def handed_over(self) -> int:
@@ -140,7 +138,7 @@ class DirectQuorums:
     # ---------------------------------------------------------------- callers
 
     def submit(self, operation: BatchOperation) -> None:
-        """Start an operation: ask the owners, or let `in_flight.operations` ask a coordinator."""
+        """Start an operation on the direct path if possible, or else through a coordinator."""
         operations = self._operations
         may_go_direct = (
             self.clock.is_known
@@ -165,19 +163,19 @@ class DirectQuorums:
             self._unsent.add(operation, some, self._owners.ways_of(rows(operation.keys, some)))
 
     def _is_risky_write(self, operation: BatchOperation, ways: Sequence[Way]) -> bool:
-        """Whether a write should not guess its stamp, since an owner has refused lately."""
+        """Whether this is a write that should not guess its stamp, as an owner recently refused."""
         owners = (link.node_id for way in ways for link in way)
         are_healthy = self._recent_refusals.are_healthy(owners, self._heard_at)
         return not are_healthy and type(operation) is not ReadOperation
 
     def renew_session(self, session_id: int) -> None:
-        """Stamp further writes with the id of another session."""
+        """Use a new session id in later stamps."""
         self._stamps.renew_session(session_id)
 
     # ---------------------------------------------------------------- sending
 
     def fetch(self, link: ClientLink, now: float) -> list[Any]:
-        """Return the messages for a node, to be sent now."""
+        """Take the messages that are queued for a node, and mark them as sent."""
         waiting = link.direct
         link.direct = []
         messages: list[Any] = []
@@ -203,7 +201,7 @@ class DirectQuorums:
         """Open an unsent round: give it an id, a stamp and its timers."""
         self._unsent.remove(round_)
         round_.end_joining()
-        if not round_.pieces:  # Its callers have left, or it was handed over.
+        if not round_.pieces:  # Its callers have stopped waiting, or it was handed over.
             return
         requests = self._operations.requests
         round_.sent_at = now
@@ -223,7 +221,7 @@ class DirectQuorums:
         self._wake_by(round_.overdue_at)
 
     def unsendable(self, request_id: int) -> bool:
-        """Handle a request that cannot be encoded; returns False if it is not from a round."""
+        """Hand over a round that cannot be encoded. Return False if no round has this id."""
         round_ = self._sent.get(request_id)
         if round_ is not None:
             self._continue_by_coordinator(round_)
@@ -232,7 +230,7 @@ class DirectQuorums:
     # ---------------------------------------------------------------- answers
 
     def take(self, link: ClientLink, reply: Any, now: float) -> bool:
-        """Handle the answer of an owner; returns False if it is not for the direct path."""
+        """Handle a message from a node. Return False if it does not belong to the direct path."""
         self._heard_at = now
         kind = type(reply)
         if kind not in _REPLIES:
@@ -264,14 +262,14 @@ class DirectQuorums:
         reply: ReplicaWriteReply | ReplicaReadReply,
         now: float,
     ) -> bool:
-        """Count an answer; returns False if nothing follows from it but to wait for the others."""
+        """Count an answer. Return False if the round only has to wait for more answers."""
         try:
             findings = round_.take(node, reply, self.clock, now)
         except ValueError:  # The answer is malformed, so the owner may have done anything.
             round_.refused[node] = FailureCode.INTERNAL
             return True
         if findings is not None:
-            if findings.to_hand_over:  # Values may only seem to have expired.
+            if findings.to_hand_over:  # A fast clock may have made values look expired.
                 self.clock.fall_back(round_.sent_at)
             self._apply(round_, findings, now)
         if round_.settles_separately and not round_.is_over:
@@ -279,7 +277,7 @@ class DirectQuorums:
         return findings is not None or not round_.waits_for or bool(round_.refused)
 
     def _learn_boots(self, link: ClientLink, reply: ReplicaWriteReply | ReplicaReadReply) -> None:
-        """Note the boot of a node, and those of others that it reports."""
+        """Record the boot ids in a reply: the sender's, and those that it reports for its peers."""
         if reply.boots:
             link.boots_heard = sum_of((*reply.boots, (link.node_id, reply.boot)))
             for other, boot in reply.boots:
@@ -287,13 +285,13 @@ class DirectQuorums:
         self.learn_boot(link.node_id, reply.boot)
 
     def _take_refusal(self, link: ClientLink, reply: Refused, now: float) -> bool:
-        """Handle the refusal of a request; returns False if it is not from a round."""
+        """Handle a refusal. Return False if it does not belong to a round."""
         round_ = self._sent.get(reply.request_id)
         if round_ is None:
             return False
         round_.note_answer(link.node_id, answer_name(reply), now)
         self._note_refusal(round_, link.node_id, reply.code, now)
-        # Without a pause, OVERLOADED means only that the request was too large.
+        # Without `retry_after_ms`, OVERLOADED only means that the request was too large.
         if reply.code is FailureCode.OVERLOADED and reply.retry_after_ms:
             self._on_refusal(link, [refusal_of(index=0, reply=reply)], now)
             if self._recent_refusals.count_among(round_.owners, now) > round_.spare_owners:
@@ -308,7 +306,7 @@ class DirectQuorums:
             self._recent_refusals.note_refusal(node, now)
 
     def learn_boot(self, node: NodeId, boot: BootId) -> None:
-        """Note the boot of a node: answers of older ones do not count any more."""
+        """Record a node's boot id, and hand over open rounds that counted an earlier boot."""
         known = self._boots.get(node, NO_BOOT)
         if boot <= known:
             return
@@ -320,23 +318,23 @@ class DirectQuorums:
                 self._continue_by_coordinator(round_)
 
     def _apply(self, round_: DirectRound, findings: AnswerFindings, now: float) -> None:
-        """Complete, restamp or hand over keys of a round, as its answers demand."""
+        """Complete, restamp or hand over a round's keys according to `findings`."""
         for piece, outcome in findings.settled:
             self._outcomes.settle(piece, outcome, round_.asked_per_key)
         for piece in findings.to_restamp:
             self._restamp(piece, findings.above, now)
         if findings.settled:
             if round_.waits_for and (round_.is_done or round_.is_over):
-                round_.stop_waiting()  # no caller waits for stragglers, so they are not late
+                round_.stop_waiting()  # no caller needs the stragglers, so they are not late
             self._choice.note_success()
         if findings.to_hand_over:
             self._hand_over(round_, findings.to_hand_over)
 
     def _restamp(self, piece: Piece, held: bytes, now: float) -> None:
-        """Write keys again in a new round, above the stamp that an owner holds.
+        """Write keys again in a new round, with a stamp above the one that an owner holds.
 
-        A coordinator takes over if that is the ballot of a register or too far ahead of the clock,
-        or if an owner cannot be asked any more.
+        Hand them over instead if `held` is a register's ballot or too far ahead of the clock, or if
+        an owner is no longer usable.
         """
         operation, indices = piece
         if operation.done:
@@ -349,7 +347,7 @@ class DirectQuorums:
         else:
             self._outcomes.hand_over([piece])
 
-    # ---------------------------------------------------------------- ends
+    # ---------------------------------------------------------------- finishing rounds
 
     def _advance(self, round_: DirectRound, now: float) -> None:
         """Close a round, pass it to a coordinator or wait, depending on its answers."""
@@ -361,7 +359,7 @@ class DirectQuorums:
             self._cut_short(round_, now)
 
     def _cut_short(self, round_: DirectRound, now: float) -> None:
-        """Settle the keys that have enough answers; a coordinator continues with the rest."""
+        """Settle the keys that have enough answers, and hand over the rest."""
         findings = round_.cut_short(self.clock, now)
         if findings is None:
             self._continue_by_coordinator(round_)
@@ -376,13 +374,13 @@ class DirectQuorums:
         self._sent.pop(round_.request_id, None)
 
     def _continue_by_coordinator(self, round_: DirectRound) -> None:
-        """Close a sent round: written keys get hints, and the others go to a coordinator."""
+        """Close a sent round. Request hints for its written keys, and hand over the rest."""
         assert round_.request_id != NOT_SENT, "an unsent round is dissolved instead"
         if round_.is_done:
             self._request_hints(round_)
             return
         self._close(round_)
-        # Keys that have their quorum must not be written again: others may have replaced them.
+        # Do not repeat keys that reached their quorum: another client may have overwritten them.
         for piece, outcome in round_.written():
             self._outcomes.settle(piece, outcome, round_.asked_per_key)
         self._request_hints(round_)
@@ -391,7 +389,7 @@ class DirectQuorums:
         self._hand_over(round_, round_.open_pieces())
 
     def _hand_over(self, round_: DirectRound, pieces: Iterable[Piece]) -> None:
-        """Hand keys of a round over to a coordinator, after a pause if its owners are busy."""
+        """Hand a round's keys over to a coordinator, after a pause if its owners are busy."""
         if round_.overload is None:
             self._outcomes.hand_over(pieces)
         else:
@@ -406,7 +404,7 @@ class DirectQuorums:
         self._outcomes.hand_over(pieces)
 
     def _request_hints(self, round_: DirectRound) -> list[ClientLink]:
-        """Close a round, and ask owners to keep hints for its stragglers; returns the latter."""
+        """Close a round, ask owners to keep hints for its stragglers, and return the stragglers."""
         self._close(round_)
         stragglers, keys_by_keeper = round_.missed()
         for keeper, keys in keys_by_keeper.items():
@@ -417,7 +415,7 @@ class DirectQuorums:
     # ---------------------------------------------------------------- time
 
     def tick(self, now: float) -> list[ClientLink]:
-        """Handle rounds that take too long; returns the links to owners that missed a write."""
+        """Handle overdue rounds, and return the connected owners that missed a write."""
         if now < self.wake_at:
             return []
         self.wake_at = inf
@@ -440,7 +438,7 @@ class DirectQuorums:
         self._apply(round_, round_.settle_some(self.clock, now), now)
 
     def _handle_overdue(self, round_: DirectRound, now: float) -> list[ClientLink]:
-        """End a late round or give it more time; returns the owners that missed a done write."""
+        """End an overdue round or give it more time. Return the owners that missed a done write."""
         late_after_s = self._times.late_after_s
         if now - round_.overdue_at > late_after_s and not round_.was_late:
             # The tick itself is late, so this client was busy and may have unread answers.
@@ -461,12 +459,11 @@ class DirectQuorums:
         return []
 
     def _wait_until(self, round_: DirectRound, at: float) -> None:
-        """Set the time at which a round is overdue."""
         round_.overdue_at = at
         self._wake_by(at)
 
     def _wake_by(self, at: float) -> None:
-        """Have `tick` look at the rounds at this time at the latest."""
+        """Make sure that `tick` runs no later than `at`."""
         if at < self.wake_at:
             self.wake_at = at
             self._operations.wake_by(at)
@@ -478,7 +475,7 @@ class DirectQuorums:
         self._owners.set_links(links)
 
     def lost(self, link: ClientLink, now: float) -> None:
-        """Handle the end of a connection: the node will not answer any more."""
+        """Handle a closed connection, on which no more answers will arrive."""
         waiting = link.direct
         link.direct = []
         for each in waiting:
@@ -493,14 +490,14 @@ class DirectQuorums:
                 self._advance(round_, now)
 
     def unheard(self, now: float) -> list[ClientLink]:
-        """Return the owners that rounds wait for, and that have sent nothing of late."""
+        """Return the awaited owners that have sent nothing recently but are not yet marked late."""
         since = now - self._times.late_after_s
         rounds = self._sent.values()
         asked = dict.fromkeys(link for each in rounds for link in each.waits_for.values())
         return [link for link in asked if link.heard_at < since and not link.is_late]
 
     def restart(self) -> None:
-        """Handle a change of the ring: answers given by the old one do not count any more."""
+        """Hand over all rounds after a ring change, which invalidates their answers."""
         self._owners.forget_ways()
         for round_ in self._unsent.in_order():
             self._dissolve(round_)

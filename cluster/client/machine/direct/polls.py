@@ -1,7 +1,7 @@
-"""Sends the polls of a shared near cache to the nodes, and collects their replies.
+"""Sends a shared near cache's polls to the nodes, and collects the replies.
 
-A poll is never retried or sent to another node. Its operation ends once each replica set has a
-majority, and a second operation waits for the other replies. Missing ones can only cause misses.
+A poll is never retried or rerouted. Its operation completes once each replica set has a majority,
+and a second operation waits for the remaining replies. A missing reply can only cause cache misses.
 """
 
 from bisect import bisect_right
@@ -29,7 +29,7 @@ class Polls:
         self._links: Final = links
         self._operations: Final = operations
         self._open: Final[dict[int, tuple[PollOperation, list[ClientLink]]]] = {}
-        """Each poll with the nodes that it still waits for, by request id."""
+        """Maps each request id to its poll and the nodes that have yet to reply."""
 
     def submit(self, operation: PollOperation) -> None:
         """Start a poll, or wait for the remaining replies to one."""
@@ -70,7 +70,7 @@ class Polls:
         return keys[: bisect_right(sizes, bytes_max)]
 
     def fetch(self, link: ClientLink, now: float) -> list[Poll]:
-        """Return the request for a node, if there is one to send now."""
+        """Take the poll that is queued for a node, if it is still needed."""
         poll, link.poll = link.poll, None
         if poll is None or poll.request_id not in self._open:
             return []
@@ -78,7 +78,7 @@ class Polls:
         return [poll]
 
     def take(self, link: ClientLink, reply: Any) -> bool:
-        """Handle a message; returns False if it does not belong to a poll."""
+        """Handle a message. Return False if it does not belong to a poll."""
         if type(reply) not in (PollReply, Refused) or reply.request_id not in self._open:
             return type(reply) is PollReply
         operation, awaited = self._open[reply.request_id]
@@ -98,7 +98,7 @@ class Polls:
                 continue
             if all(link.is_late for link in left):
                 del self._open[request_id]
-                # The silence of these nodes still counts, so that a frozen one becomes late.
+                # `unanswered_since` stays set, so that a frozen node still becomes late.
                 for link in awaited:
                     link.outstanding -= 1
                 self._complete(operation)
@@ -106,7 +106,7 @@ class Polls:
                 self._complete(operation)
 
     def _awaits_majority(self, operation: PollOperation, left: list[ClientLink]) -> bool:
-        """Whether replies that are worth waiting for can give another replica set its majority."""
+        """Whether the replies worth waiting for could give another replica set its majority."""
         replied = set(operation.replies)
         lacking = [each for each in operation.replica_sets if not _has_majority(each, replied)]
         if len(lacking) < len(operation.replica_sets):  # slow sets must not hold up the others

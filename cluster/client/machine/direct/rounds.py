@@ -67,16 +67,16 @@ NOT_SENT: Final = 0
 Way: TypeAlias = tuple[ClientLink, ...]
 """The links to all owners of a key."""
 RoundTraits: TypeAlias = tuple[type[BatchOperation], Level, bool]
-"""What the operations of a round have in common: type, level, and whether they are restamped."""
+"""What all operations in a round share: the type, the level, and whether they are restamped."""
 
 
 @attrs.define(eq=False)
 class AnswerFindings:
-    """The result of an answer, by key.
+    """What to do with each key after an answer.
 
     Attributes:
         settled: completed keys, with the stamp of the write or the records read.
-        to_restamp: keys to restamp, as an owner has a newer record.
+        to_restamp: keys to restamp, because an owner has a newer record.
         above: the highest stamp of those newer records.
         to_hand_over: keys that a coordinator has to complete.
     """
@@ -89,76 +89,73 @@ class AnswerFindings:
 
 @attrs.define(eq=False)
 class DirectRound(ABC):
-    """Operations of one kind and level."""
+    """One request to each of some owners, for operations of the same type and level."""
 
     need: int
     """How many owners of each key have to answer."""
     owners: Owners
     way: Way
-    """The owners of the first key, by id and as links."""
+    """The first key's owners, as node ids and as links."""
     asked: dict[ClientLink, None]
-    """Links to the nodes that are asked; for writes all owners."""
+    """The nodes that are asked. A write asks all owners."""
     traits: RoundTraits
     keys_max: int
-    """Most operations that may join."""
+    """Maximum number of operations that may join."""
     asked_per_key: int
     """How many owners of each key are asked: all for writes, and `need` for reads."""
     is_mixed: bool = False
-    """Whether keys with other owners than the first have joined."""
+    """Whether it contains keys whose owners differ from those of the first key."""
     pieces: list[Piece] = attrs.field(factory=list)
-    """One piece for each key, or one for all keys."""
+    """One piece per single-key operation, or a single piece for a batch."""
     keys: set[bytes] = attrs.field(factory=set)
-    """The keys so far, while operations can join."""
+    """The keys of the single-key operations that have joined."""
     size_bytes: int = 0
     request_id: int = NOT_SENT
     column: list[bytes] = attrs.field(init=False)
-    """All keys in the order of the pieces, after `end_joining`."""
+    """All keys in the order of `pieces`. Set by `end_joining`."""
     deadline: float = -inf
-    """The latest deadline of its operations, after `end_joining`."""
+    """The latest deadline of its operations. Set by `end_joining`."""
     chain: int = NO_CHAIN
     steps: list[Step] = attrs.field(factory=list)
-    """Its attempts and answers, which its operations share."""
+    """The attempts and answers for the call log, shared by all of its operations."""
     sent_at: float = 0.0
     overload: Refused | None = None
-    """The refusal of an owner that has too much to do, if too few others can take its place."""
+    """An owner's OVERLOADED refusal, if too few other owners can take its place."""
     overdue_at: float = inf
-    """When the round counts as too slow."""
     separate_at: float = inf
     """When the operations of a mixed round stop waiting for each other."""
     settles_separately: bool = False
-    """Whether that time has come, and it has several operations."""
+    """Whether `separate_at` has passed and the round has several operations."""
     was_late: bool = False
-    """Whether it got more time, because this client had been too busy to read answers."""
+    """Whether it was given more time because the client was too busy to read answers."""
     waits_for: dict[NodeId, ClientLink] = attrs.field(factory=dict)
     """Owners that have not answered yet, while callers wait for them."""
     refused: dict[NodeId, int] = attrs.field(factory=dict)
-    """The `FailureCode` of each owner that gives no answer; `INTERNAL`: it may have executed the
-    request.
-    """
+    """The `FailureCode` of each failed owner. With `INTERNAL`, it may have executed the request."""
 
     @property
     def half_time_at(self) -> float:
-        """When the first of its operations has used half of the time that it had when sent."""
+        """The midpoint between `sent_at` and the earliest deadline of its operations."""
         return (self.sent_at + min(operation.deadline for operation, _ in self.pieces)) / 2
 
     @property
     def spare_owners(self) -> int:
-        """How many owners of a key it can do without."""
+        """How many of a key's owners may fail without failing the round."""
         return len(self.owners) - self.need
 
     @property
     def is_partly_unsent(self) -> bool:
-        """Whether it still has to be sent to an owner, behind larger messages."""
+        """Whether it is still queued for an owner, behind larger messages."""
         return any(self in link.direct for link in self.asked)
 
     @property
     def is_hopeless(self) -> bool:
-        """Whether it cannot complete any more, whatever the missing answers are."""
+        """Whether it can no longer complete, regardless of the missing answers."""
         return False
 
     @property
     def is_doubtful(self) -> bool:
-        """Whether an owner may have executed the request without an answer."""
+        """Whether an owner may have executed the request without confirming it."""
         return FailureCode.INTERNAL in self.refused.values()
 
     def fits(self, key: bytes, size_bytes: int, bytes_max: int) -> bool:
@@ -170,13 +167,13 @@ class DirectRound(ABC):
         )
 
     def join(self, operation: BatchOperation, size_bytes: int) -> None:
-        """Add an operation on one key."""
+        """Add a single-key operation."""
         self.pieces.append((operation, _ONLY_KEY))
         self.keys.add(operation.keys[0])
         self.size_bytes += size_bytes
 
     def end_joining(self) -> None:
-        """Drop the operations whose callers have left, and list the keys of the others."""
+        """Drop the operations that are already done, and collect the keys of the rest."""
         joined = self.pieces
         self.pieces = []
         self.column = []
@@ -190,11 +187,11 @@ class DirectRound(ABC):
                 operation.steps += (self.steps,)
 
     def widen(self, way: Sequence[ClientLink], turn: int) -> Sequence[ClientLink]:
-        """Ask enough of these owners, too; returns those that were not asked before.
+        """Add enough owners of another key to `asked`, and return the added ones.
 
         Args:
             way: the owners of a key that has joined.
-            turn: decides which ones are asked if not all are needed.
+            turn: rotates the choice if not all owners are needed.
         """
         new = [link for link in way if link not in self.asked]
         asked_already = len(way) - len(new)
@@ -214,9 +211,9 @@ class DirectRound(ABC):
             link.outstanding -= 1
 
     def stop_waiting(self) -> None:
-        """Stop waiting for the owners that have not answered, so that they do not count as late.
+        """Stop waiting for the owners that have not answered, so that they do not become late.
 
-        This leaves out nodes that are late already, and were asked for their ring.
+        A node that is already late has been probed, so its timer keeps running.
         """
         for link in self.waits_for.values():
             link.outstanding -= 1
@@ -226,23 +223,23 @@ class DirectRound(ABC):
 
     @abstractmethod
     def begin(self, request_id: int, new_stamp: Callable[[float], Stamp]) -> None:
-        """Prepare the round for sending; writes get a new stamp for the time `sent_at`."""
+        """Prepare the round for sending. A write gets a new stamp for the time `sent_at`."""
 
     @abstractmethod
     def spread(self, owners: Sequence[Owners]) -> None:
-        """Give each node its share of a mixed round that has begun, by the owners of each key."""
+        """Split a mixed round among the nodes, given each key's owners. Call after `begin`."""
 
     def written(self) -> list[tuple[Piece, Stamp]]:
-        """Return the keys that are written although the round is not done, with their stamp."""
+        """Return the keys of an unfinished round that are already written, with their stamp."""
         return []
 
     def settle_some(self, _clock: ClusterClock, _now: float) -> AnswerFindings:
-        """Settle the keys of a mixed round that have enough answers, and go on for the others."""
+        """Settle the keys of a mixed round that have enough answers, and leave the rest open."""
         return AnswerFindings(self.written())
 
     @abstractmethod
     def cut_short(self, clock: ClusterClock, now: float) -> AnswerFindings | None:
-        """Stop waiting for the keys that lack answers; None: all keys have the same answers."""
+        """Settle or hand over each key without waiting further. Return None if it is not mixed."""
 
     def among(self, positions: Collection[int]) -> list[Piece]:
         """Return the pieces for the keys at these positions."""
@@ -252,7 +249,7 @@ class DirectRound(ABC):
         return [(operation, [indices[at] for at in positions])] if positions else []
 
     def without(self, positions: Collection[int], size: int) -> list[Piece]:
-        """Return the pieces for all other keys; `size` is the number of keys."""
+        """Return the pieces for the keys that are not at these positions, out of `size` keys."""
         if not positions:
             return self.pieces
         return self.among([at for at in range(size) if at not in positions])
@@ -275,7 +272,7 @@ class DirectRound(ABC):
     def take(
         self, node: NodeId, reply: Any, clock: ClusterClock, now: float
     ) -> AnswerFindings | None:
-        """Count the answer of an owner; returns what follows from it, None: nothing.
+        """Count an owner's answer, and return its consequences, or None if it has none yet.
 
         Raises:
             ValueError: the answer does not fit the request.
@@ -283,7 +280,7 @@ class DirectRound(ABC):
 
     @abstractmethod
     def void(self, node: NodeId, boot: BootId) -> bool:
-        """Remove the answer of a boot older than this; returns whether it had counted."""
+        """Discard the node's answer if it predates `boot`, and return whether it had counted."""
 
     def open_pieces(self) -> list[Piece]:
         """Return the pieces that have no outcome yet and wait for this round."""
@@ -293,7 +290,7 @@ class DirectRound(ABC):
         """Forget the stamp of a write that no owner has stored."""
 
     def missed(self) -> tuple[list[ClientLink], dict[ClientLink, list[bytes]]]:
-        """Return the owners that missed a write, and its keys by an owner that can keep hints."""
+        """Return the owners that missed a write, and the keys for which each other owner hints."""
         return [], {}
 
 
@@ -302,20 +299,20 @@ class DirectWrites(DirectRound):
     """A round that writes records to all owners."""
 
     tally: WriteRound = attrs.field(init=False)
-    """Has the records, and counts the answers as a coordinator does."""
+    """Holds the records, and counts the answers as a coordinator does."""
     _last_message: DirectWrite | None = attrs.field(init=False, default=None)
     _above: Stamp = attrs.field(init=False, default=NO_STAMP)
-    """The highest stamp that an owner holds instead of a record."""
+    """The highest stamp among the newer records that made owners refuse this write."""
 
     def begin(self, request_id: int, new_stamp: Callable[[float], Stamp]) -> None:
-        """Prepare the round for sending; see `DirectRound`."""
+        """Stamp the records and create the tally."""
         self.request_id = request_id
         at = new_stamp(self.sent_at)
         records: list[bytes] = []
         for operation, indices in self.pieces:
             records += _records_of(operation, indices, at)
             operation.try_with(at, indices)
-        # A second stamp follows the refusals of a majority, and is above their records.
+        # A restamp is final: a majority refused the first stamp, and this one exceeds theirs.
         _, _, is_restamped = self.traits
         kind = WriteKind.FINAL if is_restamped else WriteKind.GUESS
         self.tally = WriteRound(
@@ -329,7 +326,7 @@ class DirectWrites(DirectRound):
 
     @property
     def is_done(self) -> bool:
-        """Whether every caller has its outcome, so that only stragglers are missing."""
+        """Whether every caller has its outcome."""
         return self.tally.done
 
     @property
@@ -340,7 +337,7 @@ class DirectWrites(DirectRound):
     def message(self, link: ClientLink) -> DirectWrite:
         """Return the request for an owner.
 
-        Owners with the same keys that reported the same boots get one object, encoded once.
+        Owners with the same keys and known boot ids share one message, so it is encoded only once.
         """
         last = self._last_message
         tally = self.tally
@@ -391,7 +388,7 @@ class DirectWrites(DirectRound):
         return [(piece, stamp) for piece in self.among(sorted(tally.completed))]
 
     def cut_short(self, _clock: ClusterClock, _now: float) -> AnswerFindings | None:
-        """Stop waiting for the keys that lack acknowledgements."""
+        """Settle the acknowledged keys of a mixed round, and hand over the rest."""
         tally = self.tally
         if tally.shares is None:
             return None
@@ -407,11 +404,11 @@ class DirectWrites(DirectRound):
         return AnswerFindings(settled, to_hand_over=to_hand_over)
 
     def void(self, node: NodeId, boot: BootId) -> bool:
-        """Remove the acknowledgement of an older boot."""
+        """Discard an acknowledgement from an earlier boot."""
         return self.tally.void(node, boot)
 
     def open_pieces(self) -> list[Piece]:
-        """Return the pieces that wait for this round; see `DirectRound`."""
+        """Return the pieces that are not yet completed, restamped or handed over."""
         if self.request_id == NOT_SENT:
             return DirectRound.open_pieces(self)
         if self.tally.done:
@@ -425,7 +422,7 @@ class DirectWrites(DirectRound):
             operation.untry(indices)
 
     def missed(self) -> tuple[list[ClientLink], dict[ClientLink, list[bytes]]]:
-        """Return which owners can keep hints for which others; see `DirectRound`."""
+        """Return the stragglers, and assign each key that they missed to an owner that has it."""
         tally = self.tally
         having = [each for each in self.asked if each.node_id in tally.answers]
         behind = [each for each in self.asked if each not in having]
@@ -449,26 +446,26 @@ class DirectReads(DirectRound):
 
     answers: dict[NodeId, ReplicaReadReply] = attrs.field(init=False, factory=dict)
     _known: dict[bytes, Stamp] = attrs.field(init=False)
-    """By key, the stamps of values that the callers have."""
+    """The stamp of each key's value that the caller already has."""
     _readers: list[bytes] = attrs.field(init=False)
     _last_message: DirectRead | None = attrs.field(init=False, default=None)
     _mixed: MixedRead | None = attrs.field(init=False, default=None)
     _is_cut_short: bool = attrs.field(init=False, default=False)
 
     def begin(self, request_id: int, _new_stamp: Callable[[float], Stamp]) -> None:
-        """Prepare the round for sending."""
+        """Choose the reader, and collect the stamps of the values that callers already have."""
         self.request_id = request_id
         silent_node = next(iter(self.asked)).node_id
         self._readers = [silent_node.encode()] * len(self.column)
         self._known = {}
         for operation, _ in self.pieces:
             assert isinstance(operation, ReadOperation), "a round has one kind"
-            operation.silent_node = silent_node  # for the error if there is no answer in time
+            operation.silent_node = silent_node  # named in the error after a timeout
             if operation.known:
                 self._known[operation.keys[0]] = rec.stamp_of(operation.known)
 
     def spread(self, owners: Sequence[Owners]) -> None:
-        """Choose for each key the owners that are asked."""
+        """Choose which owners to ask for each key, and its reader."""
         self._mixed = MixedRead(owners, self.need)
         having = [link for link in self.asked if link.node_id in self._mixed.shares.positions]
         having.sort(key=lambda link: link.distance_s)
@@ -484,13 +481,13 @@ class DirectReads(DirectRound):
 
     @property
     def is_hopeless(self) -> bool:
-        """Whether one of the owners gives no answer: no more were asked than are needed."""
+        """Whether any owner has failed, which is fatal because a read asks no spare owners."""
         return bool(self.refused)
 
     def message(self, link: ClientLink) -> DirectRead:
         """Return the request for an owner.
 
-        Owners with the same keys that reported the same boots get one object, encoded once.
+        Owners with the same keys and known boot ids share one message, so it is encoded only once.
         """
         last = self._last_message
         mixed = self._mixed
@@ -511,7 +508,7 @@ class DirectReads(DirectRound):
     def take(
         self, node: NodeId, reply: Any, clock: ClusterClock, now: float
     ) -> AnswerFindings | None:
-        """Count an answer; the last one that is needed determines the outcome."""
+        """Count an answer, and determine the outcome once all have arrived."""
         answers, mixed = self.answers, self._mixed
         size = len(self.column if mixed is None else mixed.asked.get(node, ()))
         if type(reply) is not ReplicaReadReply or not _fits(reply, size):
@@ -540,7 +537,7 @@ class DirectReads(DirectRound):
         return AnswerFindings(self._count(self._mixed, clock, now).settled)
 
     def cut_short(self, clock: ClusterClock, now: float) -> AnswerFindings | None:
-        """Stop waiting for the keys that lack answers."""
+        """Settle the keys of a mixed round on which enough owners agree, and hand over the rest."""
         if self._mixed is None:
             return None
         self._is_cut_short = True
@@ -562,7 +559,7 @@ class DirectReads(DirectRound):
     def _findings(
         self, newest: list[bytes | None], to_hand_over: set[int], wall_ms: int
     ) -> AnswerFindings:
-        """Settle the keys on whose record the owners agree; the others need a coordinator."""
+        """Settle the keys whose owners agree, and hand over the rest and any that seem expired."""
         seen = newest.copy()
         for at in rec.unusual_among(newest, wall_ms):
             if _seems_expired(newest[at], wall_ms):
@@ -576,7 +573,7 @@ class DirectReads(DirectRound):
         return AnswerFindings(settled, to_hand_over=self.among(sorted(to_hand_over)))
 
     def void(self, node: NodeId, boot: BootId) -> bool:
-        """Remove the answer of an older boot."""
+        """Discard an answer from an earlier boot."""
         answer = self.answers.get(node)
         if answer is None or answer.boot >= boot:
             return False
@@ -585,12 +582,12 @@ class DirectReads(DirectRound):
 
 
 def body_bytes(operation: BatchOperation) -> int:
-    """Return the size of the value that an operation on one key writes; 0: it writes none."""
+    """Return the size of the value that a single-key operation writes, or 0 if it has none."""
     return len(operation.bodies[0]) if isinstance(operation, WriteOperation) else 0
 
 
 def _records_of(operation: BatchOperation, indices: Sequence[int], at: Stamp) -> list[bytes]:
-    """Make the records to write; a coordinator that continues with this stamp makes the same."""
+    """Build the records to write, exactly as a coordinator would with the same stamp."""
     if isinstance(operation, WriteOperation):
         bodies = rows(operation.bodies, indices)
         ttl_ms = operation.ttl_ms
@@ -603,9 +600,9 @@ def _records_of(operation: BatchOperation, indices: Sequence[int], at: Stamp) ->
 
 
 def _in_doubt(answer: ReplicaReadReply, other: ReplicaReadReply) -> list[int]:
-    """Return the positions at which an answer does not confirm another one.
+    """Return the positions at which `answer` does not confirm `other`.
 
-    Of equal records, only one may have come with its value.
+    Only the records' heads are compared, because owners other than the reader may omit the value.
     """
     pairs = enumerate(zip(answer.records, other.records, strict=True))
     return answer.promised + [
@@ -616,10 +613,10 @@ def _in_doubt(answer: ReplicaReadReply, other: ReplicaReadReply) -> list[int]:
 
 
 def _seems_expired(record: bytes | None, wall_ms: int) -> bool:
-    """Whether a value has expired by the clock of the client; then a coordinator decides.
+    """Whether a record looks expired by the client's clock, so that a coordinator must decide.
 
-    That clock follows the stamps of the nodes, which stay ahead if their wall clocks are set back.
-    And only a coordinator can seal an expired register.
+    That clock follows the nodes' stamps, which stay ahead if their wall clocks are set back. Also,
+    only a coordinator can seal an expired register.
     """
     if not rec.has_value(record):
         return is_unsealed_register(record, wall_ms)
@@ -634,7 +631,7 @@ def _seen(record: bytes | None, wall_ms: int) -> bytes | None:
 
 
 def _fits(reply: ReplicaReadReply, size: int) -> bool:
-    """Whether a reply is complete for this number of keys, and its owner has a vote."""
+    """Whether a reply is well-formed, covers all `size` keys, and comes from a voting replica."""
     if reply.covered != size or reply.warming or reply.indices != [*range(size)]:
         return False
     for record in reply.records:

@@ -1,7 +1,7 @@
-"""Gathers keys in rounds until the driver fetches them.
+"""Collects keys into rounds until the driver fetches them.
 
-A new round is queued at once on the links to its owners. Until the first of these links is flushed,
-further operations on single keys can join it. So sharing a round never delays an operation.
+A new round is immediately queued on its owners' links. More single-key operations can join it until
+the first of those links is flushed, so sharing a round never delays an operation.
 """
 
 from collections.abc import Iterable, Sequence
@@ -23,21 +23,21 @@ from cluster.core.types import Level
 
 
 class UnsentRounds:
-    """The rounds that no owner has been sent yet."""
+    """The rounds that have not been sent to any owner yet."""
 
     def __init__(self, owners: OwnerChoice, requests: Requests) -> None:
         self._owners: Final = owners
         self._requests: Final = requests
         self._rounds: dict[DirectRound, None] = {}
         self._joinable: dict[RoundTraits, DirectRound] = {}
-        """Those of them that further single keys can join."""
+        """The unsent rounds that more single-key operations can join."""
 
     def in_order(self) -> list[DirectRound]:
         """Return the unsent rounds, the oldest first."""
         return list(self._rounds)
 
     def add(self, operation: BatchOperation, indices: Sequence[int], ways: Sequence[Way]) -> None:
-        """Put keys with these ways into a round: a batch gets its own, single keys share one."""
+        """Add keys to a round. A batch gets its own round, and single keys share one."""
         is_restamped = indices[0] in operation.tried
         traits = (type(operation), operation.level, is_restamped)
         if len(operation.keys) > 1:
@@ -57,7 +57,7 @@ class UnsentRounds:
     def _add_batch(
         self, operation: BatchOperation, indices: Sequence[int], traits: RoundTraits, way: Way
     ) -> DirectRound:
-        """Start a round for keys of a batch; `way` is that of the first of them."""
+        """Start a round for some keys of a batch. `way` belongs to the first of these keys."""
         key = operation.keys[indices[0]]
         if operation.level is Level.ONE:
             key = operation.keys[self._owners.draw_index(indices)]
@@ -68,7 +68,7 @@ class UnsentRounds:
         return round_
 
     def _add_single(self, operation: BatchOperation, traits: RoundTraits, way: Way) -> DirectRound:
-        """Let a single key join the round with its traits, or a new one if it does not fit in."""
+        """Add a single key to the joinable round with these traits, or start a new round."""
         key = operation.keys[0]
         size_bytes = len(key) + body_bytes(operation)
         round_ = self._joinable.get(traits)
@@ -80,7 +80,7 @@ class UnsentRounds:
         return round_
 
     def _queue(self, round_: DirectRound, links: Iterable[ClientLink]) -> None:
-        """Keep a round as unsent, and tell the driver to fetch it for these links."""
+        """Register a round as unsent, and ask the driver to flush these links."""
         self._rounds[round_] = None
         for link in links:
             link.direct.append(round_)

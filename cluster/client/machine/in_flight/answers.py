@@ -1,8 +1,8 @@
-"""Matches the answers of nodes to requests, and interprets them.
+"""Matches the nodes' answers to requests, and interprets them.
 
-`Answers` finds the request that an answer belongs to: a part, a bundle of parts, a retry, or none
-if no caller waits any more. `ReplyHandler` turns successful answers into the outcomes of the
-operation. Refused keys go back to `operations`.
+`Answers` finds what an answer belongs to: a part, a bundle of parts, a retry, or nothing if the
+caller has stopped waiting. `ReplyHandler` turns successful answers into the operation's outcomes.
+Refused keys go back to `operations`.
 """
 
 from collections.abc import Callable, Sequence
@@ -55,7 +55,7 @@ from cluster.errors import ProtocolError
 from cluster.wire.control import ControlReply, ControlRequest
 
 GOODBYE_ID: Final = 0
-"""The request id of the last message of a node on its clean shutdown; no request has this id."""
+"""The request id of the last message that a node sends in a clean shutdown. No request uses it."""
 
 _STAMP_LENGTHS: Final = (len(NO_STAMP), STAMP_BYTES)
 
@@ -66,16 +66,15 @@ _NAMES_CONTENDED: Final = frozenset({WriteReply, ReadReply, TouchReply})
 
 
 class Answers:
-    """Handles every answer.
+    """Dispatches the answers from coordinators.
 
     Args:
         session: remembers the stamps that this session has seen.
         operations: the operations in flight.
-        on_close: called with a link and the reason if its node sent an invalid answer.
-        on_refused: called with a link, the refusals of its node, and the time.
+        on_close: called with a link and a reason if its node sent an invalid answer.
+        on_refused: called with a link, its node's refusals, and the time.
         on_goodbye: called with a link whose node shuts down cleanly, its message, and the time.
-        on_contended: called with keys that a node had to take over from another coordinator, and
-            the time.
+        on_contended: called with keys that a node took over from another coordinator, and the time.
     """
 
     def __init__(
@@ -89,7 +88,7 @@ class Answers:
         on_contended: Callable[[Sequence[bytes], float], None],
     ) -> None:
         self.late = 0
-        """Answers for which no caller waited any more."""
+        """Number of answers that arrived after their callers had stopped waiting."""
         self._replies = ReplyHandler(session)
         self._operations = operations
         self._requests = operations.requests
@@ -99,7 +98,7 @@ class Answers:
         self._on_contended = on_contended
 
     def take(self, link: ClientLink, reply: Any, epoch: int, now: float) -> None:
-        """Handle an answer from a frame that has the epoch of the node's ring."""
+        """Handle an answer. `epoch` is the ring epoch in the frame's header."""
         request_id = reply.request_id
         self._requests.note_answer(request_id, answer_name(reply), now)
         bundle = self._requests.bundles.find(request_id)
@@ -135,8 +134,7 @@ class Answers:
             self._on_close(link, text)
             failed = Refused(bundle.request_id, FailureCode.INTERNAL, text)
             replies = [(part, failed) for part in bundle.members]
-        # If some keys were answered, "overloaded" means that there was no room for the others in
-        # the reply.
+        # If other keys were answered, OVERLOADED only means that the reply had no room for a key.
         full = type(reply) is ReadReply and len(reply.failures) < len(bundle.keys)
         for part, its_reply in replies:
             self._answer_part(link, part.request_id, its_reply, epoch, now, full=full)
@@ -205,7 +203,7 @@ class ReplyHandler:
         return rule(part, reply)
 
     def _wrote(self, part: NodePart, reply: WriteReply) -> list[RefusedKey]:
-        """Give the keys of a set or delete their stamp; returns those that were refused."""
+        """Set the outcomes of a set or delete, and return the refused keys."""
         operation, keys = part.operation, part.message.keys  # type: ignore[union-attr] # Write or Delete
         if reply.failures or reply.restamped:
             return self._wrote_in_part(part, keys, reply)
@@ -224,7 +222,7 @@ class ReplyHandler:
     def _wrote_in_part(
         self, part: NodePart, keys: list[bytes], reply: WriteReply
     ) -> list[RefusedKey]:
-        """As `_wrote`, if some keys have failed or have a stamp of their own."""
+        """Like `_wrote`, for a reply in which some keys failed or were restamped."""
         failures = _failures(part, reply, len(keys))
         stamps = dict(reply.restamped)
         deleted = type(part.message) is Delete
@@ -240,7 +238,7 @@ class ReplyHandler:
         return list(failures.values())
 
     def _read(self, part: NodePart, reply: ReadReply) -> list[RefusedKey]:
-        """Give the keys of a get their records; returns those that were refused."""
+        """Set the outcomes of a get, and return the refused keys."""
         operation, keys = part.operation, part.message.keys  # type: ignore[union-attr] # a Read
         records = reply.records
         if len(records) != len(keys):
@@ -265,7 +263,7 @@ class ReplyHandler:
     def _read_in_part(
         self, part: NodePart, keys: list[bytes], reply: ReadReply
     ) -> list[RefusedKey]:
-        """As `_read`, key by key: some have failed, or may be older than the session has seen."""
+        """Like `_read`, but key by key, because some keys failed or may be stale."""
         operation, session = part.operation, self._session
         refusals = _failures(part, reply, len(keys))
         is_at_one = operation.level is Level.ONE
@@ -286,7 +284,7 @@ class ReplyHandler:
         return [left_out(refusal) for refusal in refusals.values()]
 
     def _touched(self, part: NodePart, reply: TouchReply) -> list[RefusedKey]:
-        """Give the keys of a touch or expire their stamps; returns those that were refused."""
+        """Set the outcomes of a touch or expire, and return the refused keys."""
         operation, keys = part.operation, part.message.keys  # type: ignore[union-attr] # Touch or Expire
         if len(reply.stamps) != len(keys) or any(
             len(stamp) not in _STAMP_LENGTHS for stamp in reply.stamps
@@ -308,7 +306,7 @@ class ReplyHandler:
         return list(failures.values())
 
     def _decided(self, part: NodePart, reply: AtomicReply) -> list[RefusedKey]:
-        """Give the keys of an atomic operation their outcomes; returns those that were refused."""
+        """Set the outcomes of an atomic operation, and return the refused keys."""
         operation, keys = part.operation, part.message.keys  # type: ignore[union-attr] # an Atomic
         assert isinstance(operation, AtomicOperation), "only these make an Atomic"
         if not len(reply.stamps) == len(reply.records) == len(keys):
@@ -325,7 +323,7 @@ class ReplyHandler:
                 continue
             if stamp and record is None:
                 self._session.wrote([keys[position]], stamp, operation.ttl_ms, deleted=deleted)
-            elif stamp or operation.kind is not AtomicKind.COMMAND:  # else they are mere answers
+            elif stamp or operation.kind is not AtomicKind.COMMAND:  # else a reply, not a record
                 self._session.read([keys[position]], [record])
             operation.set_outcome(part.index_of(position), (stamp, record))
         return list(failures.values())
@@ -336,7 +334,7 @@ def _asks_one_owner(part: NodePart) -> bool:
 
 
 def _too_old(part: NodePart, index: int) -> RefusedKey:
-    """Note a stale answer in its operation, and return the refusal of its key."""
+    """Mark the operation as having had a stale answer, and return a refusal for the key."""
     part.operation.has_stale_answer = True
     text = (
         f"a read at ONE: node {part.link.node_id} returned an older version than this session has "
@@ -357,7 +355,7 @@ def _control(part: NodePart, reply: ControlReply) -> list[RefusedKey]:
 def _failures(
     part: NodePart, reply: WriteReply | ReadReply | TouchReply | AtomicReply, keys: int
 ) -> dict[int, RefusedKey]:
-    """Return the refused keys of a part by their position in it."""
+    """Return a part's refused keys, indexed by their position in the request."""
     failures: dict[int, RefusedKey] = {}
     for failure in reply.failures:
         if not 0 <= failure.index < keys:

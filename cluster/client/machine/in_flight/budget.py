@@ -1,10 +1,10 @@
-"""Limits the retries of a client, so that they do not add to the load of a busy cluster.
+"""Limits a client's retries, so that they do not add to the load of a busy cluster.
 
 Retries after a refusal, hedged reads, and hand-overs from the direct path because of late or
-overloaded owners use up one budget, which grows with successful requests. So they always stay a
-fixed share of the useful traffic, like with the retry budgets of Finagle and gRPC ("Metastable
-Failures in the Wild", OSDI 2022, describes what happens without one). The budget also grows a
-little with time, so that a client with few requests can retry at all.
+overloaded owners share one budget, which grows with each successful request. This caps them at a
+fixed share of the useful traffic, as the retry budgets of Finagle and gRPC do ("Metastable Failures
+in the Wild", OSDI 2022, describes what happens without one). The budget also grows slowly with
+time, so that a client with few requests can still retry.
 """
 
 from typing import Final
@@ -14,19 +14,18 @@ RETRY_SHARE: Final = 0.1
 RETRY_FLOOR_PER_S: Final = 2.0
 """Retries that one second adds to the budget."""
 RETRIES_SAVED_MAX: Final = 100.0
-"""Largest budget."""
 RETRIES_AT_START: Final = 10.0
 
 
 class RetryBudget:
-    """The retries that may still be made.
+    """A token bucket for retries.
 
     The code that completes requests increments `successes`.
 
     Args:
         now: seconds on the client's clock.
-        per_s: retries that one second adds.
-        saved_max: the largest budget.
+        per_s: retries added per second.
+        saved_max: the bucket's capacity.
     """
 
     __slots__ = (
@@ -42,17 +41,17 @@ class RetryBudget:
         self.successes = 0
         self.taken = 0
         self.refused = 0
-        """Retries that were not made because the budget was used up."""
+        """Number of retries that were denied because the budget was empty."""
         self._tokens = RETRIES_AT_START
         self._counted = 0
         self._refilled_at = now
 
     def fill(self) -> None:
-        """Raise the budget to the largest one."""
+        """Refill the budget to its maximum."""
         self._tokens = self._saved_max
 
     def take(self, now: float) -> bool:
-        """Use up the budget for one retry; returns False if it is too small."""
+        """Take one retry from the budget. Return False if none is left."""
         earned = (self.successes - self._counted) * RETRY_SHARE
         earned += (now - self._refilled_at) * self._per_s
         self._tokens = min(self._saved_max, self._tokens + earned)

@@ -1,18 +1,17 @@
-"""Combines small requests that wait for the same node into one request of many keys.
+"""Combines small requests that are queued for the same node into one multi-key request.
 
-A node's work on a request hardly depends on the number of keys: one check, one stamp, one entry in
-the reply cache, one reply. So the requests of many callers at the same moment are bundled when they
-leave, and the reply is split again when it arrives. No request waits for a bundle to fill.
+A request costs a node about the same however many keys it has: one check, one stamp, one reply
+cache entry and one reply. So concurrent requests are bundled when they are sent, and the reply is
+split when it arrives. No request waits for a bundle to fill.
 
-The requests of a bundle have the same operation, level, ttl and trace, and similar deadlines.
-Writes also have distinct keys, because all keys of a request share one stamp. A write that is sent
-to the same node again goes in the same bundle with the same id, so that the node recognises the
-retry; one that was sent alone is sent alone again. New requests for the same keys may be bundled
-differently.
+The requests in a bundle have the same operation, level, TTL and trace, and similar deadlines.
+Writes must also have distinct keys, because all keys in a request share one stamp. A write that is
+resent to the same node goes in the same bundle with the same id, or alone if it first went alone,
+so that the node recognises the retry. New requests for the same keys may be bundled differently.
 
-A bundle is remembered until the last of its members has its outcome, has been replaced or has lost
-its caller. It gets its id when it leaves, so the id is above those of its members. So while a
-member is open, the node is not told to drop the bundle from its reply cache.
+A bundle is kept until each member has been answered, replaced or abandoned by its caller. It gets
+its id when it is sent, so the id exceeds those of its members. Therefore the node is never told to
+drop the bundle from its reply cache while a member is open.
 
 This module makes no decisions about nodes, deadlines or retries.
 """
@@ -41,13 +40,13 @@ from cluster.core.types import Stamp
 from cluster.errors import ProtocolError
 
 BYTES_MAX: Final = 128 * 1024
-"""Most bytes of keys and values in a bundle, so that large values do not wait for each other."""
+"""Maximum size of a bundle's keys and values, so that large values do not delay each other."""
 
 MEMBER_SHARE: Final = 4
-"""A request is sent alone if it would take more than this part of a bundle: a quarter."""
+"""A request is sent alone if it exceeds the bundle limits divided by this."""
 
 FRAME_SHARE: Final = 4
-"""A bundle has at most the bytes of a frame divided by this."""
+"""A bundle may be no larger than the frame size limit divided by this."""
 
 DEADLINE_SHARE: Final = 0.1
 """Deadlines in a bundle differ by at most this share of the remaining time."""
@@ -64,19 +63,19 @@ class Bundle:
     first: Any
     """The message of the first member: a `ClientRequest`."""
     deadline: float
-    """The latest deadline of all members, so that none loses time to an earlier one."""
+    """The latest deadline of all members, so that bundling never shortens a deadline."""
     request_id: int = 0
     members: list[NodePart] = attrs.field(factory=list)
     keys: list[bytes] = attrs.field(factory=list)
     bodies: list[bytes] = attrs.field(factory=list)
     size_bytes: int = 0
     taken: set[bytes] = attrs.field(factory=set)
-    """Keys that are written, while members are added."""
+    """The keys that the members write. Only used while the bundle is being filled."""
     open: int = 0
-    """Members that still wait for the outcome of the bundle."""
+    """Number of members that are still waiting for the answer."""
 
     def fits(self, message: Any, room_bytes: int, now: float) -> bool:
-        """Whether a request can join, provided the bundle has at most `room_bytes` so far."""
+        """Whether a request can join. `room_bytes` is the size limit minus the request's size."""
         if len(self.keys) + len(message.keys) > BUNDLE_KEYS_MAX or self.size_bytes > room_bytes:
             return False
         apart_s = abs(message.deadline - self.first.deadline)
@@ -97,7 +96,7 @@ class Bundle:
             self.taken.update(message.keys)
 
     def request(self) -> Request:
-        """Make the request for all members."""
+        """Build the combined request."""
         first, request_id = self.first, self.request_id
         if isinstance(first, Write):
             return Write(
@@ -123,10 +122,10 @@ class Bundle:
 
 
 class Bundles:
-    """All bundles with members that still wait.
+    """The bundles that still have waiting members.
 
     Args:
-        new_id: returns a new request id, higher than all before.
+        new_id: returns a new request id, higher than all earlier ones.
     """
 
     def __init__(self, new_id: Callable[[], int]) -> None:
@@ -141,7 +140,7 @@ class Bundles:
     def pack(
         self, parts: Iterable[NodePart], now: float, bytes_max: int = BYTES_MAX
     ) -> list[Request]:
-        """Return the requests to send for some parts, in the order of the first part of each.
+        """Return the requests to send for these parts, ordered by each request's first part.
 
         A bundle has at most `bytes_max` bytes of keys and values.
         """
@@ -180,7 +179,7 @@ class Bundles:
             del self._by_id[bundle.request_id]
 
     def _leave(self, bundle: Bundle) -> Request:
-        """Register a bundle under a new id and return its request; a lone member goes as it is."""
+        """Register a bundle under a new id and return its request. A lone member is sent as is."""
         members = bundle.members
         if len(members) == 1:
             request: Request = bundle.first
@@ -195,7 +194,7 @@ class Bundles:
 
 
 def _size_of(part: NodePart) -> int:
-    """Return the bytes of a request that may be bundled; 0 if it must be sent alone."""
+    """Return the size of a request's keys and values, or 0 if it must be sent alone."""
     message: Any = part.message
     kind = type(message)
     if (
@@ -211,7 +210,7 @@ def _size_of(part: NodePart) -> int:
 
 
 def apart(bundle: Bundle, reply: Any) -> Sequence[tuple[NodePart, Any]]:
-    """Split the answer to a bundle; returns each member with its part.
+    """Split the answer to a bundle, and return each member with its own answer.
 
     An answer that is the same for all keys is returned unchanged with each member.
 
@@ -242,7 +241,7 @@ def apart(bundle: Bundle, reply: Any) -> Sequence[tuple[NodePart, Any]]:
 
 
 def _check(bundle: Bundle, reply: Any) -> None:
-    """Raise `ProtocolError` unless a reply is about exactly the keys of its bundle."""
+    """Raise `ProtocolError` unless a reply covers exactly the bundle's keys."""
     count = len(bundle.keys)
     named = [failure.index for failure in reply.failures]
     answers = count
@@ -256,7 +255,7 @@ def _check(bundle: Bundle, reply: Any) -> None:
 
 
 def _slice(reply: Any, stamps: Mapping[int, Stamp], request_id: int, start: int, stop: int) -> Any:
-    """Return the answer for one member; `stamps` has the stamps of keys that were restamped."""
+    """Return the answer for one member. `stamps` maps restamped positions to their stamps."""
     failures = _within(reply.failures, start, stop) if reply.failures else []
     asked, answered = reply.asked, reply.answered
     if type(reply) is ReadReply:

@@ -1,8 +1,8 @@
 """Decides which calls fail without being sent, because the nodes that they need are silent.
 
-A web page that reads several keys one after the other should wait for an unresponsive cluster only
-at first, and not for each key. So a key is *hopeless* if its owners have been silent for about as
-long as the caller would wait. Before it fails, the late nodes get a chance to give a sign of life.
+A web page that reads several keys in sequence should wait for an unresponsive cluster only once,
+not once per key. A key is therefore *hopeless* if its owners have been silent for about as long as
+the caller would wait. Before it fails, the late nodes are probed and get a chance to answer.
 """
 
 from collections.abc import Sequence
@@ -17,38 +17,36 @@ from cluster.client.machine.routing import Router
 from cluster.errors import ClusterError
 
 SILENT_MIN_S: Final = 0.5
-"""Calls always wait if the nodes have been silent for fewer seconds than this, however short the
-timeout of the call is.
-"""
+"""Calls never fail fast during a shorter silence, however short their timeout is."""
 WAITED_RATIO: Final = 0.9
-"""Calls fail at once if all nodes have been silent for this share of the call's timeout."""
+"""A call fails fast once the silence has lasted for this share of its remaining time."""
 SIGNS_EVERY_S: Final = 1.0
-"""Seconds between two checks whether silent nodes answer again, while there are calls."""
+"""Minimum interval between the probes that hopeless calls trigger."""
 SIGN_S: Final = 0.005
-"""Least seconds after which such a call fails, so that a program that calls again does not spin."""
+"""Minimum delay before a hopeless call fails, so that a caller's retry loop does not spin."""
 
 
 class FailFast:
-    """The evidence that calls would wait in vain. Times are seconds on the client's clock."""
+    """Tracks the evidence that calls would time out. Times are seconds on the client's clock."""
 
     def __init__(self, router: Router, links: Links, times: ResponseTimes) -> None:
         self.silent_since = inf
-        """Since when no node has answered, although each was asked; inf: a node has answered."""
+        """When the current silence of all nodes began, or inf if any node is answering."""
         self.has_late = False
-        """Whether a node takes long to answer."""
+        """Whether any connected node is late."""
         self.awaits_signs = False
-        """Whether late nodes should be asked for a sign of life, as calls are about to fail."""
+        """Whether the late nodes should be probed, because calls are about to fail."""
         self._router: Final = router
         self._links: Final = links
         self._times: Final = times
         self._next_signs_at = -inf
-        """When late nodes may be asked for a sign of life again."""
+        """The earliest time at which the late nodes may be probed again."""
         self._signs_due_at = -inf
-        """By when they should have given the last one."""
+        """When the answers to the last probes are due."""
 
     @property
     def is_alert(self) -> bool:
-        """Whether keys can be hopeless at present, so that new operations have to be checked."""
+        """Whether any key could be hopeless, so that new operations must be checked."""
         return self.silent_since < inf or (self.has_late and self._failed_at() > -inf)
 
     def hopeless_keys(
@@ -59,7 +57,7 @@ class FailFast:
         return [at for at in indices if now - self._owners_silent_since(operation, at) >= least_s]
 
     def begin_last_chance(self, now: float) -> float:
-        """Request signs of life, unless that was just done; returns when hopeless keys fail."""
+        """Request probes unless some were just sent, and return when hopeless keys should fail."""
         if now >= self._next_signs_at:
             self.awaits_signs = True
             self._next_signs_at = now + SIGNS_EVERY_S
@@ -73,7 +71,7 @@ class FailFast:
         return too_silent(operation, hopeless, silent_s, sorted(self.missing_nodes()))
 
     def missing_owners(self, part: NodePart) -> set[str]:
-        """Return the owners of a request's keys that are late or away; may omit its coordinator."""
+        """Return the late or unreachable owners of a request's keys. May omit its coordinator."""
         missing = self.missing_nodes()
         if type(part.operation) is ControlOperation or missing <= {part.link.node_id}:
             return set()
@@ -82,20 +80,20 @@ class FailFast:
         return missing & owners
 
     def missing_nodes(self) -> set[str]:
-        """Return the nodes that are late or away."""
+        """Return the nodes that are late or unreachable."""
         late = {node for node, link in self._links.up.items() if link.is_late}
         return late.union(self._links.unreached())
 
     def _failed_at(self) -> float:
-        """Return the latest time since which one node was both heard and has failed a request."""
+        """Return the latest time since which some node has both sent a frame and failed a call."""
         links = self._links.up.values()
         return max((min(link.heard_at, link.failed_at) for link in links), default=-inf)
 
     def _owners_silent_since(self, operation: BatchOperation, index: int) -> float:
-        """Return since when too few owners of a key have answered; inf: enough have.
+        """Return since when too few of a key's owners have answered, or inf if enough have.
 
-        If other nodes answer, this counts only if a request has failed at one of them since then:
-        they may reach owners that this client cannot.
+        If other nodes are answering, the silence counts only once a request has also failed at one
+        of them, because they may reach owners that this client cannot.
         """
         if type(operation) is ControlOperation:
             return self.silent_since

@@ -35,38 +35,38 @@ INQUIRY_TAG: Final = 19
 """The tag of `Inquiry`, which nodes up to release 0.5.0 do not know."""
 
 CHECK_EVERY_S: Final = 0.05
-"""Seconds between two checks of the requests, while any is unanswered."""
+"""Interval between checks while any request is unanswered."""
 
 FIRST_PAUSE_SHARE: Final = 1 / 16
 """The first pause takes at most this share of a call's time, so that several inquiries fit in."""
 
 INQUIRIES_SAVED_MAX: Final = 10.0
 INQUIRIES_PER_S: Final = 0.1
-"""The largest budget, and what one second adds to it."""
+"""The capacity of the inquiry budget, and its growth per second."""
 
 UNUSED_ID: Final = 0
 """No request has this id, so a node always answers an inquiry that names it."""
 
 INQUIRY_LIFE_S: Final = 1.0
-"""The deadline of an inquiry, by which a busy node decides whether to shed it."""
+"""The timeout of an inquiry, which a busy node uses to decide whether to shed it."""
 
 
 class _Wait(NamedTuple):
-    """When to inquire about a request next, and half of the pause after that, in seconds."""
+    """The time of a request's next inquiry, and half of the pause that will follow it."""
 
     until: float
     pause_s: float
 
 
 class Inquiries:
-    """Asks nodes about requests that wait long, and has the lost ones sent again.
+    """Asks nodes about overdue requests, and triggers resends of the lost ones.
 
     Args:
-        links: knows whether an overload explains the waits.
+        links: shows whether nodes are busy, which would explain the delays.
         requests: the requests in flight.
-        resends: sends requests again under their ids.
-        times: knows how long answers usually take.
-        retry_budget: counts the successes, with which the budget of inquiries grows, too.
+        resends: resends requests under their original ids.
+        times: provides the usual response time.
+        retry_budget: counts the successes, which also refill the inquiry budget.
         now: seconds on the client's clock.
     """
 
@@ -80,10 +80,10 @@ class Inquiries:
         now: float,
     ) -> None:
         self.at = inf
-        """When `tick` has work next; inf: no request was waiting at the last one."""
+        """When the next check is due, or inf if the last one found no waiting request."""
         self.budget: Final = RetryBudget(now, INQUIRIES_PER_S, INQUIRIES_SAVED_MAX)
         self.lost = 0
-        """Requests that were found to be lost, or whose answers were."""
+        """Number of requests or answers that turned out to be lost."""
         self._links: Final = links
         self._requests: Final = requests
         self._resends: Final = resends
@@ -94,15 +94,15 @@ class Inquiries:
         """The requests that were waiting at the last check, by the id that their node knows."""
 
     def begin(self, now: float) -> float:
-        """Plan a check, as requests are sent while none was waiting; returns its time."""
+        """Start the periodic checks when a request is sent, and return the time of the first."""
         self.at = now + CHECK_EVERY_S
         return self.at
 
     def tick(self, now: float) -> None:
-        """Plan inquiries about the requests whose pause has ended.
+        """Schedule inquiries for the requests whose pause has ended.
 
-        The first pause begins at the first check after a request was sent. So the many requests
-        that are answered in time cost nothing here.
+        A request's first pause begins at the first check after it was sent, so requests that are
+        answered promptly cost nothing here.
         """
         if now < self.at:
             return
@@ -141,21 +141,21 @@ class Inquiries:
                 self._resends.resend_lost(lost)
 
     def _waiting(self) -> dict[int, NodePart]:
-        """Return a part of each unanswered request about which its node can be asked, by id."""
+        """Map the id of each unanswered request that supports inquiries to one of its parts."""
         parts = filter(_can_inquire, self._requests.on_wire())
         return {part.bundle_id or part.request_id: part for part in parts}
 
     def _is_last_chance(self, part: NodePart, now: float) -> bool:
-        """Whether half of the silence has just passed that would cut a request's connection."""
+        """Whether the link is just halfway to being closed as silent, with the caller waiting."""
         since = part.link.silent_since
         is_half_time = self._checked_at < since + CLOSE_AFTER_S / 2 <= now
         return is_half_time and part.operation.deadline > since + CLOSE_AFTER_S
 
     def _first_wait(self, part: NodePart, now: float) -> _Wait:
-        """Return the wait until a request is late; a shorter one if its caller has little time.
+        """Return the wait before the first inquiry, shortened if the caller has little time.
 
-        TCP loses no frames, so delay is far more likely. Until this client has seen a loss, it
-        therefore leaves a busy node the time to answer or refuse, and then asks more quickly.
+        TCP loses no frames, so a delay is far more likely than a loss. Until the client has seen a
+        loss, it therefore gives a busy node time to answer or refuse before it starts asking.
         """
         left_s = part.operation.deadline - now
         if not self.lost:
@@ -181,6 +181,6 @@ class Inquiries:
 
 
 def _can_inquire(part: NodePart) -> bool:
-    """Whether a node can tell if it has a request. It keeps no account of control requests."""
+    """Whether the node supports inquiries about this part. It never tracks control requests."""
     is_control = type(part.operation) is ControlOperation
     return part.link.request_tag_max >= INQUIRY_TAG and not is_control

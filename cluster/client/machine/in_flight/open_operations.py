@@ -1,7 +1,7 @@
-"""The operations whose callers wait: their number, their deadlines and their completion.
+"""Counts open operations, tracks their deadlines and completes them.
 
-An operation is open from `admit` until every key has its outcome, or its caller has left. This
-holds on the direct path, too. The driver gets each completed operation once.
+An operation is open from `admit` until every key has its outcome or its caller stops waiting, also
+on the direct path. The driver receives each completed operation exactly once.
 """
 
 from collections.abc import Sequence
@@ -21,9 +21,9 @@ class OpenOperations:
 
     Args:
         session: the stamps that this session has seen.
-        requests: their requests to coordinators.
-        actions: get completed operations, and the earliest deadline.
-        count_max: most operations that may be open.
+        requests: the operations' requests to coordinators.
+        actions: receives completed operations and the earliest deadline.
+        count_max: maximum number of open operations.
     """
 
     def __init__(
@@ -66,7 +66,7 @@ class OpenOperations:
     def fail_keys(
         self, operation: BatchOperation, indices: Sequence[int], error: ClusterError
     ) -> None:
-        """Give keys an error as their outcome, and complete the operation if they were the last."""
+        """Fail keys with an error, and complete the operation if no other keys are open."""
         operation.set_same_outcome(indices, error)
         self.complete_if_ready(operation)
 
@@ -76,7 +76,7 @@ class OpenOperations:
         self.fail_keys(part.operation, part.all_indices(), error)
 
     def forget(self, operation: BatchOperation) -> None:
-        """Drop an operation whose caller has left; later answers are ignored."""
+        """Drop an operation whose caller has stopped waiting. Later answers are ignored."""
         if not operation.done:
             operation.done = True
             self.count -= 1
@@ -87,7 +87,7 @@ class OpenOperations:
         return self._deadlines.in_order()
 
     def take_overdue(self, now: float) -> list[BatchOperation]:
-        """Return each operation once after its deadline. It stays open until its keys fail."""
+        """Return the newly overdue operations. They stay open until their keys are failed."""
         return self._deadlines.due(now, self.count)
 
     def _drop_requests(self, operation: BatchOperation) -> None:

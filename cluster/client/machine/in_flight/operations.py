@@ -1,4 +1,4 @@
-"""What each event means for the operations in flight: calls, refusals, connections and time.
+"""Applies calls, refusals, connection changes and timers to the operations in flight.
 
 An operation is in flight until every key has its outcome. Outside the direct path, each of its keys
 is in exactly one place at any time:
@@ -9,9 +9,9 @@ is in exactly one place at any time:
 * stranded: sent, but the connection to that node broke (`resends`),
 * put off: refused, paused or hopeless, to be tried later (`retries`, `fail_fast`).
 
-There is one exception: reads that a late node has are sent to another node as well. Of these the
-first successful answer counts, and a refusal only if it is the last answer. A control request that
-changes nothing and names no node counts as a read.
+The exception is a hedged read, which is at both a late node and another node. The first successful
+answer counts, and a refusal counts only if it is the last answer. A control request that changes
+nothing and names no node is treated as a read.
 """
 
 import random
@@ -46,7 +46,6 @@ from cluster.core.types import Level
 from cluster.errors import ClusterError
 
 IN_FLIGHT_MAX: Final = 10_000
-"""Most operations that may be in flight."""
 
 _OWNERS_MISSING: Final = (FailureCode.TIMEOUT, FailureCode.UNAVAILABLE)
 
@@ -57,13 +56,13 @@ class OperationsInFlight:
     Args:
         session: the stamps that this session has seen.
         router: decides which node to ask.
-        links: knows which nodes are connected.
-        times: knows how long answers usually take.
-        rng: randomness for the jitter of retries.
+        links: the connections.
+        times: provides the usual response time.
+        rng: the source of jitter for retries.
         now: seconds on the client's clock.
-        actions: get completed operations, and the time of the next `tick`.
-        in_flight_max: most operations that may be in flight.
-        session_id: of this client.
+        actions: receives completed operations and the time of the next `tick`.
+        in_flight_max: maximum number of operations in flight.
+        session_id: this client's session id.
     """
 
     def __init__(
@@ -82,7 +81,7 @@ class OperationsInFlight:
         self._links: Final = links
         self._delayed: Final[DelayedRetries[Delayed]] = DelayedRetries(rng, actions.wake_by)
         self._unchecked: list[BatchOperation] = []
-        """Background retries, and operations that were started in a silence or a pause."""
+        """Background retries, and operations submitted during a silence or an overload pause."""
         self.wake_by: Final = actions.wake_by
         self.budget: Final = RetryBudget(now)
         self.requests: Final = Requests(actions, session_id)
@@ -107,11 +106,11 @@ class OperationsInFlight:
 
     @property
     def needs_session(self) -> bool:
-        """Whether nodes may know an open write by the id of this session, or by a stamp with it."""
+        """Whether an open request or a tried stamp depends on the current session id."""
         return not self.requests.is_empty or any(each.tried for each in self.open.in_order())
 
     def submit(self, operation: BatchOperation) -> None:
-        """Start an operation that nodes coordinate."""
+        """Start an operation through a coordinator."""
         if not self.open.admit(operation):
             return
         keys = operation.keys
@@ -130,14 +129,14 @@ class OperationsInFlight:
         self.placement.place(operation, range(len(keys)))
 
     def take_over(self, operation: BatchOperation, indices: Sequence[int]) -> None:
-        """Let a node coordinate keys that the client has tried on the direct path."""
+        """Send keys from the direct path to a coordinator."""
         operation.alone = bool(operation.tried)  # A bundle cannot carry the tried stamps.
         self.placement.place(operation, indices)
 
     def take_over_later(
         self, operation: BatchOperation, indices: Sequence[int], overload: Refused, now: float
     ) -> None:
-        """Take keys over after a pause, as an owner is overloaded. Without budget they fail."""
+        """Like `take_over`, but after an overload backoff. Without retry budget, the keys fail."""
         operation.alone = bool(operation.tried)  # A bundle cannot carry the tried stamps.
         self.retries.overloaded(operation, indices, overload, now)
 
@@ -179,7 +178,7 @@ class OperationsInFlight:
                 if not operation.moves_freely:
                     continue
                 operation.silent_node = link.node_id
-            # If all remaining nodes have refused these keys, they get a second chance.
+            # If all remaining nodes have already refused these keys, allow asking them again.
             has_untried = self.placement.has_untried_node(operation, part.tried)
             self.placement.replace(part, part.tried if has_untried else ())
         second_link = self._links.up.get(link.node_id)
@@ -187,15 +186,15 @@ class OperationsInFlight:
             self.resends.resume(second_link, now)
 
     def shut_out(self, address: str, reason: str) -> None:
-        """Fail the requests of a node that no longer accepts this client."""
+        """Fail the stranded requests of a node that no longer accepts this client."""
         for part in self.requests.stranded_at(address):
             self.open.fail_part(part, no_answer(part, "this client was shut out", reason))
 
     def left_unread(self, link: ClientLink, said: str) -> None:
-        """Move the unanswered requests of a node that shuts down cleanly: it has not read them.
+        """Move the unread requests of a node that is shutting down cleanly to other nodes.
 
-        So other nodes get all of them, including writes. Only retries fail as unknown, since their
-        first copy may have been executed.
+        This includes writes. Only resends fail with an unknown outcome, because their first copy
+        may have been executed.
         """
         for part in self.requests.of_link(link):
             if part.repeat_until is None:
@@ -204,10 +203,10 @@ class OperationsInFlight:
                 self.open.fail_part(part, refused_repeat(part, said))
 
     def hedge(self, link: ClientLink, now: float) -> None:
-        """Ask other nodes for the unsent requests of a late node, and for its reads as well.
+        """Hedge a late node's reads, and move its unsent requests to other nodes.
 
-        The reads use up the retry budget, except after a stale answer: those would have gone on
-        anyway. The late node keeps them, too: it may only be slow, and others may refuse them.
+        Hedging uses the retry budget, except for reads that are already trying one owner after
+        another. The late node keeps the reads too: it may only be slow, and others may refuse them.
         """
         for part, tried in self._movable(link):
             operation = part.operation
@@ -223,8 +222,8 @@ class OperationsInFlight:
     def bypass(self, link: ClientLink, now: float) -> None:
         """Ask other nodes for the requests that may be queued behind a large frame.
 
-        The client cannot tell which read that frame answers. So it hedges a read only after half
-        of its time, and never the only request on the connection.
+        The client cannot tell which read that frame answers. So it hedges a read only after half of
+        its time has passed, and never if it is the only request on the connection.
         """
         for part, tried in self._movable(link):
             operation = part.operation
@@ -235,7 +234,7 @@ class OperationsInFlight:
         self.move_unsent(link)
 
     def move_unsent(self, link: ClientLink) -> None:
-        """Ask other nodes for the requests that a late node has not got yet."""
+        """Move a node's unsent requests to other nodes where possible."""
         for part, tried in self._movable(link):
             if not part.sent and not self._is_bound_to(part.operation, link, tried):
                 self.placement.replace(part, tried)
@@ -243,7 +242,7 @@ class OperationsInFlight:
             self.requests.send_now(link)
 
     def _movable(self, link: ClientLink) -> Iterator[tuple[NodePart, tuple[int, ...]]]:
-        """Yield the parts of a link for which another node is left, with the boots tried."""
+        """Yield each part of a link that another node could take, with the boot ids tried."""
         for part in self.requests.of_link(link):
             tried = (*part.tried, link.boot)
             indices = part.all_indices()
@@ -266,7 +265,7 @@ class OperationsInFlight:
     # ---------------------------------------------------------------- time
 
     def tick(self, now: float) -> float:
-        """Check new operations, send due retries, fail overdue ones; returns when to tick next."""
+        """Start, retry or time out the operations that are due, and return the next tick's time."""
         if self.pause.is_on:
             for operation, indices in self.pause.release(now):
                 self._place_unless_hopeless(operation, indices, now)
@@ -285,7 +284,7 @@ class OperationsInFlight:
         return min(self.open.check_at, self._delayed.at, self.inquiries.at, self.pause.due_at)
 
     def _note_timeout(self, operation: BatchOperation, now: float) -> None:
-        """Note at which nodes an operation has waited in vain."""
+        """Set `failed_at` on the links where this operation has timed out."""
         for request_id in operation.request_ids:
             for part in self.requests.waiting_for(request_id):
                 if part.sent:
@@ -308,7 +307,7 @@ class OperationsInFlight:
             self.placement.place(operation, indices)
 
     def _send_delayed(self, now: float) -> None:
-        """Send the resends and the keys whose pause has ended."""
+        """Send the resends and retries whose delay has ended."""
         for due in self._delayed.due(now):
             if isinstance(due, list):
                 self.resends.end_pause(due)
@@ -340,7 +339,7 @@ class OperationsInFlight:
         self.open.complete_if_ready(operation)
 
     def _fail_unsent_keys(self, operation: BatchOperation, why: str) -> None:
-        """Fail the remaining keys of an operation, which no coordinator has."""
+        """Fail the remaining open keys, which no coordinator is working on."""
         # An owner may have stored the keys that the direct path has tried, so their error differs.
         by_was_tried: dict[bool, list[int]] = {}
         for index, outcome in enumerate(operation.outcomes):
@@ -363,12 +362,12 @@ class OperationsInFlight:
 
     @property
     def moved(self) -> int:
-        """The number of keys for which another node was asked after the first."""
+        """The number of keys that were moved to another node."""
         return self.retries.moved
 
     @property
     def put_off(self) -> int:
-        """The number of keys that were put off for a later retry."""
+        """The number of refused keys that were scheduled for a later retry."""
         return self.retries.put_off
 
     @property
@@ -378,7 +377,7 @@ class OperationsInFlight:
 
     @property
     def request_bytes_max(self) -> int:
-        """Most bytes of keys and values in one request."""
+        """Maximum size of the keys and values in one request."""
         return self.placement.request_bytes_max
 
     @request_bytes_max.setter
@@ -395,7 +394,7 @@ class OperationsInFlight:
         self.placement.absent = value
 
     def forget(self, operation: BatchOperation) -> None:
-        """Drop an operation whose caller has left."""
+        """Drop an operation whose caller has stopped waiting."""
         self.open.forget(operation)
 
     def fail(self, part: NodePart, error: ClusterError) -> None:
@@ -408,7 +407,7 @@ class OperationsInFlight:
 
 
 def _note_wait(operation: BatchOperation, nodes: Sequence[str], since: float, until: float) -> None:
-    """Trace that an operation is held back until silent nodes respond."""
+    """Record in the call's trace that it was held back waiting for these nodes."""
     if operation.origin is not None:
         _, started, *_ = operation.origin
         what = f"a response from {', '.join(nodes) or 'any node'}"

@@ -1,13 +1,13 @@
-"""Turns the keys of operations into requests to nodes, and keeps them while no node can be asked.
+"""Turns an operation's keys into requests to nodes, and queues them while no node is available.
 
-The router chooses among the nodes. This module excludes those that were tried for the same keys,
-and those whose release lacks the request. Its callers decide whether keys may be sent (again).
+The router chooses the node. This module excludes nodes that were already tried for the same keys or
+whose release does not support the request. Its callers decide whether keys may be sent or resent.
 
-After a stale answer at level ONE, keys go to the other nodes in turn: one of them may be the only
-one with what the session has seen. Late nodes are left out, and when no node is left, the keys are
-requested at QUORUM. So they neither fail nor wait where that level would answer.
+After a stale answer at level ONE, keys go to the other nodes in turn, since only one of them may
+have what the session has seen. Late nodes are skipped, and when no node is left, the keys are read
+at QUORUM. So a read at ONE never fails or waits where a read at QUORUM would succeed.
 
-An argument `tried` holds the boots of the nodes that were asked for the keys before.
+Every `tried` argument holds the boot ids of the nodes that were already asked for the keys.
 """
 
 from collections.abc import Sequence
@@ -22,19 +22,19 @@ from cluster.client.machine.routing import Router, sizes_of
 from cluster.errors import ClusterError
 
 TRIED_MAX: Final = 5
-"""Nodes that are asked for the same keys before a refusal is final."""
+"""Maximum number of nodes to ask for the same keys before a refusal is final."""
 FRAME_BYTES_DEFAULT: Final = 4 * 1024 * 1024
-"""The assumed size limit of a frame, until a node has told its own."""
+"""The assumed frame size limit until a node reports its own."""
 
 
 class KeyPlacement:
-    """Sends keys to coordinators, and owns the keys that wait for one."""
+    """Sends keys to coordinators, and queues those that have to wait for one."""
 
     def __init__(
         self, router: Router, links: Links, requests: Requests, operations: OpenOperations
     ) -> None:
         self.request_bytes_max = FRAME_BYTES_DEFAULT // 2
-        """Most bytes of keys and values in one request."""
+        """Maximum size of the keys and values in one request."""
         self.absent: frozenset[str] = frozenset()
         """Nodes that get no new requests, even if they are connected; see `ClientCore.follow`."""
         self._router: Final = router
@@ -48,7 +48,7 @@ class KeyPlacement:
     def place(
         self, operation: BatchOperation, indices: Sequence[int], tried: tuple[int, ...] = ()
     ) -> None:
-        """Send keys to nodes. Without a node they wait, or fail if none can be expected."""
+        """Send keys to nodes. If none is available, queue the keys, or fail them if none can be."""
         if operation.done or self.try_send(operation, indices, tried):
             return
         error = self._why_not_wait(operation, indices)
@@ -60,7 +60,7 @@ class KeyPlacement:
     def try_send(
         self, operation: BatchOperation, indices: Sequence[int], tried: tuple[int, ...] = ()
     ) -> bool:
-        """Send keys to nodes that were not tried; returns False if there is none."""
+        """Send keys to untried nodes. Return False if there are none."""
         if isinstance(operation, ControlOperation):
             return self._try_send_control(operation, tried)
         if operation.is_searching(indices):
@@ -78,7 +78,7 @@ class KeyPlacement:
         tried: tuple[int, ...],
         late: tuple[int, ...] = (),
     ) -> bool:
-        """Send keys to nodes whose boots are neither tried nor late; False: there is none."""
+        """Send keys to nodes that are neither tried nor late. Return False if there are none."""
         excluded = tried + late
         if tag := operation.tag:
             up = self._links.up.values()
@@ -96,7 +96,7 @@ class KeyPlacement:
         return bool(batches)
 
     def _try_send_control(self, operation: ControlOperation, tried: tuple[int, ...]) -> bool:
-        """Send a control request to the node that it names, or else to any; False: it cannot go."""
+        """Send a control request to the node that it names, or to any. Return whether it was."""
         if tried and not operation.moves_freely:
             return False
         named = operation.node
@@ -119,17 +119,17 @@ class KeyPlacement:
         return ""
 
     def replace(self, part: NodePart, tried: tuple[int, ...]) -> None:
-        """Drop a request, and place its keys anew, except those that other nodes have already."""
+        """Drop a request, and place its keys again unless they are already hedged elsewhere."""
         self._requests.answered(part.request_id)
         if indices := part.own_indices():
             self.place(part.operation, indices, tried)
 
     def duplicate(self, part: NodePart, tried: tuple[int, ...]) -> None:
-        """Ask another node, too, for those keys of a read that have no outcome yet."""
+        """Hedge a read: ask another node as well for the keys that have no outcome yet."""
         operation = part.operation
         assert operation.moves_freely, "a write with two coordinators can take effect twice"
         assert not part.elsewhere, "a request is hedged only once at a time"
-        # Without indices, the answer to this part would overwrite the outcomes that came first.
+        # With `indices` None, this part's answer would overwrite outcomes that arrived earlier.
         part.indices = part.all_indices()
         part.elsewhere = frozenset(at for at in part.indices if operation.outcomes[at] is OPEN)
         self.place(operation, sorted(part.elsewhere), tried)
@@ -152,13 +152,13 @@ class KeyPlacement:
     def _why_not_wait(
         self, operation: BatchOperation, indices: Sequence[int]
     ) -> ClusterError | None:
-        """Return the error for keys that would wait for a node in vain; None: a node may come.
+        """Return an error if waiting for a node is pointless, and None otherwise.
 
-        Waiting is in vain in three cases:
+        It is pointless in three cases:
 
         * This client has failed to connect at every address (`all_away`).
-        * It runs inside a node, which cannot reach any member that could answer (`absent`).
-        * All members are connected, but their releases lack the operation.
+        * It runs inside a node that cannot reach any member that could answer (`absent`).
+        * All members are connected, but their releases do not support the operation.
         """
         if self._links.all_away:
             return all_away(operation, indices, self._links.failures())
@@ -175,13 +175,13 @@ class KeyPlacement:
     def can_move(
         self, operation: BatchOperation, indices: Sequence[int], tried: tuple[int, ...]
     ) -> bool:
-        """Whether a majority or a further node can be asked, within `TRIED_MAX` nodes."""
+        """Whether the keys can still go to another node or be read at QUORUM."""
         if operation.is_searching(indices):
             return True
         return len(tried) < TRIED_MAX and self.has_untried_node(operation, tried)
 
     def has_untried_node(self, operation: BatchOperation, tried: tuple[int, ...]) -> bool:
-        """Whether a usable node that was not tried knows the request of an operation."""
+        """Whether any usable, untried node supports the operation."""
         untried = (link for link in self._usable_links() if link.boot not in tried)
         return any(link.request_tag_max >= operation.tag for link in untried)
 
@@ -191,7 +191,7 @@ class KeyPlacement:
         return link.node_id not in self.absent and all(link.rank < other.rank for other in untried)
 
     def nodes_if_all_outdated(self, operation: BatchOperation) -> list[str]:
-        """Return the usable nodes if all their releases lack this request; otherwise nothing."""
+        """Return the usable nodes if none of them supports the operation, and otherwise []."""
         if self.has_untried_node(operation, ()):
             return []
         return [link.node_id for link in self._usable_links()]

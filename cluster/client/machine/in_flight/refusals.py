@@ -1,7 +1,7 @@
-"""The refusals of nodes, key by key, and how the client reacts to them.
+"""Represents refusals per key, and decides how the client reacts to each.
 
-One rule keeps a write from taking effect twice: except for reads, another node may only be asked if
-the request was certainly not executed.
+To keep a write from taking effect twice, a request other than a read may go to another node only if
+it was certainly not executed.
 """
 
 import enum
@@ -30,12 +30,12 @@ BEFORE_A_LOOK: Final = frozenset(
         FailureCode.FORBIDDEN,
     )
 )
-"""Refusals that a node may give before it looks into its reply cache. They do not tell whether an
-earlier copy of the same request was executed, unless their detail is `NOT_BEGUN`.
+"""Refusals that a node may send before it checks its reply cache. Unless their detail is
+`NOT_BEGUN`, they do not show whether an earlier copy of the request was executed.
 """
 
 FOR_GOOD: Final = frozenset((FailureCode.DRAINING, FailureCode.FORBIDDEN))
-"""Those of these refusals that the same node would repeat."""
+"""The subset of `BEFORE_A_LOOK` for which retrying at the same node is pointless."""
 
 
 _NAMED_KEY: Final = re.compile(
@@ -48,17 +48,15 @@ text that follows it.
 
 @attrs.frozen
 class RefusedKey:
-    """A key of an operation that got no outcome from an answer.
+    """A key for which an answer provided no outcome.
 
     Attributes:
-        index: of the key in the operation.
-        code: the reason; None: the answer was older than what this session has seen.
+        index: the key's index in the operation.
+        code: the reason, or None if the answer was older than what this session has seen.
         message: the text from the node.
         retry_after_s: seconds to wait before the same node is asked again.
-        left_out: whether the answer had no room for this key. Then any node may be asked for it at
-            once.
-        may_be_fine: whether the whole request was refused, possibly because of another key or
-            value.
+        left_out: whether the answer had no room for this key, so that it can be retried at once.
+        may_be_fine: whether another key or value in the request may have caused the refusal.
         detail: as in `Refused`.
     """
 
@@ -72,7 +70,7 @@ class RefusedKey:
 
     @property
     def was_late(self) -> bool:
-        """Whether the node took the request to be past its deadline, although its caller waits."""
+        """Whether the node considered the request expired, although its caller is still waiting."""
         return self.code is FailureCode.UNAVAILABLE and self.detail == FailureDetail.NOT_BEGUN
 
     def error(self) -> ClusterError:
@@ -86,14 +84,15 @@ class NextStep(enum.Enum):
     """What the client can do about a refused key, in the order of preference."""
 
     ASK_AGAIN = enum.auto()
-    """Ask any node at once, outside of bundles. This ends, because each reply has room for a key
-    and corrects the client's estimate of the node's clock."""
+    """Ask any node at once, without bundling. This cannot loop forever, because each reply has room
+    for at least one key and corrects the client's estimate of the node's clock.
+    """
     ASK_SINGLY = enum.auto()
     """Request each key on its own, so that a bad key fails alone."""
     RAISE_LEVEL = enum.auto()
     """Ask again at level LINEARIZABLE."""
     MOVE = enum.auto()
-    """Ask another node at once, if one is left; after a stale answer at last a majority."""
+    """Ask another node at once, if one is left. After a stale answer, finally read at QUORUM."""
     PUT_OFF = enum.auto()
     """Ask again later, if the deadline and the retry budget allow it."""
     AWAIT_LATE_NODE = enum.auto()
@@ -109,12 +108,12 @@ def next_steps(
 
     Args:
         refusal: the key, and why it was refused.
-        operation: the operation of the key; it is only read.
-        is_batch: whether the refused request had further keys.
-        is_dialling: whether further nodes are about to be connected.
+        operation: the key's operation, which is not modified.
+        is_batch: whether the refused request had other keys.
+        is_dialling: whether more nodes are about to connect.
 
     Returns:
-        The steps to try, until one is possible. The last one always is.
+        The steps to try in order, until one is possible. The last one always is.
     """
     if refusal.left_out or refusal.was_late:
         return (NextStep.ASK_AGAIN,)
@@ -126,13 +125,13 @@ def next_steps(
             # Only nodes of the first release refuse this. Later ones raise the level themselves.
             return (NextStep.RAISE_LEVEL,)
         case FailureCode.OVERLOADED if operation.is_searching((refusal.index,)):
-            retries = (NextStep.MOVE, NextStep.PUT_OFF)  # A majority may do without this node.
+            retries = (NextStep.MOVE, NextStep.PUT_OFF)  # A majority may not need this node.
         case FailureCode.OVERLOADED:  # An immediate retry would add to the load.
             retries = (NextStep.PUT_OFF,)
         case FailureCode.DRAINING | FailureCode.NOT_OWNER:
             retries = (NextStep.MOVE, NextStep.PUT_OFF, NextStep.AWAIT_LATE_NODE)
         case FailureCode.UNAVAILABLE if is_dialling and type(operation) is not ControlOperation:
-            # A node that is connected in a moment may reach the owners.
+            # A node that is about to connect may be able to reach the owners.
             retries = (NextStep.MOVE, NextStep.PUT_OFF, NextStep.AWAIT_LATE_NODE)
         case FailureCode.UNAVAILABLE:
             retries = (NextStep.MOVE, NextStep.AWAIT_LATE_NODE)
@@ -146,14 +145,14 @@ def next_steps(
 
 
 def left_out(refusal: RefusedKey) -> RefusedKey:
-    """Mark "overloaded" as left out of the reply, if other keys of it were answered."""
+    """Mark an OVERLOADED key as left out. Call this only if the reply answered other keys."""
     if refusal.code is FailureCode.OVERLOADED:
         return attrs.evolve(refusal, left_out=True)
     return refusal
 
 
 def refusal_of(index: int, reply: Refused) -> RefusedKey:
-    """Return the refusal of one key, for the refusal of a whole request."""
+    """Convert the refusal of a whole request into a refusal of one key."""
     message = without_key(reply.message)
     pause_s = reply.retry_after_ms / MS_PER_S
     is_fine = reply.code in ONE_IS_BAD

@@ -1,12 +1,12 @@
-"""The requests in flight by id, and operations and retries by time.
+"""Indexes requests in flight by id, and operations and retries by time.
 
-* `Requests` has the parts that were sent to nodes or wait to be sent. A part stays until it is
-  answered, replaced or given up. It keeps its id for all that time, so that its node recognises a
-  retry. Parts to send wait in the outbox of their link; small ones are bundled when they leave.
-* `Deadlines` has the operations by deadline. By far most of them complete long before it. So a new
-  one is only appended to a list, and the ones still open at the next check move to a heap. Neither
-  grows beyond twice the operations in flight, since completed ones are removed.
-* `DelayedRetries` has refused requests that wait for their retry.
+* `Requests` holds the parts that have been sent or are waiting in a link's outbox. A part stays
+  until it is answered, replaced or abandoned, and keeps its id so that its node recognises a retry.
+  Small parts are bundled when they are sent.
+* `Deadlines` orders operations by deadline. Nearly all complete long before it, so a new one is
+  only appended to a list, and those still open at the next check move to a heap. Completed ones are
+  swept out, so neither grows much beyond twice the number of operations in flight.
+* `DelayedRetries` holds refused requests until their retry is due.
 
 This module does not decide which node is asked, or what an answer means.
 """
@@ -29,20 +29,18 @@ from cluster.core.types import Level
 from cluster.wire.control import ControlRequest
 
 GATHERED_FROM: Final = 3
-"""While a node has this many requests to answer, further ones at level LINEARIZABLE wait for its
-next answer.
-"""
+"""While a node owes this many answers, new requests at LINEARIZABLE wait for its next answer."""
 
 WAITING_MAX: Final = 32
 TOGETHER_MAX: Final = 64
-"""Requests at level LINEARIZABLE leave without waiting once `WAITING_MAX` are in the outbox, and a
-frame has at most `TOGETHER_MAX` of them. So the node works on some while the client is busy with
-others; otherwise one of the two would always be idle.
+"""Requests at LINEARIZABLE stop waiting once the outbox has `WAITING_MAX`, and a frame carries at
+most `TOGETHER_MAX` of them. This pipelines the work: otherwise either the node or the client would
+always be idle.
 """
 
 SWEEP_SLACK: Final = 16
-"""Completed operations that may always stay in a list. They are few, so that their memory is reused
-while it is still in the processor's cache.
+"""How many completed operations a list may hold before it is swept. The number is small, so that
+their memory is reused while it is still in the CPU cache.
 """
 
 RETRY_BACKOFF_FIRST_S: Final = 0.02
@@ -53,13 +51,13 @@ _WRITES: Final = (Write, Delete, Atomic, Touch, Expire)
 T = TypeVar("T")
 
 Piece: TypeAlias = tuple[BatchOperation, Sequence[int]]
-"""Keys of an operation, by index."""
+"""An operation and the indices of some of its keys."""
 Delayed: TypeAlias = Piece | list[NodePart]
-"""A retry that waits for its time: keys for any node, or the parts of a resend to the same node."""
+"""A delayed retry: either keys for any node, or parts to resend to the same node."""
 
 
 class _Timed(NamedTuple, Generic[T]):
-    """An entry of a heap. Those with equal times are in the order of their `arrival`."""
+    """A heap entry. `arrival` breaks ties between equal times."""
 
     at: float
     arrival: int
@@ -67,21 +65,21 @@ class _Timed(NamedTuple, Generic[T]):
 
 
 class Requests:
-    """Every part in flight.
+    """All parts in flight.
 
     Args:
-        actions: get the addresses of links whose outbox is no longer empty.
-        session_id: of this client.
+        actions: receives the addresses of links that need flushing.
+        session_id: this client's session id.
     """
 
     def __init__(self, actions: Actions, session_id: int) -> None:
         self.bundles: Final = Bundles(self.new_id)
         self.session_id = session_id
         self.last_id = 0
-        """Id of the last request; 0: there was none."""
+        """The last request id that was issued, or 0 before the first."""
         self._actions = actions
         self._parts: dict[int, NodePart] = {}
-        """The parts by request id, in rising order: an id is added only once."""
+        """The parts by request id. Ids are added only once, so they are in ascending order."""
 
     @property
     def is_empty(self) -> bool:
@@ -98,7 +96,7 @@ class Requests:
         link: ClientLink,
         tried: tuple[int, ...],
     ) -> None:
-        """Make a request to a node for some keys of an operation, or for all (None)."""
+        """Queue a request to a node for some of an operation's keys, or for all if None."""
         self.last_id = request_id = self.last_id + 1
         message = operation.request(request_id, indices)
         part = self._parts[request_id] = NodePart(
@@ -108,11 +106,10 @@ class Requests:
         self.put(part)
 
     def put(self, part: NodePart) -> None:
-        """Put a part into the outbox of its link, to be sent at once or after the next answer.
+        """Put a part into its link's outbox, to be sent at once or after the next answer.
 
-        At level LINEARIZABLE each key has one coordinator. If callers use many keys, each answer
-        triggers requests to all nodes, and without waiting most frames would have only one or two
-        requests.
+        At LINEARIZABLE each key has one coordinator. If callers use many keys, each answer triggers
+        requests to all nodes, so without waiting, most frames would carry only one or two requests.
         """
         link = part.link
         link.outbox.append(part.request_id)
@@ -123,7 +120,7 @@ class Requests:
             self.send_now(link)
 
     def has_unsent_write(self, link: ClientLink) -> bool:
-        """Whether an outbox has a request that another node could get now, but not once it left."""
+        """Whether the outbox has a write that can still move to another node until it is sent."""
         parts = (self._parts[each] for each in link.outbox if each in self._parts)
         return any(
             not (part.sent or part.operation.moves_freely or type(part.message) is ControlRequest)
@@ -170,7 +167,7 @@ class Requests:
         return requests
 
     def note_answer(self, request_id: int, name: str, now: float) -> None:
-        """Note how a request has ended, for the calls that wait for it."""
+        """Record how a request ended, for the call log."""
         bundle = self.bundles.find(request_id)
         part = bundle.members[0] if bundle else self._parts.get(request_id)
         if part is not None and part.steps is not None and len(part.steps) == 1:
@@ -184,9 +181,9 @@ class Requests:
             part.link.outstanding -= 1
 
     def take_apart(self, parts: Sequence[NodePart]) -> None:
-        """Send the parts of a bundle that was certainly not executed again, each on its own.
+        """Resend the parts of a bundle individually. The bundle must not have been executed.
 
-        The node has not seen the parts' own ids, so they can be used.
+        The node has never seen the parts' own ids, so they are safe to use.
         """
         for part in [part for part in parts if part in self]:
             if part.bundle_id:
@@ -198,7 +195,7 @@ class Requests:
             self.put(part)
 
     def answered(self, request_id: int) -> NodePart | None:
-        """Remove and return the part that an answer belongs to; None if no caller waits for it."""
+        """Remove and return the part with this id, or None if no caller is waiting for it."""
         part = self._parts.pop(request_id, None)
         if part is not None:
             if part.bundle_id:
@@ -209,7 +206,7 @@ class Requests:
         return part
 
     def waiting_for(self, request_id: int) -> list[NodePart]:
-        """Return the part that an answer belongs to, in a list; empty if no caller waits for it."""
+        """Return a list with the part that has this id; empty if no caller is waiting for it."""
         part = self._parts.get(request_id)
         return [] if part is None else [part]
 
@@ -225,36 +222,36 @@ class Requests:
         return [part for part in self._parts.values() if part.on_wire]
 
     def keys_of(self, request_id: int) -> Sequence[bytes]:
-        """Return the keys of the request that was answered; empty if no caller waits for it."""
+        """Return the keys of a request or bundle; empty if no caller is waiting for it."""
         bundle, part = self.bundles.find(request_id), self._parts.get(request_id)
         if bundle is not None:
             return bundle.keys
         return [] if part is None else getattr(part.message, "keys", [])
 
     def of_link(self, link: ClientLink) -> list[NodePart]:
-        """Return all parts that go by this link."""
+        """Return all parts that are assigned to this link."""
         return [part for part in self._parts.values() if part.link is link]
 
     def stranded(self, node_id: str) -> list[NodePart]:
-        """Return the parts that a node got over broken connections, and may have executed."""
+        """Return the parts that a node may have executed before their connection broke."""
         links = ((part, part.link) for part in self._parts.values())
         return [
             part for part, link in links if link.node_id == node_id and link.state is LinkState.DOWN
         ]
 
     def stranded_at(self, address: str) -> list[NodePart]:
-        """Return the same parts by the address of the node."""
+        """Like `stranded`, but identify the node by its address."""
         links = ((part, part.link) for part in self._parts.values())
         return [
             part for part, link in links if link.address == address and link.state is LinkState.DOWN
         ]
 
     def settled_below(self) -> int:
-        """Return the id below which no request will be sent again."""
+        """Return the lowest id that may still be sent or resent."""
         return next(iter(self._parts), self.last_id + 1)
 
     def new_id(self) -> int:
-        """Return the id for another request."""
+        """Allocate a request id."""
         self.last_id += 1
         return self.last_id
 
@@ -273,7 +270,7 @@ class Deadlines:
         self.at = inf
         """The earliest deadline, or a time before it."""
         self._fresh: list[BatchOperation] = []
-        """The newest operations, in the order of their arrival."""
+        """The operations added since the last check, in order of arrival."""
         self._heap: list[_Timed[BatchOperation]] = []
         self._numbers = count()
 
@@ -315,11 +312,11 @@ class Deadlines:
 
 
 class DelayedRetries(Generic[T]):
-    """A heap of items that wait for their time.
+    """A heap of items, ordered by the time at which they are due.
 
     Args:
-        rng: randomness for the jitter of the pauses.
-        on_wake: called with the time of each new item.
+        rng: the source of jitter for the backoff.
+        on_wake: called with the due time of each new item.
     """
 
     def __init__(self, rng: random.Random, on_wake: Callable[[float], None]) -> None:
@@ -331,13 +328,13 @@ class DelayedRetries(Generic[T]):
         """When the next item is due."""
 
     def pause_of(self, operation: BatchOperation) -> float:
-        """Return the seconds until an operation is retried: more after each refusal."""
+        """Return an operation's next backoff in seconds, which grows with each refusal."""
         if operation.backoff is None:
             operation.backoff = RetryDelays(RETRY_BACKOFF_FIRST_S, RETRY_BACKOFF_MAX_S, self._rng)
         return operation.backoff.next_delay()
 
     def put(self, at: float, what: T) -> None:
-        """Keep an item until a point in time."""
+        """Schedule an item for the given time."""
         heapq.heappush(self._heap, _Timed(at, next(self._numbers), what))
         self.at = self._heap[0].at
         self._on_wake(at)

@@ -1,13 +1,13 @@
-"""Sends requests again to the same node, after a connection broke or a frame was lost.
+"""Resends requests to the same node after a broken connection or a lost frame.
 
-A request that is not a read is never sent to another node once it was sent: the first node may
-execute it, and a write with two coordinators can take effect twice, before and after another write.
-It is sent again to the same boot of the same node with the same id, so that the node recognises the
-retry. If the node refuses the retry, the outcome of the first copy is still unknown. Then the
-request is sent to this node once more, or given up as unknown, but never sent to another node.
+Once a request other than a read has been sent, it never goes to another node. The first node may
+still execute it, and with two coordinators it could take effect both before and after another
+write. Instead it is resent with the same id to the same boot of the same node, which recognises it.
+If the node refuses the resend, the outcome of the first copy is still unknown. The request is then
+resent again later, or fails with an unknown outcome.
 
-These retries do not use up the retry budget: each follows a loss and not a delay, they back off,
-and without them the outcome stays unknown.
+Resends do not use the retry budget: they follow a loss rather than a delay, they back off, and
+without them the outcome would stay unknown.
 """
 
 from collections.abc import Sequence
@@ -22,8 +22,8 @@ from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import NodePart
 
 RESEND_WITHIN_S: Final = 30.0
-"""Seconds after a connection broke during which its requests may be sent again. Nodes keep the
-outcomes of a lost connection for twice as long; a later retry might be executed twice.
+"""How long after a connection breaks its requests may be resent. Nodes keep their outcomes for
+twice as long, and a later resend might be executed twice.
 """
 
 
@@ -34,13 +34,13 @@ class WriteResends:
         self, operations: OpenOperations, requests: Requests, delayed: DelayedRetries[Delayed]
     ) -> None:
         self.count = 0
-        """Requests other than reads that were sent again."""
+        """Number of resent requests, not counting reads."""
         self._operations: Final = operations
         self._requests: Final = requests
         self._delayed: Final = delayed
 
     def resume(self, link: ClientLink, now: float) -> None:
-        """Resend a node's stranded requests by this link; fail those that it may have forgotten."""
+        """Resend a node's stranded requests on this link, or fail those it may have forgotten."""
         remembered = []
         for part in self._requests.stranded(link.node_id):
             until = _remembered_until(part.link)
@@ -53,18 +53,18 @@ class WriteResends:
         self._send(remembered)
 
     def resend_lost(self, parts: Sequence[NodePart]) -> None:
-        """Resend the parts of a request on the open connection that has lost it, or its answer."""
+        """Resend the parts of a request that was lost, or whose answer was, on an open link."""
         for part in parts:
             self._requests.take_back(part)
             if part.repeat_until is None and not part.operation.moves_freely:
-                part.repeat_until = inf  # A node keeps the session of a client that is connected.
+                part.repeat_until = inf  # A node never forgets a connected client's session.
         self._send(parts)
 
     def refused(self, parts: list[NodePart], refusal: RefusedKey, now: float) -> bool:
-        """Put off or fail the parts of a refused resend; returns False if it was no resend.
+        """Delay or fail the parts of a refused resend. Return False if it was not a resend.
 
-        Nodes may refuse a request before they look into their reply cache, so the first copy may
-        have been executed.
+        Nodes may refuse a request before they check their reply cache, so the first copy may have
+        been executed.
         """
         if not parts or parts[0].repeat_until is None:
             return False
@@ -94,7 +94,7 @@ class WriteResends:
 
 
 def _remembered_until(lost: ClientLink) -> float:
-    """Return until when a node certainly recognises the requests of a broken connection."""
+    """Return the time until which a node is sure to recognise a broken connection's requests."""
     # A client that was paused notices the break long after the node did.
     broke_at = min(lost.lost_at, lost.heard_at + RESEND_WITHIN_S)
     return broke_at + RESEND_WITHIN_S

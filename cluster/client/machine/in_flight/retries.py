@@ -31,11 +31,12 @@ from cluster.core.types import MS_PER_S, Level
 
 PAUSE_RATIOS: Final = (2.0, 4.0)
 ASKED_MAX_S: Final = 1.0
-"""A pause lasts between these multiples of what a node asks for, of which this much counts."""
+"""A pause lasts between these multiples of the requested backoff, capped at `ASKED_MAX_S`."""
 
 NEEDED_RATIO: Final = 2.0
-"""The time that a call needs after a pause, as such a multiple. A node asks for as long as requests
-wait there, and refuses them after half of their time."""
+"""After a pause, a call needs this multiple of the backoff as remaining time. The backoff equals
+the node's queueing delay, and a node refuses requests that have queued for half of their time.
+"""
 
 PAUSED: Final = (
     "the cluster is overloaded, and has just refused a request of this client: nothing was done; "
@@ -56,9 +57,9 @@ class KeyRetries:
         coordinators: Coordinators,
     ) -> None:
         self.moved = 0
-        """Keys for which another node was asked after the first."""
+        """Number of keys that were moved to another node."""
         self.put_off = 0
-        """Keys that were refused and put off for a later retry."""
+        """Number of refused keys that were scheduled for a later retry."""
         self._placement: Final = placement
         self._operations: Final = operations
         self._requests: Final = requests
@@ -87,7 +88,7 @@ class KeyRetries:
     def overloaded(
         self, operation: BatchOperation, indices: Sequence[int], reply: Refused, now: float
     ) -> None:
-        """Put off keys that a busy owner has refused on the direct path, or else fail them."""
+        """Schedule a retry for keys that a busy owner refused on the direct path, or fail them."""
         assert reply.code is FailureCode.OVERLOADED, "other refusals go to a coordinator at once"
         refusals = [refusal_of(index, reply) for index in indices]
         if refusals and not self._try_later(operation, refusals, now):
@@ -95,7 +96,7 @@ class KeyRetries:
         self._operations.complete_if_ready(operation)
 
     def move_unread(self, part: NodePart) -> None:
-        """Ask another node for a request that its node has certainly not read."""
+        """Move a request that its node has certainly not read to another node."""
         assert part.repeat_until is None, "the node may have read an earlier copy"
         self.moved += len(part.own_indices())
         self._placement.replace(part, (*part.tried, part.link.boot))
@@ -103,7 +104,7 @@ class KeyRetries:
     def _take_step(
         self, step: NextStep, part: NodePart, refusals: list[RefusedKey], now: float
     ) -> Collection[int]:
-        """Take one step for refused keys; returns the indices of those for which it worked."""
+        """Take one step for refused keys, and return the indices for which it was possible."""
         operation = part.operation
         indices = [refusal.index for refusal in refusals]
         match step:
@@ -128,7 +129,7 @@ class KeyRetries:
         return indices
 
     def _try_other_node(self, part: NodePart, indices: list[int]) -> bool:
-        """Send keys of a refused request to another node; returns False if none is left."""
+        """Send refused keys to another node. Return False if none is left."""
         tried = (*part.tried, part.link.boot)
         if not self._placement.can_move(part.operation, indices, tried):
             return False
@@ -138,7 +139,7 @@ class KeyRetries:
         return True
 
     def _try_later(self, operation: BatchOperation, refusals: list[RefusedKey], now: float) -> bool:
-        """Schedule a retry; returns False if the deadline or the retry budget forbids it."""
+        """Schedule a retry. Return False if the deadline or the retry budget does not allow it."""
         requested_pause_s = max(refusal.retry_after_s for refusal in refusals)
         retry_at = now + requested_pause_s + self._delayed.pause_of(operation)
         if retry_at >= operation.deadline or not self._budget.take(now):
@@ -148,7 +149,7 @@ class KeyRetries:
         return True
 
     def _return_to_late_nodes(self, operation: BatchOperation, indices: set[int]) -> set[int]:
-        """Let hedged keys depend again on a late node that still has them; returns those keys."""
+        """Go back to waiting for a late node that still has these keys, and return such keys."""
         returned: set[int] = set()
         for request_id in operation.request_ids:
             for part in self._requests.waiting_for(request_id):
@@ -159,20 +160,20 @@ class KeyRetries:
 
 
 class OverloadPause:
-    """Lets a client with one call at a time pause after a refusal, while most nodes are busy.
+    """Pauses a client that makes one call at a time after a refusal, while most nodes are busy.
 
-    Such clients are the workers of a server, and there may be hundreds. A request that comes alone
-    costs a node nearly as much to refuse as to serve. If each worker went on after its refusal,
-    slow nodes would only refuse, and even that too late.
+    Such clients are typically a server's workers, and there may be hundreds. An unbundled request
+    costs a node nearly as much to refuse as to serve. If every worker continued right after a
+    refusal, slow nodes would do nothing but refuse, and even the refusals would be too late.
 
     A call waits for the end of the pause even if it then has to fail. Otherwise its worker would
-    take, and fail, the jobs that others could have done. A second call ends the pause, so that the
-    threads which share a client are not held up.
+    take, and fail, jobs that others could have done. A second concurrent call ends the pause, so
+    that threads which share a client are not held up.
 
     Attributes:
         count: how many pauses have begun.
-        is_on: whether a pause may still last, so that new operations have to be checked.
-        is_allowed: False in a node's own client, whose callers have had their turns already.
+        is_on: whether a pause may be in effect, so that new operations have to be checked.
+        is_allowed: False in a node's internal client, whose callers were already scheduled fairly.
     """
 
     def __init__(self, links: Links, operations: OpenOperations, rng: random.Random) -> None:
@@ -192,7 +193,7 @@ class OverloadPause:
         return self._until if self._held else inf
 
     def note_refusal(self, refusal: Refused, now: float) -> None:
-        """Begin a pause if a refusal calls for one, even if its caller has left."""
+        """Begin a pause if the refusal warrants one, even if the caller has stopped waiting."""
         if refusal.code is not FailureCode.OVERLOADED or (self.is_on and now < self._until):
             return
         if self.is_allowed and self._operations.count <= 1 and self._links.are_most_busy(now):
@@ -203,14 +204,14 @@ class OverloadPause:
             self._needed_s = NEEDED_RATIO * asked_s
 
     def hold(self, operation: BatchOperation, indices: Sequence[int]) -> bool:
-        """Let keys wait if there is a pause; returns whether they do."""
+        """Hold keys back if a pause is in effect, and return whether they were held."""
         if not self.is_on or type(operation) is ControlOperation:
             return False
         self._held.append((operation, indices))
         return True
 
     def release(self, now: float) -> list[Piece]:
-        """End the pause if that is due, and fail keys without time; returns the keys to send."""
+        """End the pause if it is over, fail keys that lack time, and return the keys to send."""
         is_shared = self._operations.count > 1
         self.is_on = now < self._until and not is_shared
         needed_s = 0.0 if self.is_on or is_shared else self._needed_s
@@ -232,6 +233,5 @@ class OverloadPause:
 
 
 def _fail(operation: BatchOperation, refusals: list[RefusedKey]) -> None:
-    """Give each refused key its error as the outcome."""
     for refusal in refusals:
         operation.set_outcome(refusal.index, error_of(operation, refusal))
