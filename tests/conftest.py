@@ -19,6 +19,7 @@ from _pytest.mark.expression import Expression
 from hypothesis.internal.conjecture import providers
 
 from actors.testing import seeded_scheduler
+from cluster.client.near import fresh_reads
 
 # A shell without job control starts background commands with SIGINT ignored. Child processes would
 # inherit that, and tests that interrupt one would hang.
@@ -101,6 +102,15 @@ def pytest_collection_finish():
     hypothesis.find(hypothesis.strategies.none(), lambda _: True)
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture(autouse=True)
+def no_open_fresh_reads():
+    """End `FreshReads` blocks that a signal or a framework left open in an earlier test.
+
+    In a program, such a block costs one miss per older entry, but here it would change hit counts.
+    """
+    fresh_reads._blocks.set(())
 
 
 @pytest.fixture(autouse=True)
