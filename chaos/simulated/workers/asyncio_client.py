@@ -10,11 +10,11 @@ from functools import cached_property, partial
 from typing import Any, Final
 
 from chaos.simulated.workers.clients import OnTrioDriver, simulated_near_cache
-from chaos.simulated.workers.loop_bridge import NEEDS_ASYNCIO_RUN, in_trio, visit
+from chaos.simulated.workers.loop_bridge import NEEDS_ASYNCIO_RUN, in_trio
 from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import AFTER_REQUEST, point_here
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.threads import STEP_S, on_loop
+from chaos.simulated.workers.threads import STEP_S, on_loop, visit
 from cluster.client import asyncio as client
 from cluster.client import limiting
 from cluster.client.drivers import on_asyncio

@@ -22,7 +22,6 @@ from weakref import WeakKeyDictionary
 
 from chaos.errors import NotPossible
 from chaos.simulated.workers.escapes import NEVER_RETRIEVED, Escape
-from chaos.simulated.workers.loop_bridge import visit
 from chaos.simulated.workers.loop_selector import VirtualSelector
 from chaos.simulated.workers.origins import Origin, called_from_here, origin_here
 from chaos.simulated.workers.points import (
@@ -33,7 +32,7 @@ from chaos.simulated.workers.points import (
     point_in,
 )
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.threads import UNWIND_ATTEMPTS, RunOver, current_worker_thread
+from chaos.simulated.workers.threads import UNWIND_ATTEMPTS, RunOver, current_worker_thread, visit
 
 _SLEEP: Final = asyncio.sleep.__code__
 _NO_FAILURES: Final = (RunOver, SystemExit, KeyboardInterrupt, asyncio.CancelledError)

@@ -10,9 +10,8 @@ import trio
 
 from chaos.errors import NotPossible
 from chaos.simulated.workers.patches import current_process, is_application
-from chaos.simulated.workers.points import Point
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.threads import block_on, current_worker_thread, on_loop
+from chaos.simulated.workers.threads import current_worker_thread, on_loop
 
 T = TypeVar("T")
 
@@ -59,13 +58,3 @@ def in_trio(function: Callable[[], Awaitable[T]]) -> "asyncio.Future[T]":
     queue.append(run)
     on_loop(partial(process.spawn, run_oldest))
     return future
-
-
-def visit(process: Process, point: Point) -> None:
-    """Visit a fault point in a worker's thread, which stops here if it is paused or killed."""
-
-    async def reach() -> None:
-        if process.reach(point):
-            await trio.lowlevel.checkpoint()
-
-    block_on(process, reach)

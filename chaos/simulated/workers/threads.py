@@ -136,6 +136,8 @@ class WorkerThread(threading.Thread):
         while (request := self._next_request()) is not None:
             try:
                 reply = await _answer(request)
+                if self.process.is_stopped:  # the request has paused or killed it; see `process`
+                    await trio.lowlevel.checkpoint()
                 await trio.lowlevel.checkpoint_if_cancelled()
             except BaseException:
                 self._unwind()
@@ -252,6 +254,11 @@ def block_on(process: Process, function: Callable[[], Any]) -> Any:
 def back_off(waited_s: float) -> float:
     """Return the time until the next attempt to take a real lock, which costs real time."""
     return min(STEP_S + waited_s / 2, RETRY_S_MAX)
+
+
+def visit(process: Process, point: Point) -> None:
+    """Visit a fault point in a worker's thread, which stops here if it is paused or killed."""
+    block_on(process, partial(process.reach, point))
 
 
 def wait_at(process: Process, point: Point | None, seconds: float) -> None:

@@ -29,6 +29,7 @@ from chaos.simulated.workers.threads import (
     block_on,
     current_worker_thread,
     unsimulated,
+    visit,
 )
 from chaos.simulated.workers.watchdog import Watchdog
 
@@ -93,7 +94,7 @@ def wait_until(
     wait = _waits[thread] = _Wait(resource, holder, now_s() + max(timeout_s, STEP_S))
     try:
         if timeout_s < math.inf and (point := point_here(IN_SLEEP)).place != NO_PLACE:
-            block_on(process, partial(process.reach, point))
+            visit(process, point)
         while not (has_succeeded := attempt()) and now_s() < wait.end_s:
             block_on(process, partial(wait.park, process))
             wait.woken, wait.is_woken = trio.Event(), False

@@ -6,8 +6,6 @@ from contextvars import Context
 from functools import partial
 from typing import Any, Final
 
-import trio
-
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.threads import current_worker_thread
@@ -26,15 +24,8 @@ def serve_world_calls(patches: Patches, world: World) -> None:
     patches.redirect(FaultHandle, "stop", _call)
 
 
-def _call(process: Process, method: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+def _call(_: Process, method: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     __tracebackhide__ = True
-
-    async def call() -> Any:
-        # In an empty context, or the fault's tasks would belong to the worker.
-        result = Context().run(partial(method, *args, **kwargs))
-        if process.is_stopped:  # it has paused itself
-            await trio.lowlevel.checkpoint()
-        return result
-
-    thread = current_worker_thread()
-    return method(*args, **kwargs) if thread is None else thread.ask(call)
+    thread, call = current_worker_thread(), partial(method, *args, **kwargs)
+    # In an empty context, or the fault's tasks would belong to the worker.
+    return call() if thread is None else thread.ask(partial(Context().run, call))

@@ -477,3 +477,13 @@ def test_a_module_that_starts_a_thread_is_refused(tmp_path, monkeypatch):
         await world.run_worker(import_module, "starts_a_thread")
 
     assert attempt(scenario).origin.startswith("NotPossible")
+
+
+def test_a_worker_that_is_killed_in_a_timed_wait_does_not_continue():
+    async def scenario(world):
+        async with world.random_faults("crash"):
+            await world.run_workers(lambda: results.append(threading.Event().wait(1)), count=8)
+
+    results = []
+    assert holds(scenario, seed=5).faults
+    assert results == [False] * 8
