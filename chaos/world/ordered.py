@@ -325,7 +325,8 @@ class Transacting(Faults):
         Unless `idle_s` is 0, an idle check follows. In that case, also wait for the leaders' last
         checkpoints, and for keys that would expire during the check (as after clocks are set back).
         """
-        if not self._used or not await self.demand_transactions(within_s=timeout_s):
+        is_used = self._used or self.led_databases()
+        if not is_used or not await self.demand_transactions(within_s=timeout_s):
             return
         began_s = self.now_s()
         # Backups come last, because the unused pages that they retain may take up memory that
