@@ -6,7 +6,9 @@ find the client of another one there. It then gets its own, with the same settin
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from copy import copy
 from functools import cached_property, partial
+from types import SimpleNamespace
 from typing import Any, Final
 
 from chaos.simulated.workers.clients import OnTrioDriver, simulated_near_cache
@@ -28,11 +30,30 @@ _get: Final = object.__getattribute__
 
 def simulate_asyncio_client(patches: Patches) -> None:
     """Redirect the asyncio client."""
+    caches: list[client.Cache] = []
+    patches.callback(_detach, caches)
+    patches.redirect(client.Cache, "__init__", partial(_create, caches))
     patches.redirect(client, "elsewhere", _needs_asyncio)
     patches.redirect(client, "AsyncioDriver", lambda process, _, *more: _Driver(process, *more))
     patches.redirect(client, "near_cache", _near_cache)
     patches.set(client.Cache, "__getattribute__", lambda cache, name: _get(_own(cache), name))
     patches.redirect(limiting, "counter_of", lambda _, get, cache, *more: get(_own(cache), *more))
+
+
+def _create(caches: Any, _: Process, create: Any, cache: Any, driver: Any, *more: Any) -> None:
+    create(cache, driver, *more)
+    if isinstance(driver, _Driver):
+        caches.append(cache)
+
+
+def _detach(caches: list[Any]) -> None:
+    """Close the clients, and drop their references to the run. FastAPI keeps every app for good."""
+    for cache in caches:
+        fields = vars(driver := vars(cache)["_driver"])
+        vars(cache).update(_near=None, _runner=driver)
+        fields.update(dict.fromkeys(("process", "core", "now", "rng", "_tasks")))
+        fields["statistics"] = partial(copy, driver.statistics())
+        fields["_driver"] = SimpleNamespace(is_closed=True)
 
 
 def _needs_asyncio(process: Process, *_: object) -> Exception:

@@ -1,7 +1,9 @@
 """The asyncio client works in simulated workers, with all its features."""
 
 import asyncio
+import gc
 import time
+import weakref
 from contextlib import suppress
 from types import SimpleNamespace
 
@@ -165,3 +167,25 @@ def test_a_seed_with_faults_replays():
         first, second = holds(scenario, seed, log=one), holds(scenario, seed, log=other)
         assert first.faults
         assert (one, first.faults, first.points) == (other, second.faults, second.points)
+
+
+@pytest.mark.parametrize("near", [None, 5])
+def test_a_client_that_outlives_its_run_does_not_keep_it_in_memory(near):
+    async def use():
+        kept.append(kept[0] if kept else await connect(near=near))
+        await kept[0].set("a", 1)
+        assert await kept[0].get("a") == 1
+
+    async def scenario(world):
+        clusters.append(weakref.ref(world.cluster))
+        await world.run_worker(run, use)
+
+    kept, clusters = [], []
+    holds(scenario)
+    holds(scenario)
+    gc.collect()
+    assert [each() for each in clusters] == [None, None]
+    assert kept[0].statistics().completed
+    asyncio.run(kept[0].close())
+    with pytest.raises(WrongContext):
+        asyncio.run(kept[0].get("a"))
