@@ -47,6 +47,8 @@ class Observer:
         patches.redirect(SentCommand, "after", self._end_redis_command)
         patches.set(ClusterError, "__del__", lambda error: self._judge(error))  # noqa: PLW0108 - a function binds
         patches.callback(self._judge_all)
+        if world.supervisor.redis is not None:
+            patches.redirect(sys.modules["redis"].DataError, "__init__", self._create_data_error)
         if "django.db" in sys.modules:
             from chaos.simulated.workers.queries import record_queries  # noqa: PLC0415 - optional
 
@@ -97,6 +99,14 @@ class Observer:
         if command.mistake and not error:
             self._note(Mistake("ResponseError", point.place, command.mistake))
         return point
+
+    def _create_data_error(
+        self, process: Process, create: Callable[..., None], error: Any, *args: Any, **kwargs: Any
+    ) -> None:
+        """Note an argument that redis-py refuses to send. `except RedisError` catches that too."""
+        create(error, *args, **kwargs)
+        if process.is_alive and process.environment is not None:
+            self._note(Mistake("DataError", point_here("").place, str(error).rstrip(".")))
 
     def _note(self, mistake: Mistake) -> None:
         if mistake in self._mistakes or len(self._mistakes) < MISTAKES_KEPT:

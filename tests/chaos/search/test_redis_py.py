@@ -257,7 +257,7 @@ def mistakes_of(*uses):
         store.set("text", "a")
         store.xgroup_create("stream", "group", mkstream=True)
         for use in uses:
-            with pytest.raises(redis.ResponseError):
+            with pytest.raises((redis.ResponseError, redis.DataError)):
                 use(store)
 
     async def scenario(world):
@@ -282,6 +282,11 @@ def test_caught_error_replies_are_mistakes():
     first = next(iter(mistakes))
     assert first.place.endswith(f"test_redis_py.py:{uses[0].__code__.co_firstlineno}")
     assert (first.error, first.message.split()[0]) == ("ResponseError", "WRONGTYPE")
+
+
+def test_a_caught_data_error_is_a_mistake():
+    [mistake] = mistakes_of(lambda store: store.set("a", {"not": "encoded"}))
+    assert mistake.error == "DataError"
 
 
 def test_errors_that_are_provoked_on_purpose_are_no_mistakes():
@@ -475,6 +480,14 @@ def test_the_oldest_supported_release(tmp_path):
     files = __file__, __file__.replace("redis_py", "redis_over_tcp")
     line = [sys.executable, "-m", "pytest", "-m", "not nightly", *files]
     subprocess.run(line, env=os.environ | {"PYTHONPATH": str(tmp_path)}, check=True, timeout=1200)
+
+
+def test_settle_waits_for_the_upkeep_of_a_database_that_no_checked_client_uses():
+    async def scenario(world):
+        await world.run_worker(partial(client(db=3).set, "a", 1, ex=15))
+        await world.settle()
+
+    holds(scenario)
 
 
 def test_nothing_remains_after_a_run():
