@@ -19,6 +19,7 @@ from actors.testing import describe_tasks
 from chaos.checkers.nodes.bounds import GaugeSample
 from chaos.history.memory_samples import MemorySample
 from chaos.simulated.cluster import Life, SimulatedCluster
+from chaos.simulated.workers.process import has_timeout
 from chaos.world.base import DifferingLeaf
 from chaos.world.gauges import gauges_of
 from cluster.core.ring.ring_spec import RingMember
@@ -93,10 +94,11 @@ def _sleeper_in(task: trio.lowlevel.Task) -> str | None:
 
 
 def _has_sleeping_task(parent: trio.lowlevel.Task) -> bool:
-    """Whether the scenario's own code sleeps in a task below this one."""
+    """Whether the scenario's own code or a worker waits for time to pass, below this task."""
     for nursery in parent.child_nurseries:
         for task in nursery.child_tasks:
-            module = _sleeper_in(task)
+            if (module := _sleeper_in(task)) is None and has_timeout(task):
+                return True
             sleeps_in_user_code = module is not None and not module.startswith(OUR_PACKAGES)
             if module == WORLD_MODULE or sleeps_in_user_code or _has_sleeping_task(task):
                 return True

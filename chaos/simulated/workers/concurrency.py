@@ -22,7 +22,7 @@ from chaos.simulated.workers.green_threads import detect_green_threads
 from chaos.simulated.workers.locks import simulate_locks
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.points import is_importing
-from chaos.simulated.workers.pools import Pools, simulate_pools
+from chaos.simulated.workers.pools import Pools
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.threads import (
     RunOver,
@@ -64,7 +64,6 @@ def simulate_threading(patches: Patches) -> None:
     for kind in (threading.Thread, Future):  # sets of them must have the same order in a replay
         patches.redirect(kind, "__init__", _number)
         patches.set(kind, "__hash__", lambda each: vars(each).get(_NUMBER, object.__hash__(each)))
-    simulate_pools(patches)
 
 
 async def join_threads(process: Process) -> None:
@@ -151,7 +150,8 @@ def _run(process: Process, real: threading.Thread, run: Callable[[], None]) -> N
         if isinstance(error, SystemExit) or is_unwinding():
             return
         threading.excepthook(threading.ExceptHookArgs([*sys.exc_info(), real]))
-        if real in process.local(_excepthook, list[object]) or isinstance(error, AssertionError):
+        is_check = isinstance(error, AssertionError) or not isinstance(error, Exception)
+        if is_check or real in process.local(_excepthook, list[object]):
             raise
 
 

@@ -16,7 +16,7 @@ from typing import Any, Final
 from chaos.errors import NotPossible
 from chaos.simulated.workers.asyncio_client import simulate_asyncio_client
 from chaos.simulated.workers.asyncio_locks import separate_asyncio_locks
-from chaos.simulated.workers.loop import Loop, OrderedWeakSet
+from chaos.simulated.workers.loop import Future, Loop, OrderedWeakSet
 from chaos.simulated.workers.loop_bridge import NEEDS_ASYNCIO_RUN, refuse_on_trio
 from chaos.simulated.workers.origins import called_from_here
 from chaos.simulated.workers.patches import Patches, is_application
@@ -47,6 +47,7 @@ def simulate_asyncio(patches: Patches) -> None:
         patches.redirect(module, "all_tasks", _all_tasks)
         patches.redirect(module, "as_completed", _as_completed)
     patches.redirect(vars(asyncio.tasks)["_GatheringFuture"], "__init__", _gather)
+    patches.redirect(asyncio.futures, "_chain_future", _chain)
     if uvloop := sys.modules.get("uvloop"):
         patches.redirect(uvloop, "new_event_loop", new_loop)
         patches.redirect(uvloop, "run", _run_uvloop)
@@ -139,6 +140,16 @@ def _gather(_: Process, create: Callable[..., None], future: Any, *args: Any, lo
     create(future, *args, loop=loop)
     if isinstance(loop, Loop):
         loop.work[future] = None
+
+
+def _chain(process: Process, chain: Callable[..., None], source: Any, target: Any) -> None:
+    """Follow a result between a thread and a loop, since only its target can be retrieved."""
+    chain(source, target)
+    if isinstance(target, Future):  # `run_in_executor` or `wrap_future`
+        loop: Any = target.get_loop()
+        target.is_work, loop.work[target] = True, None
+    elif process.environment is not None and not asyncio.isfuture(target):
+        process.simulation.unread[target] = process, "a coroutine"  # `run_coroutine_threadsafe`
 
 
 def _simulate_anyio(patches: Patches) -> None:

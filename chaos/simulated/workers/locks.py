@@ -50,6 +50,8 @@ _QUEUE: Final = dict(vars(queue.SimpleQueue))
 _holders: Final[dict[object, dict[Process, WorkerThread | None]]] = {}
 _owners: Final[dict[object, dict[Process, WorkerThread]]] = {}
 _permits: Final[dict[object, Counter[Process]]] = {}
+_added: Final = Counter[object]()
+"""The permits that workers have released without having taken them. Like items, they are shared."""
 _producers: Final[dict[object, set[Process]]] = {}
 
 
@@ -93,6 +95,7 @@ def _release_all(process: Process | None = None) -> None:
     if process is None:
         _owners.clear()
         _permits.clear()
+        _added.clear()
         _producers.clear()
 
 
@@ -254,9 +257,10 @@ def _set_value(semaphore: object, value: int) -> None:
     change = value - _get_value(semaphore)
     if (process := _worker()) is not None:
         taken = _permits.setdefault(semaphore, Counter())
-        returned = min(change, taken[process])  # negative if it takes one
-        taken[process] -= returned
-        change -= returned
+        shared = max(change - taken[process], 0) if change > 0 else max(change, -_added[semaphore])
+        taken[process] -= change - shared
+        _added[semaphore] += shared
+        change = shared
     vars(semaphore)["_value"] += change
 
 

@@ -11,7 +11,6 @@ import asyncio
 import signal
 import socket
 import sys
-import traceback
 from collections.abc import Hashable
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import suppress
@@ -21,16 +20,9 @@ from warnings import catch_warnings
 from weakref import WeakKeyDictionary
 
 from chaos.errors import NotPossible
-from chaos.simulated.workers.escapes import NEVER_RETRIEVED, Escape
 from chaos.simulated.workers.loop_selector import VirtualSelector
 from chaos.simulated.workers.origins import Origin, called_from_here, origin_here
-from chaos.simulated.workers.points import (
-    IN_SLEEP,
-    NO_PLACE,
-    format_stack,
-    point_here,
-    point_in,
-)
+from chaos.simulated.workers.points import IN_SLEEP, NO_PLACE, format_stack, point_here
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.threads import UNWIND_ATTEMPTS, RunOver, current_worker_thread, visit
 
@@ -122,9 +114,7 @@ class Loop(asyncio.SelectorEventLoop):
         """Call a function in a thread."""
         if not isinstance(executor, ProcessPoolExecutor):  # an origin cannot be pickled
             func = called_from_here(func)
-        future: Any = super().run_in_executor(executor, func, *args)
-        future.is_work, self.work[future] = True, None
-        return future
+        return super().run_in_executor(executor, func, *args)
 
     def call_soon_threadsafe(self, callback: Any, *args: Any, **kwargs: Any) -> Any:  # type: ignore[override]
         """Schedule a call. A test client starts the task of each request this way."""
@@ -212,11 +202,8 @@ class Loop(asyncio.SelectorEventLoop):
                 message = "Task exception was never retrieved"
                 self.call_exception_handler({"message": message, "exception": error})
             elif not world.supervisor.workers[name].will_restart:
-                point = point_in("", reversed(list(traceback.walk_tb(error.__traceback__))))
-                what = f"a task's {type(error).__name__}"
                 remedy = f"{name} ended before it retrieved this error. Handle it in the task."
-                escape = Escape(what, point.place, point.source, remedy, NEVER_RETRIEVED)
-                self.process.simulation.escapes.append(escape)
+                self.process.simulation.warn_unretrieved("a task", error, remedy)
         self._is_checked = True
         for transport in self._real_transports():
             with suppress(OSError):

@@ -7,24 +7,23 @@ import copy
 import logging
 import queue
 import threading
-import traceback
 from concurrent.futures import Future, ThreadPoolExecutor
 from concurrent.futures import thread as standard_pools
 from functools import partial
 from typing import Any, Final
 
 from chaos.simulated.workers.boundary import record_real_thread
-from chaos.simulated.workers.escapes import ESCAPES_KEPT, NEVER_RETRIEVED, Escape
 from chaos.simulated.workers.origins import called_from_here
 from chaos.simulated.workers.patches import Patches
-from chaos.simulated.workers.points import point_in
-from chaos.simulated.workers.process import Process
+from chaos.simulated.workers.process import Process, Simulation
 from chaos.simulated.workers.threads import (
     RunOver,
     current_worker_thread,
     is_unwinding,
     unsimulated,
 )
+
+READ_IT: Final = "Call the future's `result`, iterate over `map`, or catch the error in the job."
 
 
 class Pools:
@@ -56,16 +55,16 @@ class Pools:
             ThreadPoolExecutor.shutdown(own, wait=False)
 
 
-def simulate_pools(patches: Patches) -> None:
+def simulate_pools(patches: Patches, simulation: Simulation) -> None:
     """Redirect the pools, and warn of the exceptions that no code takes from their futures."""
-    unread: dict[Future[Any], Process] = {}
-    patches.callback(_report_unread, unread)
-    patches.redirect(ThreadPoolExecutor, "submit", partial(_submit, unread))
+    patches.callback(_report_unread, simulation)
+    patches.redirect(ThreadPoolExecutor, "submit", _submit)
     patches.redirect(ThreadPoolExecutor, "shutdown", _use)
     patches.redirect(Future, "set_exception", _set_exception)
     for name in ("result", "exception"):
-        patches.redirect(Future, name, partial(_read, unread))
-    patches.redirect(Future, "cancel", partial(_cancel, unread))
+        patches.redirect(Future, name, _read)
+    patches.redirect(Future, "cancel", _cancel)
+    patches.redirect(Future, "add_done_callback", _add_callback)
     logger = logging.getLogger("concurrent.futures")
     logger.addFilter(_is_not_unwinding)
     patches.callback(logger.removeFilter, _is_not_unwinding)
@@ -82,13 +81,13 @@ def _use(process: Process, use: Any, pool: Any, /, *args: Any, **kwargs: Any) ->
 
 
 def _submit(
-    unread: Any, process: Process, submit: Any, pool: Any, job: Any, /, *args: Any, **kwargs: Any
+    process: Process, submit: Any, pool: Any, job: Any, /, *args: Any, **kwargs: Any
 ) -> Any:
     __tracebackhide__ = True
     if process.environment is None:
         return submit(pool, job, *args, **kwargs)
     future = _use(process, submit, pool, called_from_here(job), *args, **kwargs)
-    unread[future] = process
+    process.simulation.unread[future] = process, "a pool job"
     for each in process.threads:  # Python joins these at exit, and one may ignore `RunOver`
         vars(standard_pools)["_threads_queues"].pop(each.real, None)
     return future
@@ -101,34 +100,42 @@ def _set_exception(_: Process, set_exception: Any, future: Any, exception: Any) 
     set_exception(future, exception)
 
 
-def _read(unread: Any, _: Process, read: Any, future: Any, /, *args: Any, **kwargs: Any) -> Any:
+def _read(process: Process, read: Any, future: Any, /, *args: Any, **kwargs: Any) -> Any:
     __tracebackhide__ = True
     try:
         return read(future, *args, **kwargs)
     finally:
         if future.done():
-            unread.pop(future, None)
+            process.simulation.unread.pop(future, None)
 
 
-def _cancel(unread: Any, _: Process, cancel: Any, future: Any) -> Any:
+def _cancel(process: Process, cancel: Any, future: Any) -> Any:
     """Expect no read even if the job is running, as when `map` cancels the rest after an error."""
-    unread.pop(future, None)
+    process.simulation.unread.pop(future, None)
     return cancel(future)
 
 
-def _report_unread(unread: dict[Future[Any], Process]) -> None:
-    for future, process in [*unread.items()]:
+def _add_callback(process: Process, add: Any, future: Any, fn: Any) -> None:
+    """Warn of an exception in a callback, which the future only logs."""
+
+    def call(done: object) -> None:
+        try:
+            fn(done)
+        except Exception as error:
+            if process.is_alive:
+                process.simulation.warn_unretrieved("a future callback", error, "Handle it there.")
+            raise
+
+    add(future, fn if process.environment is None else call)
+
+
+def _report_unread(simulation: Simulation) -> None:
+    world: Any = simulation.world
+    for future, (process, owner) in [*simulation.unread.items()]:
         error = future.exception() if future.done() and not future.cancelled() else None
-        world: Any = process.simulation.world
         was_restarted = world.supervisor.workers[process.name].process is not process
-        if error is None or was_restarted:
-            continue
-        point = point_in("", reversed(list(traceback.walk_tb(error.__traceback__))))
-        what = f"a pool job's {type(error).__name__}"
-        remedy = "Call the future's `result`, iterate over `map`, or catch the error in the job."
-        escape = Escape(what, point.place, point.source, remedy, NEVER_RETRIEVED)
-        if escape not in (escapes := process.simulation.escapes) and len(escapes) < ESCAPES_KEPT:
-            escapes.append(escape)
+        if error is not None and not was_restarted:
+            simulation.warn_unretrieved(owner, error, READ_IT)
 
 
 def _is_not_unwinding(_record: logging.LogRecord) -> bool:

@@ -8,6 +8,7 @@ lock expires. A kill is a pause that lasts for the rest of the run, and also res
 connections. Nothing is raised in the application, so its `finally` blocks do not run.
 """
 
+import math
 import random
 import traceback
 from collections.abc import Awaitable, Callable, Hashable
@@ -19,8 +20,8 @@ import attrs
 import trio
 
 from chaos.simulated.cluster import SimulatedCluster
-from chaos.simulated.workers.escapes import Escape
-from chaos.simulated.workers.points import Point, format_stack
+from chaos.simulated.workers.escapes import ESCAPES_KEPT, NEVER_RETRIEVED, Escape
+from chaos.simulated.workers.points import Point, format_stack, point_in
 from chaos.simulated.workers.watchdog import Hung, Watchdog, WorkerHung
 from chaos.world import World
 from cluster.client.drivers.on_trio import TrioDriver
@@ -44,7 +45,8 @@ class Simulation:
     Attributes:
         points: the first visits of fault points, each with its client's name.
         escapes: the first distinct real services and threads that workers have used undeclared.
-        known_services: the names of those that the test has declared, or that are in `escapes`.
+        unread: the threads' futures that nobody has read, with their process and kind of work.
+        known_services: the services that the test has declared, or that are in `escapes`.
         blockers: for the PostgreSQL process of each waiting worker, those that block it.
         pauses: the number of worker pauses in progress.
         on_point: may inject a fault at a point, and returns whether it did.
@@ -57,6 +59,7 @@ class Simulation:
     nursery: trio.Nursery
     points: list[tuple[str, Point]] = attrs.field(factory=list)
     escapes: list[Escape] = attrs.field(factory=list)
+    unread: dict[Any, tuple["Process", str]] = attrs.field(factory=dict)
     known_services: set[str] = attrs.field(factory=set)
     blockers: dict[int, list[int]] = attrs.field(factory=dict)
     pauses: int = 0
@@ -69,6 +72,14 @@ class Simulation:
         """Return an error to raise. It fails the run even if the application catches it."""
         self.refusal = self.refusal or error
         return error
+
+    def warn_unretrieved(self, owner: str, error: BaseException, remedy: str) -> None:
+        """Record an exception that the application has never seen."""
+        point = point_in("", reversed(list(traceback.walk_tb(error.__traceback__))))
+        what = f"{owner}'s {type(error).__name__}"
+        escape = Escape(what, point.place, point.source, remedy, NEVER_RETRIEVED)
+        if escape not in self.escapes and len(self.escapes) < ESCAPES_KEPT:
+            self.escapes.append(escape)
 
     def reach(self, client: str, point: Point) -> bool:
         """Record a visit of a fault point, and return whether a fault has struck."""
@@ -151,6 +162,13 @@ class Process:
             if self.environment is not None:
                 self.simulation.cluster.network.kill(self.name)
             self.at_exit.close()
+
+
+def has_timeout(task: Any) -> bool:
+    """Whether a task was started by `Process.spawn`, and is waiting with a deadline."""
+    process = task.context.get(OWNER)
+    is_spawned = process is not None and task.name == process.name
+    return is_spawned and math.isfinite(task._cancel_status.effective_deadline())  # noqa: SLF001 - no public way
 
 
 class Gates(trio.abc.Instrument):

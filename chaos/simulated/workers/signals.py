@@ -2,7 +2,7 @@
 
 Task queues such as RQ install handlers when they start, and enforce job timeouts with `alarm`. As
 in Python, a handler runs in the main thread. It interrupts a wait, which then continues unless the
-handler raises. Only the worker itself can send signals.
+handler raises. Only the worker itself can send signals. Without a handler, a fatal one crashes it.
 """
 
 import inspect
@@ -18,9 +18,14 @@ import outcome
 import trio
 
 from chaos.errors import NotPossible
+from chaos.simulated.workers.boundary import record
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.threads import current_worker_thread, on_loop
+from chaos.simulated.workers.threads import current_worker_thread, on_loop, unsimulated
+
+HARMLESS: Final = ("SIGCHLD", "SIGCONT", "SIGINFO", "SIGURG", "SIGWINCH")
+"""The signals that a process ignores by default."""
+_REAL_HANDLER: Final = "a handler for {} from outside the worker", "Set the handler in the worker"
 
 
 def simulate_signals(patches: Patches) -> None:
@@ -36,6 +41,15 @@ def simulate_signals(patches: Patches) -> None:
     patches.redirect(signal, "raise_signal", partial(_in_workers, _raise))
 
 
+def has_alarm(process: Process) -> bool:
+    """Whether an alarm will interrupt the process."""
+    return _signals_of(process).alarm_s < math.inf
+
+
+def _signals_of(process: Process) -> "_Signals":
+    return process.local(_Signals, partial(_Signals, process))
+
+
 class _Signals:
     """The handlers and the alarm of one process."""
 
@@ -45,6 +59,11 @@ class _Signals:
         self.alarm_s, self.interval_s = math.inf, 0.0
         self.wait = trio.CancelScope()
         self.process: Final = process
+
+    def listen(self) -> None:
+        """Let signals interrupt the waits of the main thread."""
+        thread = self.process.main
+        vars(thread).setdefault("ask", partial(self.ask, thread.ask))
 
     def ask(self, ask: Callable[..., Any], request: Callable[[], Any]) -> Any:
         """Replace `WorkerThread.ask` of the main thread."""
@@ -91,20 +110,32 @@ class _Signals:
             number = self.pending.pop(0)
             if callable(handler := self.handlers.get(number)):
                 handler(number, inspect.currentframe())
+            elif handler is None and _has_real_handler(number):
+                record(self.process, _REAL_HANDLER, signal.Signals(number).name)
+            elif handler != signal.SIG_IGN and _is_fatal(number):
+                world: Any = self.process.simulation.world
+                world.kill_client(self.process.name)
+
+
+def _has_real_handler(number: int) -> bool:
+    return unsimulated(signal.getsignal, number) != signal.SIG_DFL
+
+
+def _is_fatal(number: int) -> bool:
+    return number not in (0, *(getattr(signal, name, 0) for name in HARMLESS))
 
 
 def _in_workers(simulated: Any, process: Process, original: Any, *arguments: Any) -> Any:
     __tracebackhide__ = True
     if current_worker_thread() is None:
         return original(*arguments)
-    return simulated(process.local(_Signals, partial(_Signals, process)), original, *arguments)
+    return simulated(_signals_of(process), original, *arguments)
 
 
 def _set_handler(signals: _Signals, original: Any, number: int, handler: object) -> object:
-    thread = current_worker_thread()
-    if thread is None or thread is not signals.process.main:
+    if current_worker_thread() is not signals.process.main:
         return original(number, handler)  # raises ValueError
-    vars(thread).setdefault("ask", partial(signals.ask, thread.ask))
+    signals.listen()
     previous, signals.handlers[number] = _get_handler(signals, None, number), handler
     return previous
 
@@ -119,6 +150,7 @@ def _set_timer(
 ) -> tuple[float, float]:
     if which != signal.ITIMER_REAL:
         raise signals.process.simulation.refuse(NotPossible("a worker cannot set a CPU timer"))
+    signals.listen()
     now_s = on_loop(trio.current_time)
     before = max(signals.alarm_s - now_s, 0.0) if signals.alarm_s < math.inf else 0.0
     previous = before, signals.interval_s
@@ -138,10 +170,13 @@ def _raise(signals: _Signals, original: Callable[[int], None], number: int) -> N
 
 def _kill(signals: _Signals, kill: Callable[[int, int], None], pid: int, number: int) -> None:
     __tracebackhide__ = True
-    if pid != os.getpid() or number not in signals.handlers:
+    is_simulated = number in signals.handlers or (
+        _is_fatal(number) and not _has_real_handler(number)
+    )
+    if pid != os.getpid() or not is_simulated:
         kill(pid, number)
         return
     signals.pending.append(number)
     on_loop(signals.wait.cancel)
-    if current_worker_thread() is signals.process.main:
+    if current_worker_thread() is signals.process.main or number not in signals.handlers:
         signals.deliver()

@@ -19,6 +19,7 @@ from chaos.simulated.workers.clocks import simulate_clock
 from chaos.simulated.workers.concurrency import join_threads, simulate_threading
 from chaos.simulated.workers.event_loops import simulate_asyncio
 from chaos.simulated.workers.patches import Patches, simulate_runtime
+from chaos.simulated.workers.pools import simulate_pools
 from chaos.simulated.workers.process import Gates, Process, Simulation
 from chaos.simulated.workers.redis.server import RedisServer
 from chaos.simulated.workers.signals import simulate_signals
@@ -140,6 +141,7 @@ class WorkerSupervisor:
             simulate_runtime(self.patches, scenario)
             simulate_clock(self.patches, self.simulation.world.now_s)
             simulate_threading(self.patches)
+            simulate_pools(self.patches, self.simulation)
             serve_world_calls(self.patches, self.simulation.world)
             simulate_asyncio(self.patches)
             simulate_signals(self.patches)

@@ -21,8 +21,9 @@ import trio
 from actors.testing import Deadlock
 from chaos.simulated.workers.boundary import THREADS, record_real_thread
 from chaos.simulated.workers.patches import current_process
-from chaos.simulated.workers.points import IN_SLEEP, NO_PLACE, is_importing, point_here
-from chaos.simulated.workers.process import Process
+from chaos.simulated.workers.points import IN_SLEEP, NO_PLACE, is_importing, is_users, point_here
+from chaos.simulated.workers.process import OWNER, Process
+from chaos.simulated.workers.signals import has_alarm
 from chaos.simulated.workers.threads import (
     STEP_S,
     WorkerThread,
@@ -174,7 +175,8 @@ async def _detect_deadlocks(process: Process) -> None:
 
 def _is_stuck(thread: WorkerThread) -> bool:
     wait = _waits.get(thread)
-    return wait is not None and wait.end_s == math.inf and not wait.is_woken
+    is_endless = wait is not None and wait.end_s == math.inf and not wait.is_woken
+    return is_endless and not has_alarm(thread.process)
 
 
 def _cycle_in(process: Process) -> list[WorkerThread]:
@@ -197,10 +199,19 @@ def _all_if_stuck(process: Process) -> list[WorkerThread]:
     deadline = scenario._cancel_status.effective_deadline()  # noqa: SLF001 - no public way to tell
     if "SimulatedWorker.wait" not in calls or scenario.child_nurseries[1:] or deadline < math.inf:
         return []
-    living = [each.process for each in world.supervisor.workers.values() if each.process.is_alive]
+    workers, tasks = world.supervisor.workers.values(), process.simulation.nursery.child_tasks
+    if any(each.will_restart for each in workers) or any(map(_is_of_scenario, tasks)):
+        return []
+    living = [each.process for each in workers if each.process.is_alive]
     threads = [thread for each in living for thread in each.threads]
     has_only_threads = all(each.main in each.threads for each in living)
     return threads if has_only_threads and all(map(_is_stuck, threads)) else []
+
+
+def _is_of_scenario(task: trio.lowlevel.Task) -> bool:
+    """Whether a task runs code that the scenario has passed to `world.spawn`."""
+    frames = task.iter_await_frames()
+    return task.context.get(OWNER) is None and any(is_users(frame) for frame, _ in frames)
 
 
 def _is_woken_by_real_thread(threads: list[WorkerThread]) -> bool:

@@ -53,3 +53,52 @@ def test_a_thread_signals_its_own_worker():
         assert await world.run_worker(work)
 
     holds(scenario)
+
+
+def test_an_alarm_ends_a_wait_that_would_be_a_deadlock():
+    def work():
+        signal.signal(signal.SIGALRM, lambda *_: done.set())
+        signal.alarm(15)
+        return done.wait()
+
+    async def scenario(world):
+        await world.run_worker(time.sleep, 0)
+        assert await world.run_worker(work)
+
+    done = threading.Event()
+    holds(scenario)
+
+
+@pytest.mark.parametrize(
+    ("send", "result"),
+    [
+        (lambda: (signal.signal(signal.SIGALRM, signal.SIG_DFL), signal.alarm(1)), None),
+        (lambda: os.kill(os.getpid(), signal.SIGKILL), None),
+        (lambda: signal.raise_signal(signal.SIGTERM), None),
+        (lambda: signal.raise_signal(signal.SIGWINCH), "survived"),
+        (lambda: os.kill(os.getpid(), 0), "survived"),
+    ],
+)
+def test_a_fatal_signal_without_a_handler_kills_only_the_worker(send, result):
+    def work():
+        time.sleep(0)
+        send()
+        time.sleep(2)
+        return "survived"
+
+    async def scenario(world):
+        assert await world.run_worker(work) == result
+
+    holds(scenario)
+
+
+def test_an_alarm_for_a_handler_from_outside_the_worker_causes_a_warning():
+    async def scenario(world):
+        await world.run_worker(lambda: (signal.alarm(1), time.sleep(2)))
+
+    before = signal.signal(signal.SIGALRM, print)
+    try:
+        [escape] = holds(scenario).tally.escapes
+    finally:
+        signal.signal(signal.SIGALRM, before)
+    assert "SIGALRM" in escape.what

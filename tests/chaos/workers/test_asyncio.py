@@ -8,6 +8,7 @@ import socket
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
 
@@ -271,6 +272,10 @@ async def fails_in_an_executor(kept):
     kept.append(asyncio.get_running_loop().run_in_executor(None, divmod, 1, 0))
 
 
+async def fails_in_a_wrapped_future(kept):
+    kept.append(asyncio.wrap_future(ThreadPoolExecutor().submit(divmod, 1, 0)))
+
+
 async def then_sleeps(mistake, kept):
     await mistake(kept)
     await asyncio.sleep(10)
@@ -293,6 +298,7 @@ def killed_in(*call):
         keeps_a_task_in_a_cycle,
         fails_in_a_callback,
         fails_in_an_executor,
+        fails_in_a_wrapped_future,
     ],
 )
 def test_an_exception_that_nobody_retrieves_fails_the_run(mistake):

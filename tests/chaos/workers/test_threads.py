@@ -487,3 +487,100 @@ def test_a_worker_that_is_killed_in_a_timed_wait_does_not_continue():
     results = []
     assert holds(scenario, seed=5).faults
     assert results == [False] * 8
+
+
+def test_a_wait_that_a_task_of_the_scenario_ends_is_no_deadlock():
+    async def scenario(world):
+        async def later():
+            await world.sleep(15)
+            done.set()
+
+        done = threading.Event()
+        world.spawn(later)
+        await world.run_worker(time.sleep, 0)
+        assert await world.run_worker(done.wait)
+
+    holds(scenario)
+
+
+def test_a_wait_for_a_worker_that_will_restart_is_no_deadlock():
+    def produce(done):
+        time.sleep(1)
+        done.set()
+
+    async def scenario(world):
+        done = threading.Event()
+        consumer, producer = world.start_worker(done.wait), world.start_worker(produce, done)
+        await world.sleep(0.5)
+        producer.will_restart = True  # as in a series of random crashes
+        await world.crash(producer.name)
+        world.cluster.clock.call_later(15, producer.start)
+        assert await consumer.wait()
+        await producer.wait()
+
+    holds(scenario)
+
+
+@pytest.mark.parametrize(
+    "wait", [threading.Event().wait, lambda seconds: asyncio.run(asyncio.sleep(seconds))]
+)
+def test_a_long_wait_with_a_timeout_is_not_stuck(wait, monkeypatch):
+    monkeypatch.setattr("chaos.simulated.watch.STUCK_S", 4.0)
+    result_of(wait, 10)
+
+
+def test_an_endless_wait_on_asyncio_is_stuck(monkeypatch):
+    async def scenario(world):
+        await world.run_worker(lambda: asyncio.run(asyncio.Event().wait()))
+
+    monkeypatch.setattr("chaos.simulated.watch.STUCK_S", 4.0)
+    assert attempt(scenario, horizon_s=20).run.error.startswith("Stuck")
+
+
+def test_a_permit_that_a_worker_adds_is_taken_only_once():
+    def work():
+        was_empty = not items.acquire(timeout=1)
+        items.release()
+        return was_empty, items.acquire(timeout=1)
+
+    async def scenario(world):
+        assert [await world.run_worker(work) for _ in range(2)] == [(True, True)] * 2
+
+    items = threading.Semaphore(0)
+    holds(scenario)
+    assert not items.acquire(blocking=False)
+
+
+def test_a_new_hook_does_not_hide_a_failed_check_in_a_thread():
+    def work():
+        threading.excepthook = id
+        started(pytest.fail).join()
+
+    async def scenario(world):
+        await world.run_worker(work)
+
+    assert attempt(scenario).origin.startswith("Failed")
+
+
+def fails_in_a_done_callback():
+    with ThreadPoolExecutor() as pool:
+        pool.submit(time.sleep, 1).add_done_callback(lambda _: 1 / 0)
+
+
+def fails_in_a_background_loop():
+    async def job():
+        return 1 / 0
+
+    loop = asyncio.new_event_loop()
+    started(loop.run_forever, daemon=True)
+    asyncio.run_coroutine_threadsafe(job(), loop)
+    time.sleep(1)
+
+
+@pytest.mark.parametrize("work", [fails_in_a_done_callback, fails_in_a_background_loop])
+def test_an_exception_that_a_future_swallows_causes_a_warning(work):
+    async def scenario(world):
+        await world.run_worker(work)
+
+    [escape] = holds(scenario).tally.escapes
+    assert (escape.kind, "1 / 0" in escape.source) == (NEVER_RETRIEVED, True)
