@@ -18,8 +18,8 @@ Takeovers are ignored for a while after the client changes coordinators, because
 them itself. Nodes of the first release do not report takeovers, so while one is connected, all keys
 go to their first owners.
 
-A node is *steady*, and keeps its keys even while it is late, unless it is not fit (`health`) or
-reports that it is far from the other nodes while most do not. All clients get that report, so they
+A fit node (`health`) is *steady*: it keeps its keys even while it is late. The exception is a node
+that reports being far from the others while most do not. All clients get that report, so they
 still agree on the common coordinator. The distances that a client measures affect only its own
 order. A client that has just started waits briefly for a node that it is dialling.
 """
@@ -48,7 +48,7 @@ TOGETHER_MAX_S: Final = 3_600.0
 """Initial and maximum time for which all keys go to their first owners; see `contended`."""
 
 TRACE_S: Final = SUCCESSOR_MAX_MS / 1_000
-"""How long a coordinator may skip the prepare phase. Replacing it earlier counts as a takeover."""
+"""How long a coordinator may skip a key's prepare phase. A switch within it is a takeover."""
 
 
 class Coordinators:
@@ -86,7 +86,7 @@ class Coordinators:
         return len(self._shared) + len(self._shared_before)
 
     def set_links(self, links: Sequence[ClientLink], now: float) -> None:
-        """Update which nodes are steady, given the usable links."""
+        """Update which nodes are steady (see the module docstring), given the usable links."""
         fit = [link for link in links if link.is_fit]
         central = [link for link in fit if not link.flags & DISTANT]
         is_loaded = any(now < link.busy_until for link in links)  # load can look like distance

@@ -192,11 +192,11 @@ class ClientCore:
         return self._silence.awaited_probe_at
 
     def renew_session(self, session_id: int) -> None:
-        """Switch to a new session id, unless a pending write needs the current one."""
+        """Switch to a new session id, unless a pending request needs the current one."""
         assert not self._links.up, "all nodes know a client by the same id"
         if self._operations.needs_session:
             return
-        if self._requests.last_id or self.calls.pending:  # keep its identity in traces
+        if self._requests.last_id or self.calls.pending:  # its calls may still be reported
             session_id = (session_id & ~TRACED_BITS) | (self.session_id & TRACED_BITS)
         self._requests.session_id = session_id
         self.calls.session_id = session_id
@@ -446,7 +446,7 @@ class ClientCore:
             messages[:0] = self.feed.asks(link, messages, self._router.ring)
 
     def _check_quiet(self, link: ClientLink, now: float) -> bool:
-        """Return whether to hold back a quiet node's outbox. Close it if it was idle too long."""
+        """Return whether to hold back a quiet node's outbox. Close a link that idled too long."""
         # After a process pause, a request may arrive before the tick that checks idle links.
         if self._silence.close_if_forgotten(link, now):
             return True
@@ -601,7 +601,7 @@ class ClientCore:
     def _handle_goodbye(self, link: ClientLink, goodbye: Refused, now: float) -> None:
         """Disconnect from a node that is shutting down cleanly, and move its unanswered requests.
 
-        The node has not read them. But if messages were lost, it may have, so they cannot move.
+        The node has not read them, unless its answers were lost. In that case writes cannot move.
         """
         self._connector.close(link, goodbye.message)
         self._reroute(now)
@@ -707,7 +707,7 @@ class ClientCore:
             self._direct.restart()
 
     def _reroute_soon(self, now: float) -> None:
-        """Defer a reroute while the current routes remain usable, unless a node is late."""
+        """Defer a reroute that is not urgent, unless many changes are pending or a node is late."""
         is_batch_full = self._deferred_changes + 1 >= REROUTE_SHARE * len(self._links.up)
         if is_batch_full or self._operations.fail_fast.has_late:
             self._reroute(now)

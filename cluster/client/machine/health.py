@@ -7,7 +7,7 @@ The state depends only on how long the node has owed an answer without sending a
 Any frame returns it to RESPONSIVE. Byte progress restarts the clock, and makes it TRANSFERRING.
 
 The estimate remembers the longest recent silence. `rank_nodes` combines both with what nodes report
-about themselves, and every choice of a node uses the resulting `Rank`.
+about themselves, and the router chooses nodes by the resulting `Rank`.
 
 Invariant: past delays and reported degradation each demote fewer than half of the nodes, and delays
 and the refusals of busy nodes together demote at most half. If most nodes are slow or shed load,
@@ -91,7 +91,7 @@ class Rank(enum.IntEnum):
     UNFIT = 2
     """It recently refused requests, or stalled while most nodes did not."""
     LATE = 3
-    """It may be frozen. That would lose a write, whereas a refused write can still move."""
+    """It may be frozen. A write would be stuck there, whereas a refused write can still move."""
     DEGRADED = 4
     """It reports a fault, and may look responsive only because it gets no requests."""
     DRAINING = 5
@@ -105,7 +105,7 @@ class NodeHealth:
     health: HealthState = HealthState.RESPONSIVE
     rank: Rank = Rank.FIRST
     is_fit: bool = True
-    """Whether it is at worst slow or late. Only `rank_nodes` sets this and the rank."""
+    """Whether its only problem, if any, is being slow or late. Like `rank`, set by `rank_nodes`."""
     heard_at: float = -inf
     """When the last frame of the node arrived."""
     progress_at: float = -inf
@@ -186,7 +186,7 @@ class NodeHealth:
 
 
 class ResponseTimes:
-    """Learns the usual response time of the cluster, and moves nodes between states by it.
+    """Learns the cluster's usual response time, and updates each node's state accordingly.
 
     The usual time is the 90th percentile over all nodes. No node raises it twice in a row, so a
     single slow node cannot make its own delay the usual one. It is at least the round trip to the

@@ -222,7 +222,7 @@ class Links:
     def note_silence(self) -> float:
         """Update and return the time since which all nodes are silent, or inf if any answers.
 
-        The silence continues while the connections that it caused to close are being redialled.
+        If the connections are closed because of the silence, it continues while they are redialled.
         """
         up = self.up.values()
         if up and all(link.is_late for link in up):
@@ -360,7 +360,7 @@ class Links:
         self.withdraw(link)
         link.state, link.lost_at, link.reason = LinkState.DOWN, now, reason
         delay_s = 0.0 if link.was_forgotten else link.backoff.next_delay()
-        if was_dialled and link.dialled_at > self.busy_until:  # the attempt counts as backoff
+        if was_dialled and link.dialled_at > self.busy_until:  # count the attempt's duration
             delay_s = max(0.0, link.dialled_at + delay_s - now)
         self.by_address[link.address] = ClientLink(
             link.address,
@@ -393,7 +393,7 @@ class Links:
         return due
 
     def expected(self, now: float) -> tuple[frozenset[str], float]:
-        """Return the members that are being dialled for the first time, and when that next ends.
+        """Return the members being dialled for the first time, and when to check them again.
 
         If only nodes without a ring have answered, return the other seeds' addresses instead. They
         are expected for `EXPECTED_S` after each such answer.
@@ -423,7 +423,7 @@ class Links:
         return [link for node_id, link in self.up.items() if node_id not in self.members]
 
     def explain_wait(self, address: str, reason: str) -> None:
-        """Record what the first connection attempt is waiting for, unless it has a reason."""
+        """Record what the first connection attempt is waiting for. An earlier reason is kept."""
         link = self.by_address.get(address)
         if link is not None and link.reason == FIRST_DIAL:
             link.reason = reason
@@ -451,7 +451,7 @@ class Links:
         return [self.by_address[address] for address in addresses]
 
     def _prune(self) -> None:
-        """Forget unused addresses that belong to neither a seed nor a ring member."""
+        """Forget unused addresses that belong to no seed, ring member or node in `outsiders`."""
         kept = {*self._seeds, *self.outsiders.values(), *chain(*self.members.values())}
         for address, link in list(self.by_address.items()):
             if link.state is LinkState.DOWN and address not in kept:

@@ -54,7 +54,7 @@ class NodeTime:
         self._are_readings_ahead = False
 
     def welcomed(self, wall_ms: int, now: float) -> None:
-        """Record the wall clock from the first handshake. It only serves to confirm readings."""
+        """Record the first handshake's clock. It may be wrong, so it only confirms readings."""
         if wall_ms and self._offset_ms is None:
             self._offset_ms = wall_ms - now * MS_PER_S
 

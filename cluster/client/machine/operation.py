@@ -143,7 +143,7 @@ class BatchOperation:
         raise NotImplementedError
 
     def is_searching(self, indices: Sequence[int]) -> bool:
-        """Whether these keys are trying other owners after a stale answer, and not yet QUORUM."""
+        """Whether these keys are trying other owners after a stale answer, before using QUORUM."""
         return self.has_stale_answer and not self.at_quorum.issuperset(indices)
 
     def _level_of(self, indices: Sequence[int] | None) -> Level:
@@ -393,7 +393,7 @@ class NodePart:
     put_off: bool = False
     """Whether its resend was refused, and another is scheduled."""
     elsewhere: frozenset[int] = frozenset()
-    """Indices of the keys that were hedged to another node. This node's refusals are ignored."""
+    """Indices of the keys hedged to another node. If this node refuses them, that is ignored."""
     steps: list[Step] | None = None
     """The attempt and answer of the last request that carried it."""
 

@@ -245,7 +245,7 @@ class SilenceJudge:
             self.probe([link for link in self._links.up.values() if link.is_unheard(late)])
 
     def probe_before_fallback(self, links: Sequence[ClientLink]) -> None:
-        """Probe stalled nodes if a degraded node would get their requests once they are silent.
+        """Probe stalled nodes before they count as silent and a degraded node gets their requests.
 
         A stalled node may only be waiting for one key's slow owner, and will then answer at once.
         """

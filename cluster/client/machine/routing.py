@@ -8,8 +8,8 @@ much as an extra message in a frame.
 A batch goes to one coordinator, the node that owns most of its keys, which sends one message to
 each other node. Equally good nodes take turns to spread the load, and share very large batches.
 
-Each key has to go to one of its own owners at level ONE, with a near cache, and if a node requires
-it (`Welcome.takes_any_keys`). The batch is then split greedily among as few owners as possible.
+At level ONE, with a near cache, or if a node requires it (`Welcome.takes_any_keys`), each key must
+go to one of its owners. The batch is then split greedily, so that few nodes are asked.
 
 At level LINEARIZABLE other rules apply: see `coordinators`.
 

@@ -135,7 +135,7 @@ class SeenStamps:
         expiry_ms = (self.clock >> COUNTER_BITS) + ttl_ms
         suffix = _EXPIRES + expiry_ms.to_bytes(rec.EXPIRY_BYTES, "big") if ttl_ms else b""
         for key, stamp in zip(keys, stamps, strict=True):
-            if stamp and self.mark_of(key) != stamp:  # a key without expiry keeps none
+            if stamp and self.mark_of(key) != stamp:  # a mark without an expiry is left as it is
                 self._raise(key, stamp + suffix)
         if len(self._young) >= self._limit:
             self._age()
@@ -145,7 +145,7 @@ class SeenStamps:
         return self._young.get(key) or self._old.get(key, _NOTHING)
 
     def is_older(self, mark: bytes, record: bytes | None) -> bool:
-        """Whether a record or stamp is older than a mark. None is, unless the key may be gone."""
+        """Whether a record or stamp predates a mark. A miss does, unless the key may be gone."""
         if not mark:
             return False
         if record is not None:

@@ -19,9 +19,7 @@ from cluster.core.storage.clock import client_boot, stamp
 from cluster.core.types import COUNTER_BITS, MS_PER_S, Stamp
 
 AHEAD_MAX_MS: Final = 250
-"""The client ignores readings further ahead of the nodes' clock, because nodes would refuse
-them.
-"""
+"""How far a client's stamp may be ahead of the nodes' clock before nodes refuse it."""
 
 
 FALLS_MS_PER_S: Final = 10.0

@@ -163,7 +163,7 @@ class DirectQuorums:
             self._unsent.add(operation, some, self._owners.ways_of(rows(operation.keys, some)))
 
     def _is_risky_write(self, operation: BatchOperation, ways: Sequence[Way]) -> bool:
-        """Whether this is a write that should not guess its stamp, as an owner recently refused."""
+        """Whether this is a write that must not guess its stamp because of a recent refusal."""
         owners = (link.node_id for way in ways for link in way)
         are_healthy = self._recent_refusals.are_healthy(owners, self._heard_at)
         return not are_healthy and type(operation) is not ReadOperation
@@ -438,7 +438,7 @@ class DirectQuorums:
         self._apply(round_, round_.settle_some(self.clock, now), now)
 
     def _handle_overdue(self, round_: DirectRound, now: float) -> list[ClientLink]:
-        """End an overdue round or give it more time. Return the owners that missed a done write."""
+        """End or extend an overdue round. Return the owners that missed a completed write."""
         late_after_s = self._times.late_after_s
         if now - round_.overdue_at > late_after_s and not round_.was_late:
             # The tick itself is late, so this client was busy and may have unread answers.
@@ -497,7 +497,7 @@ class DirectQuorums:
         return [link for link in asked if link.heard_at < since and not link.is_late]
 
     def restart(self) -> None:
-        """Hand over all rounds after a ring change, which invalidates their answers."""
+        """End all rounds and hand over their open keys, as a ring change invalidates answers."""
         self._owners.forget_ways()
         for round_ in self._unsent.in_order():
             self._dissolve(round_)

@@ -140,7 +140,7 @@ class DirectRound(ABC):
 
     @property
     def spare_owners(self) -> int:
-        """How many of a key's owners may fail without failing the round."""
+        """How many more owners a key has than its level needs."""
         return len(self.owners) - self.need
 
     @property
@@ -213,7 +213,7 @@ class DirectRound(ABC):
     def stop_waiting(self) -> None:
         """Stop waiting for the owners that have not answered, so that they do not become late.
 
-        A node that is already late has been probed, so its timer keeps running.
+        A node that is already late keeps its timer, since it may still owe the answer to a probe.
         """
         for link in self.waits_for.values():
             link.outstanding -= 1
@@ -290,7 +290,7 @@ class DirectRound(ABC):
         """Forget the stamp of a write that no owner has stored."""
 
     def missed(self) -> tuple[list[ClientLink], dict[ClientLink, list[bytes]]]:
-        """Return the owners that missed a write, and the keys for which each other owner hints."""
+        """Return the owners that missed a write, and the keys that others should keep hints for."""
         return [], {}
 
 

@@ -323,7 +323,7 @@ class ReplyHandler:
                 continue
             if stamp and record is None:
                 self._session.wrote([keys[position]], stamp, operation.ttl_ms, deleted=deleted)
-            elif stamp or operation.kind is not AtomicKind.COMMAND:  # else a reply, not a record
+            elif stamp or operation.kind is not AtomicKind.COMMAND:  # else a command's reply
                 self._session.read([keys[position]], [record])
             operation.set_outcome(part.index_of(position), (stamp, record))
         return list(failures.values())

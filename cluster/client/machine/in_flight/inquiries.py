@@ -146,7 +146,7 @@ class Inquiries:
         return {part.bundle_id or part.request_id: part for part in parts}
 
     def _is_last_chance(self, part: NodePart, now: float) -> bool:
-        """Whether the link is just halfway to being closed as silent, with the caller waiting."""
+        """Whether a silence just reached half of `CLOSE_AFTER_S`, and the call may wait longer."""
         since = part.link.silent_since
         is_half_time = self._checked_at < since + CLOSE_AFTER_S / 2 <= now
         return is_half_time and part.operation.deadline > since + CLOSE_AFTER_S

@@ -1,7 +1,7 @@
 """Counts open operations, tracks their deadlines and completes them.
 
-An operation is open from `admit` until every key has its outcome or its caller stops waiting, also
-on the direct path. The driver receives each completed operation exactly once.
+An operation, on either path, is open from `admit` until every key has its outcome or its caller
+stops waiting. The driver receives each completed operation exactly once.
 """
 
 from collections.abc import Sequence

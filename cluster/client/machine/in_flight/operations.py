@@ -205,8 +205,8 @@ class OperationsInFlight:
     def hedge(self, link: ClientLink, now: float) -> None:
         """Hedge a late node's reads, and move its unsent requests to other nodes.
 
-        Hedging uses the retry budget, except for reads that are already trying one owner after
-        another. The late node keeps the reads too: it may only be slow, and others may refuse them.
+        Hedging uses the retry budget, except after a stale answer, when the read would try the next
+        owner anyway. The late node keeps its reads: it may only be slow, and others may refuse.
         """
         for part, tried in self._movable(link):
             operation = part.operation

@@ -3,9 +3,9 @@
 The router chooses the node. This module excludes nodes that were already tried for the same keys or
 whose release does not support the request. Its callers decide whether keys may be sent or resent.
 
-After a stale answer at level ONE, keys go to the other nodes in turn, since only one of them may
-have what the session has seen. Late nodes are skipped, and when no node is left, the keys are read
-at QUORUM. So a read at ONE never fails or waits where a read at QUORUM would succeed.
+After a stale answer at level ONE, keys go to the other nodes in turn, since what the session has
+seen may exist on just one of them. Late nodes are skipped, and when no node is left, the keys are
+read at QUORUM. So a read at ONE never fails or waits where a read at QUORUM would succeed.
 
 Every `tried` argument holds the boot ids of the nodes that were already asked for the keys.
 """
@@ -48,7 +48,7 @@ class KeyPlacement:
     def place(
         self, operation: BatchOperation, indices: Sequence[int], tried: tuple[int, ...] = ()
     ) -> None:
-        """Send keys to nodes. If none is available, queue the keys, or fail them if none can be."""
+        """Send keys to nodes. Without a node, queue the keys, or fail them if waiting is futile."""
         if operation.done or self.try_send(operation, indices, tried):
             return
         error = self._why_not_wait(operation, indices)
@@ -96,7 +96,7 @@ class KeyPlacement:
         return bool(batches)
 
     def _try_send_control(self, operation: ControlOperation, tried: tuple[int, ...]) -> bool:
-        """Send a control request to the node that it names, or to any. Return whether it was."""
+        """Send a control request to its named node, or else to any. Return False if that fails."""
         if tried and not operation.moves_freely:
             return False
         named = operation.node

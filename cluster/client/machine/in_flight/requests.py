@@ -39,8 +39,8 @@ always be idle.
 """
 
 SWEEP_SLACK: Final = 16
-"""How many completed operations a list may hold before it is swept. The number is small, so that
-their memory is reused while it is still in the CPU cache.
+"""A list is swept once it exceeds twice the open operations by this many. The number is small, so
+that the memory of completed operations is reused while it is still in the CPU cache.
 """
 
 RETRY_BACKOFF_FIRST_S: Final = 0.02
@@ -120,7 +120,7 @@ class Requests:
             self.send_now(link)
 
     def has_unsent_write(self, link: ClientLink) -> bool:
-        """Whether the outbox has a write that can still move to another node until it is sent."""
+        """Whether the outbox has a write that was never sent, and so can still move elsewhere."""
         parts = (self._parts[each] for each in link.outbox if each in self._parts)
         return any(
             not (part.sent or part.operation.moves_freely or type(part.message) is ControlRequest)

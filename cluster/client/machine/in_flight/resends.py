@@ -1,8 +1,9 @@
 """Resends requests to the same node after a broken connection or a lost frame.
 
-Once a request other than a read has been sent, it never goes to another node. The first node may
-still execute it, and with two coordinators it could take effect both before and after another
+A request other than a read never goes to another node while its outcome is unknown. The first node
+may still execute it, and with two coordinators it could take effect both before and after another
 write. Instead it is resent with the same id to the same boot of the same node, which recognises it.
+
 If the node refuses the resend, the outcome of the first copy is still unknown. The request is then
 resent again later, or fails with an unknown outcome.
 
@@ -53,7 +54,7 @@ class WriteResends:
         self._send(remembered)
 
     def resend_lost(self, parts: Sequence[NodePart]) -> None:
-        """Resend the parts of a request that was lost, or whose answer was, on an open link."""
+        """Resend a request's parts after an open connection has lost the request or its answer."""
         for part in parts:
             self._requests.take_back(part)
             if part.repeat_until is None and not part.operation.moves_freely:

@@ -31,7 +31,7 @@ from cluster.core.types import MS_PER_S, Level
 
 PAUSE_RATIOS: Final = (2.0, 4.0)
 ASKED_MAX_S: Final = 1.0
-"""A pause lasts between these multiples of the requested backoff, capped at `ASKED_MAX_S`."""
+"""A pause lasts between these multiples of the node's backoff, which `ASKED_MAX_S` limits."""
 
 NEEDED_RATIO: Final = 2.0
 """After a pause, a call needs this multiple of the backoff as remaining time. The backoff equals
