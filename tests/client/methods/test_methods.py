@@ -236,9 +236,7 @@ async def test_the_deadline_is_kept_and_told(town):
     async with town.connect(timeout=20) as cache:
         town.nodes[0].script = mute
         start = trio.current_time()
-        with pytest.raises(
-            Timeout, match="n1 had the request and gave no answer; whether it took effect"
-        ):
+        with pytest.raises(Timeout, match="n1, which gave no answer; whether it took effect"):
             await cache.set("k", 1, timeout=0.3)
         assert 0.3 <= trio.current_time() - start < (0.6 if town.kind == "memory" else 20)
         with pytest.raises(Timeout, match="get at ALL"):

@@ -129,6 +129,6 @@ async def test_errors_of_the_direct_path_name_the_silent_owner(method, timeout_s
         cluster.network.faults.drop("n3", ("n1", "n2", "client-1"), 1.0)
         with pytest.raises(
             (Timeout, Unavailable),
-            match=r"n3 (did not answer|did not respond|had the request|gave no)",
+            match=r"n3(, which)? (did not answer|did not respond|gave no)",
         ):
             await getattr(cache, method)("key", consistency="ALL", timeout=timeout_s)

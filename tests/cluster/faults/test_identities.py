@@ -217,9 +217,7 @@ async def test_revocation_during_a_pending_write_reports_an_unknown_outcome(iden
         async with trio.open_nursery() as nursery:
             nursery.start_soon(take_out)
             began = trio.current_time()
-            with pytest.raises(
-                Timeout, match=r"shut out while node n1 had the request.*not known here"
-            ):
+            with pytest.raises(Timeout, match=r"shut out after .* sent to node n1.*not known here"):
                 await old.set("k", 2)
             assert trio.current_time() - began < 10
 

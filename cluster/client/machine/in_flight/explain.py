@@ -30,18 +30,18 @@ _SILENCE: Final = ("connection refused", "no answer", "timed out")
 
 
 def no_answer(part: NodePart, why: str, failures: str, owners: Collection[str] = ()) -> Timeout:
-    """The error if a node got the request and gave no answer.
+    """The error if a request was sent, and the node gave no answer. It may not have arrived.
 
     The node may not accept this client any more; then the text says so. `owners` are those that
     do not answer this client either: the node may have waited for them.
     """
     operation = part.operation
     unknown = "" if operation.moves_freely else f"; {_UNKNOWN}"
-    had_it = f"while node {part.link.node_id} had the request and gave no answer"
-    had_it += _silent(operation, owners, but=part.link.node_id)
+    unanswered = f"after the request was sent to node {part.link.node_id}, which gave no answer"
+    unanswered += _silent(operation, owners, but=part.link.node_id)
     if type(failures) is NotAccepted:
-        had_it += f" ({failures})"
-    return Timeout(f"{_shown(operation, part.all_indices())}: {why} {had_it}{unknown}")
+        unanswered += f" ({failures})"
+    return Timeout(f"{_shown(operation, part.all_indices())}: {why} {unanswered}{unknown}")
 
 
 def lost_with_boot(part: NodePart) -> Timeout:

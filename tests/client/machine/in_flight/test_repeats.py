@@ -191,4 +191,4 @@ def test_a_deferred_retry_is_not_sent_to_another_node_at_the_same_address():
         world.cut(NODE)
         world.mend(NODE)
     world.advance(20.0)
-    assert "node n2 had the request and gave no answer" in str(write.outcomes[0])
+    assert "sent to node n2, which gave no answer" in str(write.outcomes[0])
