@@ -12,7 +12,7 @@ from cluster.cli.shell import Shell
 from cluster.client.control.answers import bytes_of
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.telemetry.calls import SLOW_S
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, Unavailable
 from cluster.parsing.values import between, whole
 
 CLIENT_COLUMNS: Final = ("node", "address", "identity", "connected_s", "in_flight", "protocol")
@@ -89,6 +89,9 @@ async def _causes_of(shell: Shell, requests: Sequence[Row]) -> dict[str, str]:
     for chain in [each for each in slow if not causes[each]][:EXPLAINED_MAX]:
         try:
             _, body = await first_answer(shell, "sequence", {"chain": f"0x{chain}"})
+        except Unavailable:  # nodes have just listed the request, so they are only slow
+            shell.output.remark(f"no node explained request {chain} in time: raise --timeout")
+            continue
         except ClusterError as error:
             shell.output.remark(f"the causes of slow requests are missing: {error}")
             break

@@ -10,7 +10,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.core.messages.operations import FailureCode
-from cluster.errors import Forbidden, InvalidValue, error_for
+from cluster.errors import Forbidden, InvalidValue, Timeout, error_for
 from tests.cli.commands.test_survey import three_nodes
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import memory_cluster
@@ -118,6 +118,18 @@ async def test_slow_requests_have_their_reason_and_the_slowest_others_their_caus
     ran, rows = await run(answers, "slow-requests", sequence=Forbidden("no scope admin"))
     assert ran.err == "hypercache: the causes of slow requests are missing: no scope admin\n"
     assert (ran.code, rows[-1][-1]) == (0, reason)
+
+
+async def test_a_cause_that_comes_too_late_does_not_cancel_the_others():
+    def slow_for_a(chain):
+        if chain == "0xa":
+            raise Timeout("not in time")
+        return why(chain)
+
+    answers = {"n1": {"requests": [slow(2, "a"), slow(1, "b")]}}
+    ran, rows = await run(answers, "slow-requests", sequence=slow_for_a)
+    assert (ran.code, [row[-1] for row in rows]) == (0, ["", "waited for 0xb"])
+    assert "--timeout" in ran.err
 
 
 async def test_clients_are_listed_by_node_and_silent_nodes_are_named():
