@@ -46,6 +46,15 @@ Two actors, one of which asks the other::
 Modules import only from the layers below their own, as listed in `.importlinter`.
 """
 
+import os
+import signal
+import sys
+
+# `python -m actors` runs the slow imports below before its own code can handle Ctrl-C.
+if sys.argv[:1] == ["-m"] and sys.orig_argv[-len(sys.argv)] == __name__:  # noqa: SIM102
+    if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
+        signal.signal(signal.SIGINT, lambda *_: os._exit(130))
+
 from actors._errors import (
     ActorError,
     ActorStopped,

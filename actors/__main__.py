@@ -11,6 +11,7 @@ import itertools
 import json
 import os
 import shutil
+import signal
 import sys
 import tempfile
 import time
@@ -24,6 +25,7 @@ from actors._calls.search import Source, files_as_source
 from actors._errors import TraceFormatError
 from actors._key_log import OUTCOME_SEPARATOR
 from actors._trace_files.boots import boots_in
+from actors._trace_files.clocks import clock_warnings
 from actors._trace_files.entries import Entry, Filter, entries_of, merged
 from actors._trace_files.reader import TraceReader
 from actors._views import calls as calls_view
@@ -241,7 +243,8 @@ def _conclude(
 ) -> int:
     for message in dict.fromkeys(errors):
         _tell(f"error: {message}")
-    for message in warnings:
+    checks = [(each.header.node, each.header.clock) for each in readers if each.header.boot_id]
+    for message in (*clock_warnings(checks), *warnings):
         _tell(f"warning: {message}")
     if not is_found and _filters(args) and readers:
         nodes = ", ".join(sorted({reader.header.node for reader in readers}))
@@ -303,8 +306,8 @@ def main(argv: list[str] | None = None) -> int:
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):  # Windows code pages lack most characters
             stream.reconfigure(encoding="utf-8", errors="backslashreplace")
-    args = parse(argv)
     try:
+        args = parse(argv)
         with ExitStack() as stack:
             if _needs_several_passes(args):
                 args.files = [_as_file(name, stack) for name in args.files]
@@ -328,4 +331,6 @@ def main(argv: list[str] | None = None) -> int:
 
 
 if __name__ == "__main__":
+    if signal.getsignal(signal.SIGINT) is not signal.SIG_IGN:  # undo the handler of `__init__`
+        signal.signal(signal.SIGINT, signal.default_int_handler)
     sys.exit(main())

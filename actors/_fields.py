@@ -1,6 +1,6 @@
 """The tuple form of a trace record, and its field indices. `TraceRecord` documents the fields."""
 
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 Record: TypeAlias = (
     "tuple[int, float, str, str, int, int, int, int, str, int, float, float, str, int]"
@@ -26,7 +26,13 @@ HOP_KINDS: Final = frozenset({"read", "carry", "work", "lead"})
 """The record kinds that `_hops` writes. Views hide them by default."""
 KEY_KIND: Final = "key"
 """The record kind that `_key_log` writes."""
-HOLD_NOTES: Final = frozenset({"Stall", "Silence", "Busy", "Watched", "Execution"})
+HOLD_NOTES: Final = frozenset(
+    {"Stall", "Silence", "Busy", "Watched", "Execution", "RoundTrip", "Retransmits"}
+)
+STUCK_S: Final = 0.1
+"""A handler that takes this long is a hold, because its actor's other messages wait."""
+CLOCK: Final = "Clock"
+"""The type of a note that has a `ClockCheck` in its outcome and bytes."""
 REASON: Final = "Reason"
 """The type of a note whose outcome says why its call or request failed."""
 LEAVES_OUT: Final = "leaves out failed calls, as there are too many"
@@ -38,6 +44,19 @@ STORY_GAP_S: Final = 5.0
 """A decision that repeats after a longer gap starts a new line in the story."""
 _MASK: Final = (1 << 64) - 1
 _GOLDEN: Final = 0x9E3779B97F4A7C15  # Fibonacci hashing (Knuth, TAOCP 3, 6.4)
+
+
+class ClockCheck(NamedTuple):
+    """The result of comparing a node's clock with those of other nodes.
+
+    Attributes:
+        state: `unchecked`, `agreed`, `disputed` (no majority) or `stepped` (the agreed time changed
+            later). Empty if the system does not compare clocks.
+        correction_ms: How much was added to the machine's clock to get the node's times.
+    """
+
+    state: str = "unchecked"
+    correction_ms: int = 0
 
 
 def sampled(chain: int, share: float) -> bool:
@@ -59,6 +78,8 @@ def is_hold(record: Record) -> bool:
     """Whether a record describes a *hold*: a period that may have delayed unrelated calls."""
     if record[KIND] == "fault":
         return not record[CAUSE_ID] and (">" not in record[ACTOR] or "dropped" in record[OUTCOME])
+    if record[KIND] in {"handle", "fail"}:
+        return record[KIND] == "fail" or record[TOOK] >= STUCK_S
     return record[TYPE] in HOLD_NOTES and record[KIND] == "note"
 
 

@@ -22,13 +22,14 @@ from typing import Any, Final
 import attrs
 import trio
 
-from actors._fields import ACTOR, CHAIN_ID, KIND, TYPE, WIDTH
+from actors._fields import ACTOR, CHAIN_ID, CLOCK, KIND, TYPE, WIDTH, ClockCheck
 from actors._fields import Record as Record  # noqa: PLC0414 - it is a part of this module's API
 from actors._hops import HopLog
 from actors._key_log import KeyLog
 from actors._retention.kept import BLOCK_FIELDS, KeptCalls
 
 CAPACITY: Final = 100_000
+_FRESH_MAX: Final = 2 * BLOCK_FIELDS
 ID_BITS: Final = 40
 PREFIX_MAX: Final = (1 << 24) - 1
 SCAN_MAX: Final = 20_000  # limits the search in `last_of`, so that a crash cannot stall a node
@@ -172,6 +173,7 @@ class TraceLog:
         self.node = node
         self.boot_id = boot_id
         self.anchor_s = anchor_s
+        self.clock_check = ClockCheck(state="")
         self.clock = clock
         self.kept: Final = KeptCalls()
         """Records of decisions and of slow and failed calls, which outlast the ring buffer."""
@@ -216,6 +218,11 @@ class TraceLog:
 
         self.append = append
 
+    @property
+    def has_sink(self) -> bool:
+        """Whether a sink is attached."""
+        return self.append != self._ring.extend
+
     def detach(self) -> None:
         """Remove the sink."""
         self.hops = None
@@ -236,8 +243,14 @@ class TraceLog:
         fresh = self.kept.fresh
         fresh += record
         # A call's steps are added just before its end. Wait for the end to sift them together.
-        if len(fresh) >= (self.kept.due_at if kind == "call" else 2 * BLOCK_FIELDS):
+        if len(fresh) >= (self.kept.due_at if kind == "call" else _FRESH_MAX):
             self.kept.on_due()
+
+    def correct_clock(self, check: ClockCheck) -> None:
+        """Record a check. Its correction applies to all records, including earlier ones."""
+        self.anchor_s += (check.correction_ms - self.clock_check.correction_ms) / 1000
+        self.clock_check = check
+        self.add("note", f"/{self.node}", CLOCK, outcome=check.state, bytes=check.correction_ms)
 
     def __len__(self) -> int:
         return len(self._ring) // WIDTH

@@ -13,9 +13,11 @@ from actors._calls.search import with_silences as with_silences
 from actors._calls.structure import CallStructure as CallStructure
 from actors._fields import LEAVES_OUT as LEAVES_OUT
 from actors._fields import REASON as REASON
+from actors._fields import ClockCheck as ClockCheck
 from actors._hops import HopLog as HopLog
 from actors._key_log import KeyEffect as KeyEffect
 from actors._key_log import KeyLog as KeyLog
+from actors._trace_files.clocks import clock_warnings as clock_warnings
 from actors._trace_files.ids import client_name as client_name
 from actors._views.calls import call_diagram as call_diagram
 from actors._views.calls import calls_in as calls_in

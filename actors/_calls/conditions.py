@@ -1,11 +1,13 @@
-"""Interprets the stalls, load and delays that nodes and clients measured around a call."""
+"""Interprets the stalls, load and links that nodes and clients measured around a call."""
 
+import enum
 import re
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 from actors._calls.search import AROUND_S
 from actors._calls.structure import CallEvent
+from actors._trace import TraceRecord
 
 MOST: Final = 0.5  # the fraction of a wait that a condition must cover to count as its cause
 ALL: Final = 0.9  # counts as full coverage, allowing for clock skew
@@ -18,6 +20,40 @@ DELAYS: Final = {
     "request": "requests took up to {} there",
 }
 WHOLE_MS_FROM_S: Final = 0.01
+
+
+class Cause(enum.StrEnum):
+    """The codes of causes. `docs/reference/traces.md` explains them."""
+
+    FAULT = "fault"
+    CLIENT = "client"
+    CONNECTING = "connecting"
+    NETWORK = "network"
+    NO_ANSWER = "no_answer"
+    STALL = "stall"
+    BUSY = "busy"
+    MAILBOX = "mailbox"
+    CRASH = "crash"
+    SCRIPT = "script"
+    DISK = "disk"
+    WAIT = "wait"
+    ERROR = "error"
+    UNKNOWN = "unknown"
+
+
+class Blame(NamedTuple):
+    """What a call waited for at some moment, and why. `frame` is a frame that a fault dropped."""
+
+    cause: Cause
+    places: tuple[str, ...]
+    whom: str
+    why: str = ""
+    frame: CallEvent | None = None
+
+    @classmethod
+    def on(cls, place: str, cause: Cause, why: str) -> "Blame":
+        """Blame one node or client."""
+        return cls(cause, (place,), place, why)
 
 
 def milliseconds(seconds: float) -> str:
@@ -36,7 +72,7 @@ def _covered_s(notes: Iterable[CallEvent], begin_s: float, end_s: float) -> floa
 
 
 class PlaceConditions:
-    """Queries the `Stall`, `Busy` and `Watched` notes among a call's holds."""
+    """Queries the notes among a call's holds."""
 
     def __init__(self, holds: Iterable[CallEvent]) -> None:
         self._notes: dict[tuple[str, str], list[CallEvent]] = {}
@@ -47,17 +83,17 @@ class PlaceConditions:
         notes = self._notes.get((place, name), ())
         return [each for each in notes if each.begin_s <= end_s and each.end_s >= begin_s]
 
-    def busy(self, place: str, begin_s: float, end_s: float) -> str:
-        """Describe a node that was busy for most of an interval; empty if it was not."""
+    def busy(self, place: str, begin_s: float, end_s: float) -> Blame | None:
+        """Blame a node if it was busy for most of an interval."""
         notes = self._during(place, "Busy", begin_s, end_s)
         busy_s = _covered_s(notes, begin_s, end_s)
         if busy_s <= MOST * (end_s - begin_s):
-            return ""
+            return None
         working = [each for each in notes if each.record.outcome == "working"]
         has_worked = _covered_s(working, begin_s, end_s) >= MOST * busy_s
-        return "it was busy" if has_worked else "it waited for a core"
+        return Blame.on(place, Cause.BUSY, "it was busy" if has_worked else "it waited for a core")
 
-    def stalled(self, stall: CallEvent) -> str:
+    def stalled(self, stall: CallEvent) -> Blame:
         """Describe a stall by its duration, or as load if the node was busy for most of it.
 
         Several timers may have measured the same stall, so the longest measurement is used.
@@ -65,7 +101,8 @@ class PlaceConditions:
         span = stall.place, stall.begin_s, stall.end_s
         notes = [stall, *self._during(stall.place, "Stall", stall.begin_s, stall.end_s)]
         took_s = max(each.record.took for each in notes)
-        return self.busy(*span) or DELAYS["stall"].format(milliseconds(took_s))
+        why = DELAYS["stall"].format(milliseconds(took_s))
+        return self.busy(*span) or Blame.on(stall.place, Cause.STALL, why)
 
     def is_watched(self, place: str, begin_s: float, end_s: float) -> bool:
         """Whether a node was monitoring its own delays throughout an interval."""
@@ -78,24 +115,39 @@ class PlaceConditions:
         unseen_ms = max((each.record.bytes for each in notes), default=0)
         return unseen_ms / 1000
 
-    def stall_after(self, place: str, at_s: float, end_s: float) -> str:
-        """Describe a stall from about `at_s` to about `end_s`; empty if there was none.
+    def stall_after(self, place: str, at_s: float, end_s: float) -> Blame | None:
+        """Blame a stall from about `at_s` to about `end_s`, if there was one.
 
         A stall can begin before it is detected, so its record may start shortly after `at_s`.
         """
         for each in self._during(place, "Stall", at_s, at_s + self.unseen_s(place, at_s, end_s)):
             if abs(end_s - each.end_s) < MOST * each.record.took:
                 return self.stalled(each)
-        return ""
+        return None
+
+    def held_up_s(self, place: str, begin_s: float, end_s: float) -> float:
+        """Return for how many seconds of an interval a place was known to be stalled or busy."""
+        span = begin_s, end_s
+        notes = self._during(place, "Stall", *span) + self._during(place, "Busy", *span)
+        return _covered_s(notes, *span)
+
+    def of_link(
+        self, name: str, ends: tuple[str, str], begin_s: float, end_s: float
+    ) -> list[TraceRecord]:
+        """Return the notes of a type that the two ends of a link made about each other."""
+        return [
+            each.record
+            for place, peer in (ends, ends[::-1])
+            for each in self._during(place, name, begin_s, end_s)
+            if each.record.outcome == peer
+        ]
 
     def was_responsive(self, place: str, begin_s: float, end_s: float) -> bool:
-        """Whether no stall or busy period at a place can explain a wait, even with clock skew."""
+        """Whether no recorded stall or busy period can explain a wait, even with clock skew."""
         around = begin_s - AROUND_S, end_s + AROUND_S
         notes = self._during(place, "Stall", *around) + self._during(place, "Busy", *around)
         longest_s = max((each.record.took for each in notes), default=0.0)
-        return max(
-            longest_s, self.unseen_s(place, begin_s, end_s), _covered_s(notes, begin_s, end_s)
-        ) < MOST * (end_s - begin_s)
+        return max(longest_s, self.held_up_s(place, begin_s, end_s)) < MOST * (end_s - begin_s)
 
     def longest_delay(self, place: str, begin_s: float, end_s: float, *, of_requests: bool) -> str:
         """Describe a node's delay that is long enough to explain a wait; empty if there is none.

@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from actors._calls.conditions import PlaceConditions, milliseconds
+from actors._calls.conditions import MOST, Blame, Cause, PlaceConditions, milliseconds
 from actors._calls.search import AROUND_S, SILENCE_S
 from actors._calls.structure import (
     HALTS,
@@ -34,12 +34,20 @@ SHARE_MIN: Final = 0.1
 PARTS_MAX: Final = 3
 # Shorter round trips are not blamed on the network, because clients can miss stalls that short.
 NETWORK_MIN_S: Final = 0.1
+RETRANSMIT_MIN_S: Final = 0.2  # TCP's shortest retransmission timeout
 UNKNOWN: Final = "(cause unknown)"
 INSIDE: Final = "inside that node"
 ROUND_TRIP: Final = "the round trip from"
 NOT_SENT: Final = "nothing was sent yet"
 MISSING: Final = "its records are missing"
-OUTAGES: Final = ("it stalled for", "its own program", "no answer", "the connection")
+OUTAGES: Final = frozenset({Cause.FAULT, Cause.STALL, Cause.CLIENT, Cause.NO_ANSWER, Cause.CRASH})
+VAGUE: Final = frozenset({Cause.WAIT, Cause.BUSY, Cause.NO_ANSWER, Cause.UNKNOWN})
+"""Causes that may be effects of a long script."""
+WAIT_CAUSES: Final = {
+    "disk": Cause.DISK,
+    "a connection": Cause.CONNECTING,
+    "setup": Cause.CONNECTING,
+}
 WAITS: Final = {
     "disk": "the disk of {}",
     "journal": "the journal of {} (not its disk)",
@@ -47,6 +55,7 @@ WAITS: Final = {
     "backoff": "the next attempt (backoff)",
     "blocked": "an element (a blocking pop)",
     "loader": "the loader",
+    "setup": "the client's own setup (connecting or importing)",
 }
 
 
@@ -59,14 +68,13 @@ class _Leg(NamedTuple):
     wait: CallEvent | None = None
 
 
-class _Blame(NamedTuple):
-    whom: str
-    why: str = ""
-    frame: CallEvent | None = None
+class Explanation(NamedTuple):
+    """One line about a call, and the code, places and duration of its longest part."""
 
-    @property
-    def is_outage(self) -> bool:
-        return "(fault: " in self.whom + self.why or self.why.startswith(OUTAGES)
+    why: str
+    cause: Cause = Cause.UNKNOWN
+    places: tuple[str, ...] = ()
+    seconds: float = 0.0
 
 
 def fault_text(fault: CallEvent, length: str = "") -> str:
@@ -83,48 +91,61 @@ def has_no_cause(part: str) -> bool:
 
 def explain(call: CallStructure) -> str:
     """Return one line: the reason for a call's error, if it has one, and where its time went."""
+    return explanation_of(call).why
+
+
+def explanation_of(call: CallStructure) -> Explanation:
+    """Return the line of `explain`, with the main cause."""
     end = call.end
     if end is None:
-        return "the end of this call is not in the trace"
+        return Explanation("the end of this call is not in the trace")
     if call.reason and end.record.took < QUICK_S:
-        return call.reason + _concurrent_faults(call, end, "")
-    line = _where_time_went(call)
+        return Explanation(call.reason + _concurrent_faults(call, end, ""), Cause.ERROR)
+    found = _where_time_went(call, end)
+    line = found.why
     line += _concurrent_faults(call, end, line) + _stalls_around(call, end, line)
-    return f"{call.reason}. It {line}" if call.reason else line
+    if end.record.outcome == "unavailable" and found.cause in {Cause.WAIT, Cause.UNKNOWN}:
+        found = Explanation(line, Cause.ERROR)
+    return found._replace(why=f"{call.reason}. It {line}" if call.reason else line)
 
 
-def _where_time_went(call: CallStructure) -> str:
+def _where_time_went(call: CallStructure, end: CallEvent) -> Explanation:
     """Describe the longest waits of a call. Moments with the same causes make up one part."""
-    path = _CriticalPath(call)
-    seconds: dict[tuple[tuple[str, str], ...], float] = defaultdict(float)
-    frames: dict[object, set[_Blame]] = defaultdict(set)
+    path = _CriticalPath(call, end.end_s)
+    seconds: dict[tuple[Blame, ...], float] = defaultdict(float)
+    frames: dict[object, set[Blame]] = defaultdict(set)
     for begin_s, end_s in itertools.pairwise(sorted(path.moments)):
         if blames := path.at_work(call.roots[0], (begin_s + end_s) / 2, set()):
-            part = tuple(sorted({(blame.whom, blame.why) for blame in blames}))
+            distinct = {each._replace(frame=None) for each in blames}
+            part = tuple(sorted(distinct, key=lambda each: (each.whom, each.why, each.places)))
             seconds[part] += end_s - begin_s
             frames[part].update(each for each in blames if each.frame)
+    size = f"carried {call.size_bytes / 1e6:.1f} MB and " if call.size_bytes else ""
+    if not seconds:
+        return Explanation(f"{size}ended immediately")
     rest_s = total_s = sum(seconds.values())
+    parts = sorted(seconds, key=lambda each: -round(seconds[each], 5))
     texts: list[str] = []
-    for part in sorted(seconds, key=lambda each: -round(seconds[each], 5))[:PARTS_MAX]:
+    for part in parts[:PARTS_MAX]:
         if texts and seconds[part] < SHARE_MIN * total_s:
             break
         rest_s -= seconds[part]
         texts.append(_part_text(part, seconds[part], frames[part]))
     if rest_s > SHARE_MIN * total_s:
         texts.append(f"{milliseconds(rest_s)} in shorter steps")
-    line = f"waited {'; '.join(texts)}" if texts else "ended immediately"
-    size = f"carried {call.size_bytes / 1e6:.1f} MB and " if call.size_bytes else ""
-    return size + line
+    cause = min((each.cause for each in parts[0]), key=list(Cause).index)
+    places = sorted({place for each in parts[0] if each.cause is cause for place in each.places})
+    return Explanation(f"{size}waited {'; '.join(texts)}", cause, (*places,), seconds[parts[0]])
 
 
-def _part_text(part: tuple[tuple[str, str], ...], took_s: float, lost_frames: set[_Blame]) -> str:
-    """Describe one part of a call's duration, given as (what it waited for, why) pairs."""
+def _part_text(part: tuple[Blame, ...], took_s: float, lost_frames: set[Blame]) -> str:
+    """Describe one part of a call's duration."""
     names_by_reason: dict[str, list[str]] = defaultdict(list)
-    for name, why in part:
-        names_by_reason[why].append(name)
+    for each in part:
+        names_by_reason[each.why].append(each.whom)
     causes = []
     for why, names in names_by_reason.items():
-        whom = " and ".join(names)
+        whom = " and ".join(dict.fromkeys(names))
         count = sum(each.why == why for each in lost_frames)
         noun = "frame" if count == 1 else "frames"
         reason = f"{count} {noun} {why}" if count else why
@@ -195,7 +216,7 @@ def _trips(exchange: PeerExchange) -> Iterator[_Leg]:
             yield _Leg(send.end_s, answered_s, (exchange,))
 
 
-def _legs(work: PlaceWork) -> Iterator[_Leg]:
+def _legs(work: PlaceWork, call_end_s: float) -> Iterator[_Leg]:
     """Yield the legs of one place's critical path. Where legs overlap, the first takes priority."""
     waits = [
         _Leg(event.begin_s, event.end_s, (), event)
@@ -211,7 +232,8 @@ def _legs(work: PlaceWork) -> Iterator[_Leg]:
     # Without an end record, a gap between legs may just separate two runs of a retried request.
     has_end = bool(spans)
     if trips and not has_end:
-        spans = [(work.begin_s, max(each.end_s for each in trips + waits), False)]
+        last_s = max(each.end_s for each in trips + waits)
+        spans = [(work.begin_s, call_end_s if last_s == math.inf else last_s, False)]
     for begin_s, end_s, is_ok in spans:
         legs = [leg for leg in trips + waits if leg.end_s > begin_s]
         prompt_s = math.inf if is_ok else PROMPT_S
@@ -273,14 +295,14 @@ def _leg_before(at_s: float, legs: list[_Leg], prompt_s: float) -> _Leg:
 class _CriticalPath:
     """Finds what a call was waiting for at a given time. The result changes only at `moments`."""
 
-    def __init__(self, call: CallStructure) -> None:
+    def __init__(self, call: CallStructure, end_s: float) -> None:
         self._holds = call.holds
         self._conditions = PlaceConditions(call.holds)
         self._contended_until = {work: _contended_until(work) for work in call.works.values()}
-        self._legs = {work: list(_legs(work)) for work in call.works.values()}
+        self._legs = {work: list(_legs(work, end_s)) for work in call.works.values()}
         self.moments = {at_s for each in call.events for at_s in (each.begin_s, each.end_s)}
 
-    def at_work(self, work: PlaceWork, at_s: float, seen: set[PlaceWork]) -> list[_Blame]:
+    def at_work(self, work: PlaceWork, at_s: float, seen: set[PlaceWork]) -> list[Blame]:
         """Return what a place was waiting for at `at_s`, and why. Work in `seen` is skipped."""
         leg = next((each for each in self._legs[work] if _covers(each, at_s)), None)
         if leg is None or work in seen:
@@ -288,28 +310,38 @@ class _CriticalPath:
         seen.add(work)
         blames = self._in_leg(work, leg, at_s, seen)
         is_lost_to_rival = not leg.wait and at_s < self._contended_until[work]
-        if is_lost_to_rival and not any(each.is_outage for each in blames):
-            return [_Blame(WAITS["contention"])]
+        if is_lost_to_rival and not any(each.cause in OUTAGES for each in blames):
+            return [Blame(Cause.WAIT, (work.place,), WAITS["contention"])]
+        if all(each.cause in VAGUE for each in blames):
+            return self._executions(work, at_s, leg.end_s) or blames
         return blames
 
-    def _in_leg(
-        self, work: PlaceWork, leg: _Leg, at_s: float, seen: set[PlaceWork]
-    ) -> list[_Blame]:
+    def _executions(self, work: PlaceWork, at_s: float, until_s: float) -> list[Blame]:
+        """Blame the long scripts and commands that ran at any instance of this work's actor."""
+        names = {_name_of(actor) for actor in work.actors}
+        return [
+            Blame.on(each.place, Cause.SCRIPT, f"it was executing a long {each.record.outcome}")
+            for each in self._holds
+            if each.record.type == "Execution"
+            and _name_of(each.record.actor) in names
+            and _explains(each, at_s, until_s)
+        ]
+
+    def _in_leg(self, work: PlaceWork, leg: _Leg, at_s: float, seen: set[PlaceWork]) -> list[Blame]:
         if not leg.wait and self._is_blocked(work.place, at_s, leg.end_s):
-            return [_Blame(work.place, "its own program was blocked or busy")]
-        if why := self._why_held_up(work.place, at_s, leg.end_s):
-            return [_Blame(work.place, why)]
+            return [Blame.on(work.place, Cause.CLIENT, "its own program was blocked or busy")]
+        if blame := self._held_up(work.place, work.actors, at_s, leg.end_s):
+            return [blame]
         if leg.wait:
             reason = leg.wait.record.type
-            faults = [
-                fault
+            faults = "".join(
+                fault_text(fault).removeprefix(reason)
                 for fault in self._holds_at(work.place, at_s)
                 if fault.record.outcome.startswith(f"{reason}: ")
-            ]
+            )
             whom = WAITS[reason].format(work.place) if reason in WAITS else reason
-            return [
-                _Blame(whom + "".join(fault_text(fault).removeprefix(reason) for fault in faults))
-            ]
+            cause = Cause.FAULT if faults else WAIT_CAUSES.get(reason, Cause.WAIT)
+            return [Blame(cause, (work.place,), whom + faults)]
         blames = []
         for exchange in leg.exchanges:
             # While the answer is in transit, work on a duplicate request does not delay the call.
@@ -324,20 +356,20 @@ class _CriticalPath:
                 at_peer = self.at_work(exchange.work, at_s, seen)
             blames += at_peer or [self._on_the_way(exchange, at_s, leg)]
         busy = self._conditions.busy(work.place, leg.begin_s, leg.end_s)
-        return blames or [_Blame(work.place, busy or _why_no_request(work, at_s))]
+        return blames or [busy or Blame.on(work.place, Cause.UNKNOWN, _why_no_request(work, at_s))]
 
     def _is_blocked(self, client: str, at_s: float, until_s: float) -> bool:
         holds = self._holds_at(client, at_s, until_s)
         return any(each.record.type == "Stall" and each.record.chain_id for each in holds)
 
-    def _on_the_way(self, exchange: PeerExchange, at_s: float, leg: _Leg) -> _Blame:
+    def _on_the_way(self, exchange: PeerExchange, at_s: float, leg: _Leg) -> Blame:
         """Explain a moment at which the peer was not working on the exchange's request."""
         peer = exchange.peer
         until_s = leg.end_s
         for fault in exchange.faults:
             is_stuck = fault.record.outcome.startswith("held") and not exchange.answers
             if _covers(fault, at_s) or (is_stuck and fault.begin_s <= at_s):
-                return _Blame(peer, fault_text(fault))
+                return Blame.on(peer, Cause.FAULT, fault_text(fault))
         served = [each.begin_s for each in exchange.work.events] if exchange.work else []
         served_s = min([until_s, *(each for each in served if each > at_s)])
         lost = [
@@ -347,85 +379,146 @@ class _CriticalPath:
         ]
         sent_s = max(each.end_s for each in exchange.sends if each.end_s <= at_s)
         if lost and lost[-1].begin_s >= sent_s - PROMPT_S:
-            return _Blame(peer, fault_text(lost[-1]), lost[-1])
-        due_s = exchange.sends[0].end_s + SILENCE_S
-        is_overdue = min([until_s, *served]) > max(at_s, due_s)
+            return Blame(Cause.FAULT, (peer,), peer, fault_text(lost[-1]), lost[-1])
         conditions = self._conditions
-        if why := self._why_held_up(peer, at_s, served_s) or conditions.busy(
-            peer, leg.begin_s, until_s
+        # An actor sends its requests to the peer's actor of the same name.
+        actors = {f"/{peer}/{_name_of(exchange.sends[0].record.actor)}"}
+        actors |= exchange.work.actors if exchange.work else set()
+        if blame := (
+            self._held_up(peer, actors, at_s, served_s)
+            or self._crash(exchange, actors, leg)
+            or conditions.busy(peer, leg.begin_s, until_s)
         ):
-            return _Blame(peer, why)
-        if conditions.is_watched(peer, leg.begin_s, until_s):
-            stall = conditions.stall_after(peer, at_s, served_s)
-            return _Blame(peer, stall) if stall else self._by_exclusion(exchange, leg)
-        silence = self._silent(exchange, due_s, served_s) if is_overdue else ""
-        return _Blame(peer, silence or _why_unknown(exchange))
+            return blame
+        is_watched = conditions.is_watched(peer, leg.begin_s, until_s)
+        if is_watched and (stall := conditions.stall_after(peer, at_s, served_s)):
+            return stall
+        if blame := self._network(exchange, leg, is_watched=is_watched):
+            return blame
+        due_s = exchange.sends[0].end_s + SILENCE_S
+        is_overdue = not is_watched and min([until_s, *served]) > max(at_s, due_s)
+        silence = self._silent(exchange, due_s, served_s) if is_overdue else None
+        if silence and silence.cause is not Cause.NO_ANSWER:
+            return silence
+        if is_watched and exchange.work is None and (delay := self._delay(exchange, leg)):
+            return Blame.on(peer, Cause.UNKNOWN, f"{MISSING}, but at that time {delay}")
+        return (
+            _resent(exchange, at_s, leg) or silence or _unexplained(exchange, is_watched=is_watched)
+        )
 
-    def _by_exclusion(self, exchange: PeerExchange, leg: _Leg) -> _Blame:
-        """Blame the network if the peer was monitored and neither end had a long enough delay."""
-        peer = exchange.peer
-        first = exchange.sends[0]
+    def _crash(self, exchange: PeerExchange, actors: set[str], leg: _Leg) -> Blame | None:
+        """Blame a crash at the peer that may have lost the request."""
+        for each in self._holds:
+            record = each.record
+            if record.kind != "fail" or each.place != exchange.peer or not _covers(leg, each.end_s):
+                continue
+            if record.actor in actors or not exchange.is_answered:
+                return Blame.on(each.place, Cause.CRASH, f"{record.actor} raised {record.outcome}")
+        return None
+
+    def _delay(self, exchange: PeerExchange, leg: _Leg) -> str:
+        """Describe a delay at the peer that may be this request's, unless its work is known."""
+        first = exchange.sends[0].record
+        coordinates = first.kind != "note" and not first.type.startswith("Direct")
+        work = exchange.work
+        # A leader's work has no end record, but it has requests of its own.
+        if work and (not coordinates or work.exchanges or any(x.is_end for x in work.events)):
+            return ""
+        return self._conditions.longest_delay(
+            exchange.peer, leg.begin_s, leg.end_s, of_requests=coordinates and exchange.is_answered
+        )
+
+    def _network(self, exchange: PeerExchange, leg: _Leg, *, is_watched: bool) -> Blame | None:
+        """Blame the network if its measurements explain the transit time, or nothing else can."""
+        conditions = self._conditions
+        ends = exchange.sends[0].place, exchange.peer
         span = leg.begin_s, leg.end_s
-        has_end = exchange.work is not None and any(each.is_end for each in exchange.work.events)
-        coordinates = first.record.kind != "note" and not first.record.type.startswith("Direct")
-        delay = self._conditions.longest_delay(peer, *span, of_requests=coordinates and not has_end)
-        if delay and exchange.work is None:
-            return _Blame(peer, f"{MISSING}, but at that time {delay}")
-        if peer == first.place:
-            return _Blame(peer, INSIDE)
-        if all(each.record.type == "lost" for each in exchange.answers):
-            return _Blame(peer, _why_unknown(exchange))
-        is_clear = all(self._conditions.was_responsive(each, *span) for each in (first.place, peer))
-        if is_clear and not delay and leg.end_s - leg.begin_s >= NETWORK_MIN_S:
-            return _Blame(f"the network between {first.place} and {peer}")
-        return _Blame(peer, f"{ROUND_TRIP} {first.place}")
+        if ends[0] == ends[1] or not (exchange.is_answered or exchange.work):
+            return None
+        network = Blame(Cause.NETWORK, ends, f"the network between {' and '.join(ends)}")
+        transit_s = leg.end_s - leg.begin_s - _worked_s(exchange, leg)
+        trips = conditions.of_link("RoundTrip", ends, *span)
+        trip_s = min((each.took for each in trips), default=0.0)
+        held_up_s = sum(conditions.held_up_s(each, *span) for each in ends)
+        # A trip that is much shorter than the measurement shows that the measurement is outdated.
+        if MOST * transit_s < trip_s < transit_s / MOST and held_up_s < MOST * transit_s:
+            return network._replace(why=f"its round trip was {milliseconds(trip_s)}")
+        if leg.end_s - leg.begin_s < NETWORK_MIN_S or not exchange.is_answered:
+            return None
+        if self._delay(exchange, leg) or not all(conditions.was_responsive(x, *span) for x in ends):
+            return None
+        count = sum(each.bytes for each in conditions.of_link("Retransmits", ends, *span))
+        if count and transit_s >= RETRANSMIT_MIN_S:
+            return network._replace(why=f"TCP retransmissions ({count} around that time)")
+        unseen_s = max(conditions.unseen_s(each, *span) for each in ends)
+        return network if is_watched and unseen_s < MOST * (leg.end_s - leg.begin_s) else None
 
     def _holds_at(self, place: str, at_s: float, until_s: float = -math.inf) -> list[CallEvent]:
-        """Return a place's holds at `at_s`.
+        """Return a place's holds at `at_s` that can explain a wait until `until_s`."""
+        return [x for x in self._holds if x.place == place and _explains(x, at_s, until_s)]
 
-        Holds that end too early to explain a wait until `until_s` are omitted.
-        """
-        return [
-            each
-            for each in self._holds
-            if each.place == place
-            and _covers(each, at_s)
-            and until_s - each.end_s < (each.end_s - each.begin_s) / 2
-        ]
-
-    def _why_held_up(self, place: str, at_s: float, until_s: float) -> str:
-        """Return why a node could not work at a moment; empty if no record says so."""
+    def _held_up(self, place: str, actors: set[str], at_s: float, until_s: float) -> Blame | None:
+        """Return why a node, or one of these actors, could not work at a moment."""
         holds = self._holds_at(place, at_s, until_s)
-        halts = [fault_text(each) for each in holds if each.record.outcome.startswith(HALTS)]
-        stalls = [
-            self._conditions.stalled(hold)
-            for hold in holds
-            if hold.record.type == "Stall" and not hold.record.chain_id
-        ]
+        for hold in holds:
+            if hold.record.outcome.startswith(HALTS):
+                return Blame.on(place, Cause.FAULT, fault_text(hold))
+        for hold in holds:
+            if hold.record.type == "Stall" and not hold.record.chain_id:
+                return self._conditions.stalled(hold)
         queues = [each.record.actor for each in holds if each.record.kind == "deliver"]
-        frozen = [
-            f"{hold.record.actor} {fault_text(hold)}"
-            for hold in holds
-            if hold.record.kind == "fault" and hold.record.actor in queues
-        ]
-        queued = [f"in the mailbox of {actor}" for actor in queues]
-        reasons = halts + stalls + frozen + queued
-        return reasons[0] if reasons else ""
+        for hold in holds:
+            if hold.record.kind == "fault" and hold.record.actor in queues:
+                return Blame.on(place, Cause.FAULT, f"{hold.record.actor} {fault_text(hold)}")
+        for record in (each.record for each in holds):
+            if record.kind == "handle" and record.actor in actors:
+                why = f"{record.actor} was stuck in {record.type} for {milliseconds(record.took)}"
+                return Blame.on(place, Cause.MAILBOX, why)
+        return Blame.on(place, Cause.MAILBOX, f"in the mailbox of {queues[0]}") if queues else None
 
-    def _silent(self, exchange: PeerExchange, at_s: float, until_s: float) -> str:
-        """Describe a gap in the peer's trace at `at_s`; empty if there is none.
+    def _silent(self, exchange: PeerExchange, at_s: float, until_s: float) -> Blame | None:
+        """Describe a gap in the peer's trace at `at_s`, if there is one.
 
         A gap that ends in a stall counts as that stall, since timers detect only a stall's end.
         """
         place, sender = exchange.peer, exchange.sends[0].place
         for hold in self._holds_at(place, at_s, until_s):
             if hold.record.type == "Silence":
-                last = self._holds_at(place, hold.end_s - PROMPT_S)
-                stalls = [
-                    self._conditions.stalled(each) for each in last if each.record.type == "Stall"
-                ]
-                return stalls[0] if stalls else f"it stalled, or nothing reached it from {sender}"
-        return ""
+                for each in self._holds_at(place, hold.end_s - PROMPT_S):
+                    if each.record.type == "Stall":
+                        return self._conditions.stalled(each)
+                why = f"it stalled, or nothing reached it from {sender}"
+                return Blame(Cause.NO_ANSWER, (sender, place), place, why)
+        return None
+
+
+def _explains(hold: CallEvent, at_s: float, until_s: float) -> bool:
+    """Whether a hold covers a moment, and does not end too early for a wait until `until_s`."""
+    return _covers(hold, at_s) and until_s - hold.end_s < (hold.end_s - hold.begin_s) / 2
+
+
+def _name_of(actor: str) -> str:
+    return actor.rpartition("/")[2]
+
+
+def _worked_s(exchange: PeerExchange, leg: _Leg) -> float:
+    """Return how much of a leg passed between the peer's first and last records of the request."""
+    if exchange.work is None:
+        return 0.0
+    answers = [each for sent in exchange.work.exchanges.values() for each in sent.answers]
+    ends = [each.end_s for each in exchange.work.events + answers if _covers(leg, each.end_s)]
+    return max(0.0, max(ends, default=0.0) - max(leg.begin_s, exchange.work.begin_s))
+
+
+def _resent(exchange: PeerExchange, at_s: float, leg: _Leg) -> Blame | None:
+    """Explain a moment before the last resend of a request that was answered in the end."""
+    sender = exchange.sends[0].place
+    resends = [each.end_s for each in exchange.sends if leg.begin_s < each.end_s < leg.end_s]
+    if not (resends and at_s < resends[-1] and exchange.is_answered and sender != exchange.peer):
+        return None
+    times = "once" if len(resends) == 1 else f"{len(resends)} times"
+    why = f"no answer until {sender} had resent the request {times}"
+    return Blame(Cause.NO_ANSWER, (sender, exchange.peer), exchange.peer, why)
 
 
 def _contended_until(work: PlaceWork) -> float:
@@ -450,10 +543,12 @@ def _why_no_request(work: PlaceWork, at_s: float) -> str:
     return INSIDE if has_begin else MISSING
 
 
-def _why_unknown(exchange: PeerExchange) -> str:
-    sender = exchange.sends[0].place
-    if all(each.record.type == "lost" for each in exchange.answers):
-        return "the connection was lost" if exchange.answers else f"no answer reached {sender}"
-    if exchange.work is None:
-        return MISSING
-    return INSIDE if exchange.peer == sender else f"{ROUND_TRIP} {sender}"
+def _unexplained(exchange: PeerExchange, *, is_watched: bool) -> Blame:
+    """Say where the time passed. A watched peer would have kept the records of a slow request."""
+    sender, peer = exchange.sends[0].place, exchange.peer
+    if not exchange.is_answered:
+        why = "the connection was lost" if exchange.answers else f"no answer reached {sender}"
+        return Blame(Cause.NO_ANSWER, (*dict.fromkeys((sender, peer)),), peer, why)
+    if exchange.work is None and not is_watched:
+        return Blame.on(peer, Cause.UNKNOWN, MISSING)
+    return Blame.on(peer, Cause.UNKNOWN, INSIDE if peer == sender else f"{ROUND_TRIP} {sender}")

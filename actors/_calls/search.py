@@ -46,9 +46,13 @@ PASSES_MAX: Final = 10
 AROUND_S: Final = 0.2  # a hold may be recorded this long after the records that it delayed
 SILENCE_S: Final = 0.02
 LOST_PROBE_S: Final = 2.0  # how long a lost probe or handshake may keep a peer unreachable
+# A `RoundTrip` note is valid from about its first probe until the next one.
+PROBES_BEFORE_S: Final = 5.0
+PROBES_AFTER_S: Final = 2.0
 MAILBOX_S: Final = 0.001
 LINKS: Final = frozenset({"call", "attempt"})
 OF_CALLS: Final = LINKS | {"answer", "wait", "fault", "note"}
+_OF_CALLS_OR_HOLDS: Final = OF_CALLS | {"handle", "fail"}
 
 
 def span_of(entry: Entry) -> tuple[float, float]:
@@ -57,6 +61,8 @@ def span_of(entry: Entry) -> tuple[float, float]:
     at_s = wall_s - record[WAITED]
     if record[KIND] == "deliver":
         return at_s, wall_s
+    if record[TYPE] == "RoundTrip":
+        return at_s - PROBES_BEFORE_S, at_s + PROBES_AFTER_S
     if ">" in record[ACTOR] and not record[CAUSE_ID]:
         return at_s, at_s + LOST_PROBE_S
     return (at_s, at_s + record[TOOK]) if record[KIND] == "fault" else (at_s - record[TOOK], at_s)
@@ -147,7 +153,7 @@ def records_of(source: Source, chains: Iterable[int]) -> dict[int, CallRecords]:
         for chain, records in found.items():
             for entry in records.entries:
                 record = entry[RECORD]
-                if record[KIND] not in OF_CALLS:
+                if record[KIND] not in OF_CALLS or is_hold(record):
                     continue
                 times = *span_of(entry), *spans.get(chain, ())
                 spans[chain] = min(times), max(times)
@@ -173,9 +179,10 @@ def _read(
         # A `handle` record ends the batch. It never becomes a hold, because its `waited` is 0.
         if record[KIND] in {"deliver", "handle"}:
             in_hand[record[ACTOR]] = entry
-        if not record[CHAIN_ID] and record[KIND] not in OF_CALLS:
+        if not record[CHAIN_ID] and record[KIND] not in _OF_CALLS_OR_HOLDS:
             continue
-        for chain in calls_by_id.get(record[CHAIN_ID] or record[CAUSE_ID], ()):
+        subject = record[CHAIN_ID] or (record[CAUSE_ID] if record[KIND] in OF_CALLS else 0)
+        for chain in calls_by_id.get(subject, ()):
             records = found[chain]
             batch = in_hand.get(record[ACTOR])
             if len(records.entries) >= RECORDS_MAX:

@@ -63,6 +63,11 @@ class PeerExchange:
     halts: list[CallEvent] = attrs.field(factory=list)
     work: "PlaceWork | None" = None
 
+    @property
+    def is_answered(self) -> bool:
+        """Whether an answer arrived."""
+        return any(each.record.type != "lost" for each in self.answers)
+
 
 @attrs.define(eq=False)
 class PlaceWork:
@@ -77,6 +82,12 @@ class PlaceWork:
         """When the earliest event or send of this work began."""
         sends = [each.sends[0] for each in self.exchanges.values()]
         return min(each.begin_s for each in self.events + sends)
+
+    @property
+    def actors(self) -> set[str]:
+        """The paths of the actors that did this work."""
+        sends = [each.sends[0] for each in self.exchanges.values()]
+        return {each.record.actor for each in self.events + sends}
 
     def add_send(self, send: CallEvent, peer: str) -> None:
         """Add a send or resend to the exchange with a peer."""

@@ -231,9 +231,9 @@ def _delay_name(record: Record, group: str) -> str:
         return ""
     if record[KIND] == "fault":
         return "fault"
-    if group == "hold" or record[TYPE] in {"disk", "journal"}:
+    if record[TYPE] in {"Stall", "Busy", "disk", "journal"}:
         return record[TYPE].lower()
-    return "request"
+    return "" if group == "hold" else "request"
 
 
 def _packed(records: list[Record]) -> bytes:

@@ -13,8 +13,9 @@ import attrs
 import msgpack
 
 from actors._errors import TraceFormatError
-from actors._fields import AT, TOOK, WAITED
+from actors._fields import AT, TOOK, WAITED, ClockCheck
 from actors._trace import Record, TraceRecord
+from actors._trace_files.clocks import check_of, last_check
 from actors._trace_files.compression import Content, compression_of
 from actors._trace_files.writer import FORMAT, VERSION
 
@@ -46,6 +47,13 @@ class TraceHeader:
     """Whether some trace ids were omitted."""
     has_keys: bool = True
     """False if the file is from a release that wrote no `key` records."""
+    clock: ClockCheck = ClockCheck()  # noqa: RUF009 - it is immutable
+    """How the clock was checked. `anchor_s` includes the correction."""
+
+    def corrected(self, check: ClockCheck) -> Self:
+        """Return the header as it would be if the node had written it after this check."""
+        by_s = (check.correction_ms - self.clock.correction_ms) / 1000
+        return attrs.evolve(self, anchor_s=self.anchor_s + by_s, clock=check)
 
 
 class Decoder:
@@ -154,6 +162,10 @@ class TraceReader:
         try:
             self._content = Content(str(self.path), self._file)
             self.header = self._read_header()
+            if self.header.clock.state and self.path.is_file():
+                with self.path.open("rb") as file:
+                    check = last_check(Content(str(path), file).read, self.header.clock)
+                self.header = self.header.corrected(check)
         except (OSError, TraceFormatError):
             self._file.close()
             raise
@@ -207,7 +219,8 @@ def _header_of(name: str, raw: Any) -> TraceHeader:
         raise TraceFormatError(f"{name}: the header lacks node, boot_id or anchor_s")
     if not -TIME_MAX_S < anchor_s < TIME_MAX_S:
         raise TraceFormatError(f"{name}: the anchor {anchor_s} is not a time")
-    return TraceHeader(node, boot_id, anchor_s, raw.get("sample", 1) != 1, "keys" in raw)
+    clock = check_of(raw.get("clock"), ClockCheck())
+    return TraceHeader(node, boot_id, anchor_s, raw.get("sample", 1) != 1, "keys" in raw, clock)
 
 
 def _is_record(raw: Any) -> bool:

@@ -86,7 +86,7 @@ class TraceWriter:
         self.dropped = 0
         self.failed = False
         self._trace = trace
-        self._header = _header(trace) | {"sample": sample}
+        self._share = sample
         self._sample = TraceSample(sample) if sample < 1.0 else None
         self._older_files = older_files
         self._file_bytes_max = file_bytes_max
@@ -139,7 +139,7 @@ class TraceWriter:
         kept = self._trace.kept
         kept.sift()
         kept.on_notable = None if self._sample is None else self._add_notable
-        self._trace.attach(self.sink, hops=self._sample is None, keys=self._header["sample"])
+        self._trace.attach(self.sink, hops=self._sample is None, keys=self._share)
         try:
             task_status.started()
             await self._serve()
@@ -162,7 +162,7 @@ class TraceWriter:
 
     def _write_header(self, file: io.FileIO) -> None:
         part = {"part": self._part} if self._part else {}  # lets `--follow` detect a new file
-        header = msgpack.packb(part | self._header)
+        header = msgpack.packb(part | _header(self._trace) | {"sample": self._share})
         self._write(file, header)
         self._size = len(header)
 
@@ -380,5 +380,6 @@ def _header(trace: TraceLog) -> dict[str, Any]:
         "boot_id": trace.boot_id,
         "anchor_s": float(trace.anchor_s),
         "keys": True,
+        "clock": trace.clock_check,
         "fields": list(FIELDS),
     }

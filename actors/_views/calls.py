@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
 from actors._calls.conditions import milliseconds
-from actors._calls.explanation import explain, fault_text
+from actors._calls.explanation import explain, explanation_of, fault_text
 from actors._calls.search import Source, records_of, span_of, worst_calls
 from actors._calls.structure import CallEvent, CallStructure, PeerExchange, PlaceWork
 from actors._fields import BYTES, CHAIN_ID, KIND, LEAVES_OUT, OUTCOME, TOOK, TYPE
@@ -180,22 +180,27 @@ def listed_calls(
 ) -> list[dict[str, Any]]:
     """Return the slowest or the last failed calls.
 
-    Each has the fields of its end record, and `seconds`, `caller`, `key`, `reason` and `why`.
+    Each has the fields of its end record, and `seconds`, `caller`, `key`, `reason`, `why`, `cause`,
+    `cause_at` and `cause_s`.
     """
     ends = worst_calls(source, count, wanted or Filter(), failed=failed)
     calls = calls_in(source, [end[RECORD][CHAIN_ID] for end in ends])
     rows = []
     for end, call in zip(ends, calls, strict=True):
         begin_s, _ = span_of(end)
+        why, cause, places, cause_s = explanation_of(call)
         row = {
             "slow": "call",
             "seconds": end[RECORD][TOOK],
             "since": time_text(begin_s),
             "caller": CallEvent.of(end).place,
-            "why": explain(call),
+            "why": why,
             **json.loads(as_json(end)),
             "key": call.key,
             "reason": call.reason,
+            "cause": cause.value,
+            "cause_at": sorted(places),
+            "cause_s": cause_s,
         }
         rows.append(row)
     return rows

@@ -8,13 +8,14 @@ which is then read from the start.
 
 import os
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import IO, Final
 
 from actors._errors import TraceFormatError
-from actors._fields import AT
+from actors._fields import AT, BYTES, CLOCK, OUTCOME, TYPE
 from actors._trace import Record
+from actors._trace_files.clocks import check_of
 from actors._trace_files.entries import Entry, Filter
 from actors._trace_files.reader import READ_BYTES, Decoder
 
@@ -116,11 +117,18 @@ class FollowedFile:
         return entries
 
     def _decoded(self) -> Iterator[Entry]:
-        records: Iterable[Record] = self._decoder.records()
-        header = self._decoder.header
-        if header is not None:
-            for record in self._wanted.of_file(header.node, records):
-                yield header.anchor_s + record[AT], header.node, record
+        decoder = self._decoder
+        if decoder.header is not None:
+            for record in self._wanted.of_file(decoder.header.node, self._records()):
+                yield decoder.header.anchor_s + record[AT], decoder.header.node, record
+
+    def _records(self) -> Iterator[Record]:
+        """Yield the decoded records, and correct the header's clock at each `Clock` note."""
+        for record in self._decoder.records():
+            if record[TYPE] == CLOCK and (header := self._decoder.header):
+                check = check_of((record[OUTCOME], record[BYTES]), header.clock)
+                self._decoder.header = header.corrected(check)
+            yield record
 
 
 def follow(

@@ -2,6 +2,7 @@
 
 import argparse
 import glob
+import itertools
 import math
 import os
 import sys
@@ -18,13 +19,22 @@ _PROGRAM = "python -m actors"
 def parse(argv: list[str] | None = None) -> argparse.Namespace:
     """Parse and validate the arguments. Exit with status 2 if they are invalid."""
     parser = _parser(_PROGRAM if argv is not None else _name_as_called())
-    args = parser.parse_args(argv)
+    args = parser.parse_args(_with_counts(sys.argv[1:] if argv is None else argv))
     args.chains = () if args.chain is None else ids_of(args.chain)
     if args.chain is not None and not args.chains:
         parser.error(f"argument --chain: {args.chain!r:.80} is not an id: ids are hexadecimal")
     _check_view(parser, args)
     args.files = [file for name in args.files for file in _files_named(parser, name)]
     return args
+
+
+def _with_counts(words: list[str]) -> list[str]:
+    """Insert the default count into `--slow DIR`, or argparse would take the folder for one."""
+    counts = {"--slow": COUNT, "--failed": COUNT, "--story": LINES}
+    return [
+        f"{word}={counts[word]}" if word in counts and not following.isdigit() else word
+        for word, following in itertools.pairwise([*words, ""])
+    ]
 
 
 def _files_named(parser: argparse.ArgumentParser, name: str) -> list[str]:
@@ -93,7 +103,7 @@ def _parser(name: str) -> argparse.ArgumentParser:
     view("--stats", action="store_true", help="statistics per actor")
     view(
         "--slow", type=_count, nargs="?", const=COUNT, metavar="N",
-        help=f"the N slowest calls ({COUNT}), with --actor messages; put it after the files",
+        help=f"the N slowest calls ({COUNT}), with --actor messages",
     )  # fmt: skip
     view(
         "--failed", type=_count, nargs="?", const=COUNT, metavar="N",

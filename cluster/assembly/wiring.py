@@ -97,7 +97,7 @@ class Wiring:
         self.logger: Final = logger.bind(node=config.node_id)
         self._throttle: Final = LogThrottle(all_matter=True)
         self.environment: Final = NodeClock(
-            environment, config.node_id, config.clock_offset_max_ms, self.registry, self.log
+            environment, config.node_id, config.clock_offset_max_ms, self.registry, self.log, trace
         )
         self._emit_span: Final = emit_span
         self._spans: Final = emit_span and Spans(

@@ -17,6 +17,8 @@ from cluster.services.loop_lag import STALL_S
 
 BEAT_S: Final = 0.5
 """Waking a process costs up to a millisecond. Between beats, its records show that it runs."""
+TRACED_BEAT_S: Final = 0.05
+"""The beat while a trace file is written. It rules out stalls as the cause of waits over 0.1 s."""
 UNSEEN_S: Final = (0.05, 0.25)
 """The longest time without a record is rounded up to one of these; else the beats limit it."""
 REPORT_S: Final = 2.0
@@ -46,6 +48,7 @@ class StallDetector:
         self._trace: Final = trace
         self._path: Final = f"/{trace.node}"
         self._loop_times: Final = loop_times
+        self._beat_s = BEAT_S
         self._beat_at = 0.0
         self._times = (0.0, 0.0)
         self._busy_s = 0.0
@@ -74,14 +77,15 @@ class StallDetector:
     async def _watch(self) -> None:
         """Beat until a report is due, and make it."""
         began = self._beat_at
+        self._beat_s = TRACED_BEAT_S if self._trace.has_sink else BEAT_S
         while self._beat_at < began + REPORT_S:
-            await trio.sleep_until(self._beat_at + BEAT_S)
+            await trio.sleep_until(self._beat_at + self._beat_s)
             self._beat()
         self._note_busy()
         delays = self._trace.kept.take_delays()
         took_s = trio.current_time() - began
         silence_s = self._trace.kept.take_silence_s(trio.current_time())
-        unseen_ms = round(1000 * next((each for each in UNSEEN_S if each >= silence_s), BEAT_S))
+        unseen_ms = round(1000 * min([self._beat_s, *(x for x in UNSEEN_S if x >= silence_s)]))
         self._trace.add("note", self._path, "Watched", took=took_s, outcome=delays, bytes=unseen_ms)
 
     def _beat(self) -> None:
@@ -94,13 +98,15 @@ class StallDetector:
         # A total of 0 means that the system did not tell the wait.
         waited_s = waited_total_s - waited_before_s if waited_before_s else 0.0
         runnable_s = worked_s + waited_s
-        late_s = took_s - BEAT_S
+        late_s = took_s - self._beat_s
         if runnable_s >= BUSY_SHARE * took_s:
             self._busy_s += took_s
             self._worked_s += worked_s
         else:
             self._note_busy()
-            if late_s >= BEAT_S / 2 and runnable_s >= BUSY_SHARE * late_s:  # it was idle at first
+            if (
+                late_s >= self._beat_s / 2 and runnable_s >= BUSY_SHARE * late_s
+            ):  # it was idle at first
                 self._busy_s = late_s
                 self._worked_s = late_s * worked_s / runnable_s
         if late_s >= STALL_S:

@@ -50,9 +50,14 @@ def trace_of_calls(client: str, calls: Iterable[Call], anchor_s: float) -> Trace
     return trace
 
 
+def key_text(key: bytes) -> str:
+    """Return a key as `Key` notes show it."""
+    return key[:KEY_BYTES_MAX].decode(errors="backslashreplace")
+
+
 def _records(call: Call) -> Iterator[tuple[float, str, str, dict[str, Any]]]:
     """Yield the time, kind, name and remaining fields of each trace record for a call."""
-    if key := call.key[:KEY_BYTES_MAX].decode(errors="backslashreplace"):
+    if key := key_text(call.key):
         yield call.started, "note", "Key", {"outcome": key}
     for at, kind, name, node, request, took_s in call.kept_steps():
         link = _LINK_FIELDS.get(kind, "cause")

@@ -8,7 +8,9 @@ check `why_unsure`.
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from cluster.core.membership.agreed_time import AgreedTime
+from actors import TraceLog
+from actors.calls import ClockCheck
+from cluster.core.membership.agreed_time import DOUBT_SHARE_MAX, AgreedTime
 from cluster.core.telemetry.metrics import Registry
 from cluster.core.types import NodeId
 from cluster.environment import Environment
@@ -32,6 +34,7 @@ class NodeClock:
         offset_max_ms: int,
         registry: Registry,
         log: Callable[[str, str], object],
+        trace: TraceLog,
     ) -> None:
         """Start with no readings from other members.
 
@@ -41,6 +44,7 @@ class NodeClock:
             offset_max_ms: the maximum allowed difference between two clocks.
             registry: where to register the clock offset gauge.
             log: logs a message, given its level and text.
+            trace: its times are corrected to the agreed time.
         """
         self.transport: Final = environment.transport
         self.is_buggified: Final = environment.is_buggified
@@ -59,6 +63,8 @@ class NodeClock:
         self.is_learned: Final = self._time.is_learned
         self._offset_max_ms: Final = offset_max_ms
         self._log: Final = log
+        self._trace: Final = trace
+        trace.clock_check = ClockCheck()
         self._is_wrong = False
         self._unsure_since: float | None = None
         registry.gauge(
@@ -72,17 +78,42 @@ class NodeClock:
     def set_members(self, members: Iterable[NodeId]) -> None:
         """Set the members of the ring."""
         self._time.set_members(members)
+        self._correct_trace()
         self._log_clock_state()
 
     def answered(self, node: NodeId, number: int, their_ms: int) -> None:
         """Record the clock reading in a reply to the request that was registered with `asked`."""
         self._time.answered(node, number, their_ms)
+        self._correct_trace()
         self._log_clock_state()
 
     def on_reading(self, node: NodeId, their_ms: int, sent_at: float) -> None:
         """Record a member's clock reading from its reply to a message sent at `sent_at`."""
         self._time.on_reading(node, their_ms, sent_at)
+        self._correct_trace()
         self._log_clock_state()
+
+    def _correct_trace(self) -> None:
+        """Put the trace on the agreed time, unless the offset could be a measurement error.
+
+        A trace has a single offset. It is final once a majority agrees, so a later change of the
+        cluster's time is only recorded.
+        """
+        trace, time = self._trace, self._time
+        state, correction_ms = trace.clock_check
+        if state == "stepped" or not time.is_learned():
+            return
+        agreed_ms = self.machine_ms() - time.ahead_ms()
+        behind_ms = round(agreed_ms - (trace.anchor_s + self.now()) * 1000)
+        if state == "agreed":
+            if time.has_majority() and abs(behind_ms) > self._offset_max_ms:
+                trace.correct_clock(ClockCheck("stepped", correction_ms))
+            return
+        found = "agreed" if time.has_majority() else "disputed"
+        doubt_ms = DOUBT_SHARE_MAX * self._offset_max_ms
+        if found != state or abs(behind_ms) > 2 * doubt_ms:
+            total_ms = correction_ms + behind_ms
+            trace.correct_clock(ClockCheck(found, total_ms if abs(total_ms) > doubt_ms else 0))
 
     def _log_clock_state(self) -> None:
         """Log when the local clock becomes wrong, and when it is correct again."""

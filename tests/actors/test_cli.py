@@ -7,6 +7,7 @@ trace, and the second, kind, actor and message id of a record, which by default 
 
 import json
 import os
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -186,7 +187,6 @@ def test_bad_arguments_are_refused(capsys, files):
         (["--slow=0"], "'0' is not a number from 1 to 100,000"),
         (["--slow=12345678901"], "is not a number"),
         (["--slow=00000019999999"], "is not a number"),
-        (["--slow"], "n2.trace' is not a number from 1"),
         (["--sequence", "--chain=1", "--json"], "omit --json"),
         (["--perfetto=x", "--json"], "omit --json"),
         ([], "the following arguments are required: TRACE"),
@@ -195,6 +195,25 @@ def test_bad_arguments_are_refused(capsys, files):
             main(options + (files if options else []))
         assert caught.value.code == 2
         assert complaint in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("view", ["--slow", "--failed", "--story"])
+def test_a_view_with_an_optional_count_may_precede_the_files(capsys, files, view):
+    assert run(capsys, view, *files) == run(capsys, view, 20, *files) == run(capsys, *files, view)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform == "win32", reason="needs signals")
+def test_ctrl_c_during_the_imports_ends_it_without_a_traceback(tmp_path):
+    (tmp_path / "msgpack.py").write_text("import signal; signal.raise_signal(signal.SIGINT)")
+    ended = subprocess.run(
+        [sys.executable, "-m", "actors", "--help"],
+        env=os.environ | {"PYTHONPATH": str(tmp_path)},
+        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
+        capture_output=True,
+        check=False,
+    )
+    assert (ended.returncode, ended.stderr) == (130, b"")
 
 
 def test_names_in_a_file_cannot_give_orders_to_a_terminal(capsys, tmp_path):

@@ -36,6 +36,19 @@ async def test_a_late_beat_is_noted_with_its_cause(
     assert [each.outcome for each in calm] == [""] * (QUIET_REPORTS - 1)
 
 
+async def test_a_node_that_writes_a_trace_rules_out_short_stalls(autojump_clock, nursery):
+    trace = TraceLog("n1", prefix=1)
+    trace.attach(lambda _: None)
+    nursery.start_soon(StallDetector(trace, lambda: (1.0, 1.0)).run)
+    await trio.sleep(1)
+    trace.add("call", "/n1/http", "GET", chain=1, outcome="ok")
+    await trio.sleep(0.11)
+    autojump_clock.jump(0.1)
+    await trio.sleep(60)
+    assert {each.bytes for each in trace.where(type="Watched")} == {50}
+    assert len(trace.where(type="Stall")) == 1
+
+
 async def test_records_show_that_a_node_runs_between_its_beats(autojump_clock, nursery):
     trace = TraceLog("n1", prefix=1)
     nursery.start_soon(StallDetector(trace, lambda: (trio.current_time(), 0.0)).run)

@@ -62,6 +62,9 @@ HANG_S = 300
 
 EXCEPTIONS = {
     "3d62ef34": {
+        "actors/test_cli.py::test_bad_arguments_are_refused": (
+            "it expects `--slow FILE` to be refused, which now works"
+        ),
         "chaos/workers/test_workers.py::test_a_hanging_worker_fails_with_its_stack": (
             "it expects two workers to hang on one `threading.Lock`, which each now has to itself"
         ),
@@ -73,6 +76,9 @@ EXCEPTIONS = {
         ),
         "client/methods/test_lock_line.py::test_slow_nodes_get_a_release_once": (
             "it counts requests, and a long lock now takes one more to confirm itself"
+        ),
+        "client/methods/test_methods.py::test_the_deadline_is_kept_and_told": (
+            "it expects the error to say that the node had the request, which a client cannot know"
         ),
         "django/test_django_redis.py::test_a_failed_request_leaves_no_lock_behind": (
             "it expects `Timeout` after one failed request, which the lock now retries"

@@ -64,6 +64,7 @@ def context_of(actor, environment, *, log=None, events=None, boot=1, absent=OPTI
         absent: actors that the node does not have.
     """
     registry = Registry()
+    trace = TraceLog("n1", prefix=1, clock=environment.now)
     lines, happened = [] if log is None else log, [] if events is None else events
 
     def say(level, text, peer="", depth=1):
@@ -73,11 +74,11 @@ def context_of(actor, environment, *, log=None, events=None, boot=1, absent=OPTI
     return NodeContext(
         node_id="n1",
         boot=boot,
-        environment=NodeClock(environment, "n1", 500, registry, say),
+        environment=NodeClock(environment, "n1", 500, registry, say, trace),
         registry=registry,
         refs=LateRefs(actor, absent),
         new_id=itertools.count(1).__next__,
-        trace=TraceLog("n1", prefix=1, clock=environment.now),
+        trace=trace,
         log=say,
         happened=lambda *event: happened.append(event),
     )

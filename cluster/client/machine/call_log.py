@@ -19,17 +19,22 @@ from math import inf
 from typing import Any, Final
 from weakref import ref
 
+from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.trace_context import current_context, end_span, start_span
 from cluster.core.messages.operations import CallReport, chain_of
 from cluster.core.telemetry.calls import (
     CALLER_LEFT,
+    FAR_S,
     LARGE_BYTES,
     NO_CHAIN,
     NO_NODE,
     NO_WAIT,
     OK,
     SLOW_S,
+    STEP_KIND,
+    STEP_NODE,
+    STEP_TIME,
     STEPS_MAX,
     WAITING_CALLS,
     Call,
@@ -45,6 +50,7 @@ REPORT_AFTER_S: Final = 0.5
 """How long a report waits for late answers and further reports."""
 STALLS_MAX: Final = 16
 """The last stalls of the program that are remembered for calls that are still open."""
+LINKS_MAX: Final = 256
 CANCELLED: Final = "cancelled"
 
 _WHOLE: Final["ContextVar[ref[WholeCall] | None]"] = ContextVar("hypercache_call", default=None)
@@ -154,7 +160,9 @@ class CallLog:
         """Failed calls without a report; the next report tells their number."""
         self._numbers: Final = count(start=-1, step=-1)  # those of requests count up
         self._stalls: Final = deque[Step](maxlen=STALLS_MAX)
-        self._ticked_at = inf
+        self._links: Final[dict[str, tuple[ClientLink, float]]] = {}
+        """The latest connection to each node, and when it was established."""
+        self._setup_at = self._ticked_at = inf
         self._last: Call | None = None
         self._is_last_known = False
         """Whether the last call has its final chain."""
@@ -179,6 +187,31 @@ class CallLog:
         if call is not None and not self._is_last_known:
             self.end(call, is_wanted=True)
         return NO_CHAIN if call is None else call.chain
+
+    def connected(self, link: ClientLink, now: float) -> None:
+        """Note a new connection, which calls may have waited for."""
+        self._links[link.node_id] = link, now
+        if len(self._links) > LINKS_MAX:
+            del self._links[next(iter(self._links))]
+
+    def note_setup(self, operation: BatchOperation) -> None:
+        """Note that the client loads its direct path before it sends this operation."""
+        if operation.origin is not None:
+            _, self._setup_at, *_ = operation.origin
+
+    def _add_link_steps(self, call: Call) -> None:
+        """Add a call's wait for the client's setup, and the round trips of its distant nodes."""
+        attempts = [step for step in call.kept_steps() if step[STEP_KIND] == "attempt"]
+        for node in dict.fromkeys(step[STEP_NODE] for step in attempts):
+            link, up_at = self._links.get(node, (None, -inf))
+            sent_at = attempts[0][STEP_TIME]
+            is_new = call.started < up_at <= sent_at or call.started == self._setup_at
+            if is_new and node == attempts[0][STEP_NODE]:
+                setup = sent_at, "wait", "setup", NO_NODE, NO_CHAIN, sent_at - call.started
+                call.steps.append([setup])
+            if link is not None and link.distance_s >= FAR_S:
+                trip = call.ended, "note", "RoundTrip", node, NO_CHAIN, link.distance_s
+                call.steps.append([trip])
 
     def ticked(self, due_at: float, now: float) -> None:
         """Note a tick of the client. If it is late, the program has kept it from running."""
@@ -244,6 +277,7 @@ class CallLog:
             call.chain = call.chain or call.first_request  # nodes know that one
         call.chain = call.chain or chain_of(self.session_id, next(self._numbers))
         if self.on_call is not None:
+            self._add_link_steps(call)
             self.on_call(call)
         elif has_room:
             self.pending.append(call)
@@ -263,6 +297,7 @@ class CallLog:
         while self.pending and self.pending[0].started < started_before:
             left_out = self._left_out
             self._left_out -= left_out  # not 0: another thread may have added to it
+            self._add_link_steps(self.pending[0])  # only now, since distances take time to measure
             reports.append(_report_of(self.pending.popleft(), now, left_out))
         self.put_off_reports(now)
         return reports

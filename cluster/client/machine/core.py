@@ -261,7 +261,7 @@ class ClientCore:
             self._direct.submit(operation)
             return
         if self._may_go_direct:
-            self._count_towards_direct_path(len(operation.keys))
+            self._count_towards_direct_path(operation)
         self._operations.submit(operation)
 
     def _poll(self, operation: PollOperation) -> None:
@@ -279,11 +279,12 @@ class ClientCore:
         """Fail all operations with the given reason."""
         self._operations.close(reason)
 
-    def _count_towards_direct_path(self, key_count: int) -> None:
+    def _count_towards_direct_path(self, operation: BatchOperation) -> None:
         """Open the direct path after enough keys, so that short programs need not import it."""
         if self._keys_before_direct > 0:
-            self._keys_before_direct -= key_count
+            self._keys_before_direct -= len(operation.keys)
             return
+        self.calls.note_setup(operation)
         self._open_direct_path(always=False)
         self._routes_until = AT_ONCE  # the next tick gives the direct path its links
         self.actions.wake_by(self._routes_until)
@@ -367,6 +368,7 @@ class ClientCore:
         link.heard_at = now
         self._links.note_health_flags(link, welcome.health_flags, now)
         self._silence.connected(link, now)
+        self.calls.connected(link, now)
         self.time.welcomed(welcome.wall_ms, now)
         link.wall_offset_ms = welcome.wall_ms - now * MS_PER_S if welcome.wall_ms else None
         self._adopt_limits(link, welcome)

@@ -12,6 +12,8 @@ import attrs
 OK: Final = "ok"
 SLOW_S: Final = 0.01
 """Calls that take longer count as slow."""
+FAR_S: Final = 0.02
+"""A link with a round trip this long gets a note `RoundTrip`."""
 LARGE_BYTES: Final = 200_000
 """A slow call whose values have so many bytes gets a note `Size`."""
 STEPS_MAX: Final = 128
@@ -33,15 +35,13 @@ which they would otherwise crowd out."""
 Step: TypeAlias = tuple[float, str, str, str, int, float]
 """Time, kind (`attempt`, `answer`, `wait`), type, node, chain of the request, length of a wait.
 
-The kind `note` has the types `Stall`, with its length, and `Size`, with bytes in place of a chain.
+The kind `note` has the types `Stall` and `RoundTrip`, with their lengths, and `Size`, with bytes
+in place of a chain.
 """
 STEP_TIME: Final = 0
+STEP_KIND: Final = 1
 STEP_NODE: Final = 3
 STEP_CHAIN: Final = 4
-"""Positions in a `Step`."""
-_TIME: Final = 0
-_KIND: Final = 1
-_CHAIN: Final = 4
 """Positions in a `Step`."""
 
 
@@ -79,20 +79,26 @@ class Call:
     def first_request(self) -> int:
         """The chain of its first request; 0: it has sent none."""
         return next(
-            (step[_CHAIN] for group in self.steps for step in group if step[_KIND] == "attempt"), 0
+            (
+                step[STEP_CHAIN]
+                for group in self.steps
+                for step in group
+                if step[STEP_KIND] == "attempt"
+            ),
+            0,
         )
 
     def kept_steps(self) -> list[Step]:
         """Return at most `STEPS_MAX` steps, in order of time."""
-        steps = sorted((step for group in self.steps for step in group), key=itemgetter(_TIME))
+        steps = sorted((step for group in self.steps for step in group), key=itemgetter(STEP_TIME))
         if len(steps) > STEPS_MAX:
             # One wait replaces the middle. Else a node whose answer is left out would seem to
             # have taken all that time.
             head = steps[: STEPS_MAX // 2 - 1]
             tail = steps[-(STEPS_MAX // 2) :]
-            next_attempt = next((step for step in tail if step[_KIND] == "attempt"), tail[0])
-            since = head[-1][_TIME]
-            until = next_attempt[_TIME]
+            next_attempt = next((step for step in tail if step[STEP_KIND] == "attempt"), tail[0])
+            since = head[-1][STEP_TIME]
+            until = next_attempt[STEP_TIME]
             wait = (until, "wait", "further attempts", NO_NODE, NO_CHAIN, until - since)
-            steps = sorted([*head, wait, *tail], key=itemgetter(_TIME))
+            steps = sorted([*head, wait, *tail], key=itemgetter(STEP_TIME))
         return steps

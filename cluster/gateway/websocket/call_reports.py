@@ -22,7 +22,7 @@ LEFT_OUT_MAX: Final = 1_000_000_000
 LEFT_MAX: Final = 1_000
 """Clients that have left, and whose addresses are still known."""
 _KINDS: Final = ("attempt", "answer", "wait")
-_NOTES: Final = ("Stall", "Size")
+_NOTES: Final = ("Stall", "Size", "RoundTrip")
 
 
 class CallReports:

@@ -520,7 +520,7 @@ def _as_call(page: Page, name: str, node: NodeContext) -> Page:
         note_call(node, actor, call, call.ended, "" if principal is None else principal.remote)
 
     async def as_call(request: Request) -> ASGIApp:
-        call = Call(name, now(), chain=node.new_id())
+        call = Call(name, now() - request.scope.get("unread_s", 0.0), chain=node.new_id())
         request.state.chain = call.chain
         whole = _CallWithKeys(call, now, partial(end, request))
         with whole:

@@ -23,6 +23,7 @@ from cluster.core.progress import STALL_S
 from cluster.net.addresses import format_address
 from cluster.net.forking import FORKED, notify_after_fork
 from cluster.net.interface import SEND_TIMEOUT_S
+from cluster.net.tcp.counters import TcpCounters, read_counters
 from cluster.net.tcp.keep_alive import keep_alive
 
 RECEIVE_BYTES_DEFAULT: Final = 64 * 1024
@@ -226,6 +227,10 @@ class TcpStream:
     def fileno(self) -> int:
         """The descriptor of the socket, to wait for several of them at once."""
         return self._socket.fileno()
+
+    def tcp_counters(self) -> TcpCounters:
+        """Return the kernel's counters for this connection."""
+        return read_counters(self._socket)
 
     def wake_receiver(self) -> None:
         """Interrupt the task that receives, with `ClosedResourceError`; the stream stays open.

@@ -11,6 +11,7 @@ from typing import Final, TypeAlias
 import trio
 
 from cluster.net.interface import CLOSE_TIMEOUT_S
+from cluster.net.tcp.counters import TcpCounters
 from cluster.net.tcp.stream import RECEIVE_BYTES_DEFAULT, TcpStream
 from cluster.net.tls.session import TlsFailed, TlsSession, names_in
 
@@ -80,6 +81,10 @@ class TlsStream:
     def fileno(self) -> int:
         """Return the socket's descriptor; see `TcpStream.fileno`."""
         return self._tcp.fileno()
+
+    def tcp_counters(self) -> TcpCounters:
+        """Return the kernel's counters for this connection."""
+        return self._tcp.tcp_counters()
 
     def wake_receiver(self) -> None:
         """Interrupt the receiving task; see `TcpStream.wake_receiver`."""

@@ -21,6 +21,7 @@ from cluster.net.close_codes import CLOSE_NORMAL, CLOSE_TOO_BIG, CLOSE_UNSUPPORT
 from cluster.net.forking import FORKED, notify_after_fork
 from cluster.net.interface import CLOSE_TIMEOUT_S
 from cluster.net.signs import OnSign, Sign, ignore_sign
+from cluster.net.tcp.counters import TcpCounters
 from cluster.net.websocket.connection import STREAM_ERRORS
 from cluster.net.websocket.frames import (
     PING,
@@ -192,6 +193,10 @@ class LinkConnection:
         self._ended = ""
         """Why the connection has ended on this side, or "" if it has not."""
         notify_after_fork(self)
+
+    def tcp_counters(self) -> TcpCounters:
+        """Return the kernel's counters for this connection."""
+        return self._stream.tcp_counters()
 
     async def send(self, frame: bytes) -> None:
         """Send a whole frame through trio-websocket; see `Connection.send`."""

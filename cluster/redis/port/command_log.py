@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextvars import ContextVar
 from itertools import count, groupby
+from math import inf
 from operator import itemgetter
 from typing import Final
 
@@ -32,6 +33,7 @@ from cluster.core.telemetry.hot_keys import HotKeys
 from cluster.core.telemetry.slow_requests import KEPT_KEYS_MAX, SlowRequest, SlowRequests
 from cluster.core.telemetry.spans import EndedSpan, SpanKind
 from cluster.core.types import KEY_BYTES_MAX
+from cluster.net.tcp.counters import UNREAD_MIN_S, unread_s
 from cluster.redis.core.commands.answers import OK as DONE
 from cluster.redis.core.commands.answers import Answer
 from cluster.redis.core.commands.cell import CommandError, integer
@@ -95,8 +97,10 @@ class RunningCall:
     """The call of one connection, which is used again for the next one.
 
     Attributes:
+        stream: the connection.
         session: tells the connection from all others of the cluster.
         received: how many commands it has sent so far.
+        ended: when the previous call ended.
         commands: the first ones of the call, or those that its EXEC executes.
         counts: of all its commands by name; empty between calls.
         steps: see `Call`.
@@ -107,9 +111,11 @@ class RunningCall:
     """
 
     client: RespClient
+    stream: object = None
     session: int = 0
     received: int = 0
     started: float | None = None
+    ended: float = -inf
     commands: Sequence[Words] = ()
     counts: dict[_CommandTotals, int] = attrs.Factory(dict)
     steps: list[list[Step]] = attrs.Factory(list)
@@ -173,6 +179,7 @@ class CommandLog:
         self.node: Final = node
         self.now: Final = node.environment.now
         self._trace: Final = node.trace
+        self._spans: Final = node.spans
         self._path: Final = f"/{node.node_id}/resp"
         self._totals: Final = {x.word: _CommandTotals(x.name.upper()) for x in COMMANDS.values()}
         self._spelled: Final = self._totals | {x.name.encode(): x for x in self._totals.values()}
@@ -186,11 +193,16 @@ class CommandLog:
         """Calls in ordered databases until the next one whose keys count as hot keys."""
 
     def begin(self, call: RunningCall) -> float:
-        """Note that commands have arrived; returns the time."""
-        call.started = self.now()
-        if (spans := self.node.spans) is not None:
-            call.context = spans.root() if spans.is_chosen() else b""
-        return call.started
+        """Start a call at the arrival of its commands, which a stall may have kept unread.
+
+        Return the current time.
+        """
+        call.started = now = self.now()
+        if now - call.ended > UNREAD_MIN_S:
+            call.started = max(call.ended, now - unread_s(call.stream))
+        if self._spans is not None:
+            call.context = self._spans.root() if self._spans.is_chosen() else b""
+        return now
 
     def add(self, call: RunningCall, commands: Sequence[Words]) -> None:
         """Add commands to a call, in the task of its connection."""
@@ -242,7 +254,7 @@ class CommandLog:
 
     def end_lone(self, call: RunningCall, commands: Sequence[Words], steps: list[Step]) -> float:
         """Do `add` and `end` for commands of one name, more cheaply. Returns how long they took."""
-        now = self.now()
+        now = call.ended = self.now()
         times = len(commands)
         trace = self._trace
         took_s = now - call.started  # type: ignore[operator]  # it has begun
@@ -275,7 +287,7 @@ class CommandLog:
         counts, steps = call.counts, call.steps
         if started is None or not counts:
             return
-        now = self.now()
+        now = call.ended = self.now()
         total = sum(counts.values())
         trace = self._trace
         busy_s = now - started - call.blocked_s

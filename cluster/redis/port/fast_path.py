@@ -172,7 +172,8 @@ class LoneCommands:
         self._found_at = 0.0
         """When the poller has reported the connections that are read now."""
         self._is_stopping = False
-        self._tick_at = inf
+        self._stalled_after = inf
+        """Commands that are read after this time may have waited for seconds."""
 
     async def serve(self, connection: RespConnection, pipeline: PipelineStream) -> Leftover:
         """Have commands executed until there is work for the caller. Raises what the stream does.
@@ -224,12 +225,12 @@ class LoneCommands:
 
     def has_stalled(self, now: float) -> bool:
         """Whether commands that are read now may have waited for seconds."""
-        return now > self._tick_at + STILL_S
+        return now > self._stalled_after
 
     async def tick(self) -> None:
         """Keep `has_stalled` false while the node runs, until cancelled."""
         while True:
-            self._tick_at = self._log.now() + TICK_S
+            self._stalled_after = self._log.now() + TICK_S + STILL_S
             await trio.sleep(TICK_S)
             if self.has_stalled(self._log.now()):
                 await trio.sleep(TICK_S)  # until those commands are read
@@ -291,7 +292,7 @@ class LoneCommands:
         is_whole = not (parsed.problem or parsed.has_more or served.parser.unfinished_bytes)
         now = self._log.begin(served.call)
         call = None
-        if is_whole and commands and not self.has_stalled(now):
+        if is_whole and commands and now <= self._stalled_after:
             if has_waited and self._is_overdue(commands, len(data), now):
                 self._refuse(served, commands)
                 return READ_WORK + REFUSAL_WORK

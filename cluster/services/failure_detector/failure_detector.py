@@ -86,7 +86,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
     def __init__(self, node: NodeContext, settings: SwimSettings) -> None:
         self._node: Final = node
         self._settings: Final = settings
-        self._metrics: Final = DetectorMetrics(node.registry, node.environment.now)
+        self._metrics: Final = DetectorMetrics(node.registry, node.environment.now, node.trace)
         self._swim: Swim
         """Created in `started`, because it needs the actor's clock and random number generator."""
         self._links: Final[dict[NodeId, Ref[Outgoing]]] = {}

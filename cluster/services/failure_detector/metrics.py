@@ -5,8 +5,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from actors import TraceLog
 from cluster.core.failure_detector.detector import Swim, SwimOutput
 from cluster.core.failure_detector.members import Members, ObservedState
+from cluster.core.telemetry.calls import FAR_S
 from cluster.core.telemetry.metrics import Gauge, MetricFamily, Registry
 from cluster.core.telemetry.recent import (
     CRASHES_S,
@@ -73,7 +75,8 @@ class RecentGauge:
 class DetectorMetrics:
     """Publishes the counters of the core, and how many members are in each state."""
 
-    def __init__(self, registry: Registry, now: Callable[[], float]) -> None:
+    def __init__(self, registry: Registry, now: Callable[[], float], trace: TraceLog) -> None:
+        self._trace: Final = trace
         self._registry: Final = registry
         self._transitions: Final = registry.counter(
             "hypercache_dist_member_transitions_total",
@@ -123,6 +126,9 @@ class DetectorMetrics:
             times_s.append(took_s)
             if len(times_s) >= ROUND_TRIPS_MIN:
                 self._round_trip.labels(node).set(min(times_s))
+                if (trip_s := min([*times_s][-ROUND_TRIPS_MIN:])) >= FAR_S:
+                    path = f"/{self._trace.node}"
+                    self._trace.add("note", path, "RoundTrip", outcome=node, took=trip_s)
         for node in output.late:
             self._late_probes.add(node)
         for node in output.queued:

@@ -146,6 +146,8 @@ class Journal(Behaviour[ToJournal]):
         self._is_full = False
         """Whether the last flush failed for lack of room."""
         self._failures = 0
+        self._failed_at = self._failing_s = 0.0
+        """How long the disk has been failing in total. Traces count it as a wait for the disk."""
         registry = node.registry
         registry.gauge(
             "hypercache_dist_journal_behind_seconds",
@@ -256,7 +258,12 @@ class Journal(Behaviour[ToJournal]):
     def _report(self, **changes: Any) -> None:
         """Report what is on the disk: to the replicator, and to the ring keeper if it matters."""
         before = self._upkeep.saved
-        saved = self._upkeep.saved = attrs.evolve(before, disk_s=self._files.disk_s, **changes)
+        if before.failure:
+            now = self._node.environment.now()
+            self._failing_s += now - self._failed_at
+            self._failed_at = now
+        disk_s = self._files.disk_s + self._failing_s
+        saved = self._upkeep.saved = attrs.evolve(before, disk_s=disk_s, **changes)
         if self._inherited is not None:
             self._inherited.ledger.note_saved(saved)
             return
@@ -512,6 +519,7 @@ class Journal(Behaviour[ToJournal]):
         self._failed.value += 1
         reason = error.strerror or str(error)
         self._report(failure=reason)
+        self._failed_at = ctx.now()
         text = (
             f"--data-dir: {reason}: the node continues, and saves all changes once the disk "
             "works again"

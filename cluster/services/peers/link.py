@@ -23,7 +23,7 @@ from typing import Final, TypeAlias, assert_never
 
 import attrs
 
-from actors import Behaviour, Context, Outcome, Ref
+from actors import Behaviour, Context, Outcome, Ref, TraceLog
 from cluster.core.backoff import RetryDelays
 from cluster.core.messages.channels import Published, PublishedReply
 from cluster.core.messages.operations import (
@@ -47,6 +47,7 @@ from cluster.net.dial_causes import DialCause, cause_of
 from cluster.net.dialler_handshake import DialledSelfError, DuplicateNodeIdError, OutdatedBootError
 from cluster.net.handshake import dial_handshake
 from cluster.net.interface import Connection
+from cluster.net.tcp.counters import counters_of
 from cluster.services.asking import ask
 from cluster.services.decisions import Decision
 from cluster.services.inboxes import ToPeers
@@ -89,6 +90,9 @@ _REDIAL_MAX_S_BY_CAUSE: Final = {
 TELL_AFTER_S: Final = 5.0
 """How long an address must fail to answer before that is logged: nodes that start together do not
 answer each other at first."""
+
+COUNT_EVERY_S: Final = 0.5
+"""The shortest time between two readings of the retransmission counter."""
 
 BUGGIFIED_CLOSE_RATE: Final = 0.01
 """Part of the frames after which a link closes, when buggify closes links for no reason."""
@@ -165,6 +169,30 @@ def weigh(message: object) -> int:
     return total
 
 
+class _Retransmissions:
+    """Traces the segments that TCP has retransmitted on a connection since the last call."""
+
+    def __init__(self, connection: Connection, trace: TraceLog, peer: str) -> None:
+        self._connection: Final = connection
+        self._trace: Final = trace
+        self._peer: Final = peer
+        self._count = 0
+        self._counted_at = trace.clock()
+
+    def __call__(self) -> None:
+        trace = self._trace
+        now = trace.clock()
+        if now < self._counted_at + COUNT_EVERY_S:
+            return
+        count = counters_of(self._connection).retransmissions
+        if count > self._count:
+            trace.add(
+                "note", f"/{trace.node}", "Retransmits", outcome=self._peer,
+                took=now - self._counted_at, bytes=count - self._count,
+            )  # fmt: skip
+        self._count, self._counted_at = count, now
+
+
 LinkMessage: TypeAlias = ToLink | _Dial | _Connected | _Ended | _GoOn
 _Context: TypeAlias = Context[LinkMessage]
 
@@ -191,6 +219,7 @@ class Link(Behaviour[LinkMessage]):
         self._dial_timer: Final = Timer(_Dial())
         self._dialled_at = 0.0
         self._check: ConnectionCheck | None = None
+        self._trace_retransmissions: Callable[[], None] = lambda: None
         self._is_dialling_or_up = False
         self._outbox = Outbox(options.codec, options.traffic, self._tell_dropped)
 
@@ -269,6 +298,7 @@ class Link(Behaviour[LinkMessage]):
 
     async def _write_slice(self, ctx: _Context, connection: Connection) -> None:
         """Write one slice, then process new mail before the next slice."""
+        self._trace_retransmissions()  # probes come this way, so it happens every few seconds
         await self._outbox.write_slice(connection)
         if self._outbox:
             ctx.ref.tell_control(_GO_ON)
@@ -326,6 +356,9 @@ class Link(Behaviour[LinkMessage]):
             sent_at = options.node.environment.now()
             welcome = await self._greet(connection, introduction)
             options.node.environment.on_reading(welcome.node_id, welcome.wall_ms, sent_at)
+            self._trace_retransmissions = _Retransmissions(
+                connection, options.node.trace, welcome.node_id
+            )
             limit = options.codec.limits.frame_bytes_max
             carrier = compressed(connection, welcome.compression, limit)
             ctx.ref.tell_control(_Connected(carrier, welcome))

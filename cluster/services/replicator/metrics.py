@@ -11,6 +11,7 @@ from cluster.core.storage.record import is_visible
 from cluster.core.telemetry.calls import LARGE_BYTES, OK, SLOW_S
 from cluster.core.telemetry.metrics import Counter, Histogram, MetricFamily, Registry
 from cluster.core.telemetry.slow_requests import KEPT_KEYS_MAX, SlowRequest, SlowRequests
+from cluster.services.call_records import key_text
 from cluster.services.node_context import NodeContext
 
 OPERATION_SECONDS: Final = "hypercache_dist_operation_seconds"
@@ -147,6 +148,7 @@ class ReplicatorMetrics:
         count.value += 1
         seconds.observe(done.took_s)
         if done.took_s > SLOW_S:
+            self._note_key(done)
             self._note_size(done)
         # `floor_s` is the threshold for the current minute's slow list, and applies only until that
         # minute ends.
@@ -157,9 +159,17 @@ class ReplicatorMetrics:
 
     def _note_failure(self, done: PendingRequest, outcome: str) -> None:
         """Trace the reason for a failure, and count timeouts and unavailability."""
+        if done.took_s <= SLOW_S:
+            self._note_key(done)
         self._trace.add("note", self._path, REASON, chain=done.chain, outcome=done.reason)
         if outcome in ("timeout", "unavailable"):
             self._failures.labels(done.op, done.level_name).value += 1
+
+    def _note_key(self, done: PendingRequest) -> None:
+        """Trace the first key of a slow or failed request, whose client may not report it."""
+        if not done.keys[0].startswith(RESERVED_PREFIX):
+            key = key_text(done.keys[0])
+            self._trace.add("note", self._path, "Key", chain=done.chain, outcome=key)
 
     def _note_size(self, done: PendingRequest) -> None:
         """Trace the size of a slow request if it is large enough to explain the delay."""

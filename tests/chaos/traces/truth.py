@@ -128,7 +128,9 @@ def true_reasons(row, read, operations):
 def blames_another(cause):
     """A healthy node may appear only as the other end of a link to the faulty one."""
     whom, _, why = cause.partition(": ")
-    is_link = "(fault: " in why or any(each in why for each in NO_CAUSE)
+    if whom.startswith("the network between"):
+        return FAULTY not in whom
+    is_link = "resent" in why or "(fault: " in why or any(each in why for each in NO_CAUSE)
     return bool(set(re.findall(r"\bn\d", whom)) - {FAULTY}) and not (is_link and FAULTY in why)
 
 

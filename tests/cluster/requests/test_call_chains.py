@@ -3,6 +3,7 @@
 import traceback
 from contextlib import suppress
 from functools import partial
+from types import SimpleNamespace
 
 import httpx2
 import pytest
@@ -276,3 +277,18 @@ def test_lock_waits_do_not_keep_a_slow_read_from_being_reported():
         log.end(Call("lock", 0.0, 5.0, outcome="ok"))
     log.end(Call("get", 5.0, 5.1, outcome="ok"))
     assert log.pending[-1].name == "get"
+
+
+@pytest.mark.parametrize(
+    ("connected_at", "setup_at", "waits"), [(1.2, None, [0.25]), (0.5, 1.0, [0.25]), (0.5, 0.7, [])]
+)
+def test_a_report_has_the_setup_time_and_the_distance(connected_at, setup_at, waits):
+    log = CallLog(1)
+    log.connected(SimpleNamespace(node_id="n1", distance_s=0.04), connected_at)
+    if setup_at:
+        log.note_setup(SimpleNamespace(origin=("get", setup_at, None, None)))
+    attempt = 1.25, "attempt", "Read", "n1", 7, 0.0
+    log.end(Call("get", 1.0, 1.5, steps=[[attempt]], outcome="ok"))
+    (report,) = log.take_reports(2.0, started_before=2.0)
+    assert [step[-1] for step in report.steps if step[2] == "setup"] == waits
+    assert [step[3::2] for step in report.steps if step[2] == "RoundTrip"] == [("n1", 0.04)]

@@ -8,6 +8,7 @@ from typing import Any, Final
 import trio
 
 from cluster.net.addresses import parse_address
+from cluster.net.tcp.counters import unread_s
 from cluster.net.tcp.stream import TcpStream
 from cluster.net.tls.certificates import Certificates
 from cluster.net.tls.stream import ByteStream
@@ -74,6 +75,7 @@ class HttpConnection:
             "scheme": "http" if self._stream is self._tcp else "https",
             "certificate_names": self._stream.certificate_names,
             "client": parse_address(self.remote),
+            "unread_s": unread_s(self._tcp),
         }
 
     async def encrypt(self) -> None:

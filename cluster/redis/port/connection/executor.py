@@ -100,7 +100,7 @@ class RespConnection:
         self._services: Final = services
         self._client: Final = client
         self._repeats: Final = RepeatGuard()
-        self.call: Final = RunningCall(client)
+        self.call: Final = RunningCall(client, stream.stream)
         self.parser: Final = parser
         self.reader: Final = Reader(self.own_since)
         self.writer: Final = AnswerWriter(

@@ -1,0 +1,49 @@
+"""Reads the kernel's counters of a TCP connection. They are 0 except on Linux."""
+
+import socket
+import struct
+import sys
+from typing import Final, NamedTuple, Protocol, runtime_checkable
+
+UNREAD_MIN_S: Final = 0.05
+"""Shorter waits in a socket are ignored, since the kernel counts them in ticks of up to 10 ms."""
+# `tcpi_last_data_recv` and `tcpi_total_retrans` of Linux's `struct tcp_info`.
+_TCP_INFO: Final = struct.Struct("=52xI44xI")
+
+
+class TcpCounters(NamedTuple):
+    """The time since data last arrived, and the number of retransmitted segments."""
+
+    quiet_s: float = 0.0
+    retransmissions: int = 0
+
+
+@runtime_checkable
+class OverTcp(Protocol):
+    """A stream or connection that has a socket."""
+
+    def tcp_counters(self) -> TcpCounters:
+        """Return the counters of the socket."""
+
+
+def counters_of(connection: object) -> TcpCounters:
+    """Return the counters of a stream or connection; all 0 if it is simulated."""
+    return connection.tcp_counters() if isinstance(connection, OverTcp) else TcpCounters()
+
+
+def unread_s(stream: object) -> float:
+    """Return how long the data that was just read had at least waited in the socket."""
+    quiet_s = counters_of(stream).quiet_s
+    return quiet_s if quiet_s >= UNREAD_MIN_S else 0.0
+
+
+def read_counters(sock: socket.socket) -> TcpCounters:
+    """Return the counters of a socket; all 0 if it is closed or does not use TCP."""
+    if sys.platform != "linux":
+        return TcpCounters()
+    try:
+        info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+        quiet_ms, retransmissions = _TCP_INFO.unpack(info)
+    except (OSError, struct.error):
+        return TcpCounters()
+    return TcpCounters(quiet_ms / 1000, retransmissions)

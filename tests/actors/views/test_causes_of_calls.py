@@ -1,0 +1,146 @@
+"""The main cause of a slow call, in made-up traces that have no fault records."""
+
+import json
+
+import pytest
+
+from tests.actors.kit.trace_files import CHAIN
+from tests.actors.views.test_calls import ROUND, Story
+
+BATCH = 0x61
+
+
+@pytest.fixture
+def story(tmp_path, capsys):
+    return Story(tmp_path, capsys, 0.0)
+
+
+def note(story, ms, node, name, took_s, actor="", **more):
+    story.add(ms, node, "note", name, actor, chain=0, took=took_s, **more)
+
+
+def watch(story, unseen_ms=50):
+    for node in ("n1", "n2"):
+        note(story, 1900, node, "Watched", 2.0, size=unseen_ms)
+
+
+def main_cause(story, ms):
+    story.end(ms)
+    row = json.loads(story.show("--slow", "1", "--json")[0])
+    assert 0 < row["cause_s"] <= row["seconds"] + 1e-6
+    return row["cause"], *row["cause_at"]
+
+
+def test_resends_name_both_ends_of_the_link(story):
+    story.trip("n2", 0)
+    story.trip("n2", 200)
+    story.trip("n2", 400, 401, 402)
+    assert main_cause(story, 402) == ("no_answer", "n1", "n2")
+
+
+def test_resends_to_a_stalled_node_are_due_to_the_stall(story):
+    story.trip("n2", 0)
+    story.trip("n2", 200, 300, 301)
+    note(story, 300, "n2", "Stall", 0.29)
+    assert main_cause(story, 301) == ("stall", "n2")
+
+
+@pytest.mark.parametrize(
+    ("measurer", "peer", "trip_s", "cause"),
+    [
+        ("n1", "n2", 0.04, ("network", "n1", "n2")),
+        ("n2", "n1", 0.04, ("network", "n1", "n2")),
+        ("n1", "n3", 0.04, ("unknown", "n2")),  # another link
+        ("n1", "n2", 0.02, ("unknown", "n2")),  # too short
+        ("n1", "n2", 0.2, ("unknown", "n2")),  # outdated
+    ],
+)
+def test_a_measured_round_trip_explains_a_wait_of_its_length(story, measurer, peer, trip_s, cause):
+    story.trip("n2", 0, 41, 44)
+    note(story, 1000, measurer, "RoundTrip", trip_s, outcome=peer)
+    assert main_cause(story, 44) == cause
+
+
+def test_a_round_trip_does_not_explain_a_wait_between_stalled_nodes(story):
+    story.trip("n2", 0, 41, 44)
+    note(story, 1000, "n1", "RoundTrip", 0.04, outcome="n2")
+    note(story, 12, "n1", "Stall", 0.012)
+    note(story, 26, "n2", "Stall", 0.012)
+    assert main_cause(story, 44) == ("unknown", "n2")
+
+
+def test_a_round_trip_is_forgotten_after_a_few_seconds(story):
+    story.trip("n2", 0, 41, 44)
+    note(story, -3000, "n1", "RoundTrip", 0.04, outcome="n2")
+    assert main_cause(story, 44) == ("unknown", "n2")
+
+
+@pytest.mark.parametrize(
+    ("unseen_ms", "retransmitted_to", "cause"),
+    [
+        (50, "n3", ("network", "n1", "n2")),
+        (500, "n2", ("network", "n1", "n2")),
+        (500, "n3", ("unknown", "n2")),
+    ],
+)
+def test_retransmissions_explain_a_wait_that_could_have_been_a_stall(
+    story, unseen_ms, retransmitted_to, cause
+):
+    story.trip("n2", 0, 210, 211)
+    watch(story, unseen_ms)
+    note(story, 900, "n1", "Retransmits", 1.0, outcome=retransmitted_to, size=1)
+    assert main_cause(story, 211) == cause
+
+
+def test_a_crash_that_lost_the_request_is_not_blamed_on_the_network(story):
+    story.trip("n2", 0)
+    story.add(1, "n2", "fail", "PeerBatch", chain=0, outcome="KeyError")
+    story.trip("n2", 200, 201, 202)
+    watch(story)
+    assert main_cause(story, 202) == ("crash", "n2")
+
+
+@pytest.mark.parametrize(
+    ("actor", "cause"), [("replicator", ("mailbox", "n2")), ("rebalancer", ("unknown", "n2"))]
+)
+def test_a_stuck_actor_is_blamed_only_if_the_call_needs_it(story, actor, cause):
+    story.trip("n2", 0, 900, 901)
+    story.add(899, "n2", "handle", "Tick", f"/n2/{actor}", chain=0, cause=ROUND, took=5.0)
+    assert main_cause(story, 901) == cause
+
+
+def ordered_call(story, *, answered_ms):
+    """Add a transaction that n1 sends to the leader n2 and, without an answer, runs itself."""
+    story.rows.clear()
+    story.add(0, "n1", "attempt", "Transaction", "/n1/resp", message_id=ROUND, outcome="n1")
+    batch = {"chain": ROUND, "outcome": "n2"}
+    story.add(1, "n1", "attempt", "LeaderBatch", "/n1/ordered", message_id=BATCH, **batch)
+    if answered_ms:
+        story.add(answered_ms, "n1", "answer", "ok", "/n1/ordered", cause=BATCH, **batch)
+    story.add(1000, "n1", "answer", "ok", "/n1/resp", chain=CHAIN, cause=ROUND, outcome="n1")
+    story.add(1000, "n1", "call", "GET", "/n1/resp", outcome="ok", took=1.0)
+
+
+def cause_of_call(story):
+    row = json.loads(story.show("--slow", "1", "--json")[0])
+    return row["cause"], *row["cause_at"]
+
+
+def test_a_call_behind_a_long_script_names_the_script(story):
+    ordered_call(story, answered_ms=999)
+    story.add(995, "n2", "wait", "the commit before", "/n2/ordered", chain=BATCH, took=0.99)
+    assert cause_of_call(story) == ("wait", "n2")
+    note(story, 990, "n2", "Execution", 3.0, "/n2/ordered", outcome="script")
+    assert cause_of_call(story) == ("script", "n2")
+
+
+def test_a_script_is_not_blamed_for_a_call_outside_ordered_databases(story):
+    story.trip("n2", 0, 900, 901)
+    note(story, 900, "n2", "Execution", 3.0, "/n2/ordered", outcome="script")
+    assert main_cause(story, 901) == ("unknown", "n2")
+
+
+def test_a_paused_leader_that_never_answers_is_named(story):
+    ordered_call(story, answered_ms=None)
+    note(story, 17_000, "n2", "Stall", 17.0)
+    assert cause_of_call(story) == ("stall", "n2")
