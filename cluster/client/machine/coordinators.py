@@ -134,6 +134,10 @@ class Coordinators:
         """Whether the node remains the coordinator of its keys."""
         return link.node_id in self._steady
 
+    def has_steady(self, tried: Sequence[int]) -> bool:
+        """Whether any steady node has not been tried."""
+        return any(link.boot not in tried for link in self._steady.values())
+
     def share(self, keys: Iterable[bytes]) -> None:
         """Remember keys that other clients use or are expected to use."""
         self._shared.update(dict.fromkeys(keys))

@@ -459,9 +459,9 @@ class Links:
 
 
 def best_ranked(links: Sequence[ClientLink]) -> list[ClientLink]:
-    """Return the links that share the best `Rank`, in the given order."""
-    best = min((link.rank for link in links), default=None)
-    return [link for link in links if link.rank is best]
+    """Return the links with the best `Rank`, in order. Among equals, late ones are passed over."""
+    best = min(((link.rank, link.is_late) for link in links), default=None)
+    return [link for link in links if (link.rank, link.is_late) == best]
 
 
 def _with_first(address: str, others: Iterable[str]) -> tuple[str, ...]:

@@ -7,6 +7,7 @@ import pytest
 
 from cluster.client.machine.health import HealthState, NodeHealth, Rank, rank_nodes
 from cluster.client.machine.node_time import ASKED_MAX
+from cluster.client.machine.operation import WriteOperation
 from cluster.core.messages.operations import FailureCode
 from cluster.core.types import Level
 from cluster.wire.client_messages import DEGRADED
@@ -87,7 +88,8 @@ def test_no_choice_passes_over_a_better_ranked_node(seed):
         tried, untried = [each.boot for each in links[:count]], links[count:]
         best = min(each.rank for each in untried)
         equals = {each for each in untried if each.rank is best}
-        assert {router.any_node(tried) for _ in links} == equals
+        punctual = {each for each in equals if not each.is_late}
+        assert {router.any_node(tried) for _ in links} == (punctual or equals)
         for level in (Level.ONE, Level.QUORUM):
             assert planned(router, tried, level) <= equals
         # A register stays with its coordinator while that is fit, even if it is late.
@@ -95,6 +97,19 @@ def test_no_choice_passes_over_a_better_ranked_node(seed):
         assert planned(router, tried, Level.LINEARIZABLE) <= coordinators
         keeps_held_write = core._operations.placement.outranks_untried(link, [*tried, link.boot])
         assert keeps_held_write == (equals == {link})
+
+
+def test_a_held_register_write_leaves_an_unfit_node_for_a_late_coordinator():
+    world = World(cluster("n1", "n2", "n3"), [address_of("n1")])
+    unfit, *others = world.core._links.up.values()
+    refusing(FailureCode.UNAVAILABLE)(unfit, world.now)
+    for link in others:
+        link.health = HealthState.LATE
+    world.core._reroute(world.now)
+    write = WriteOperation(Level.LINEARIZABLE, world.now + 9, [b"k"], [b"v"])
+    stays = world.core._operations._is_bound_to
+    assert not stays(write, unfit, [unfit.boot])
+    assert all(stays(write, link, [link.boot]) for link in others)
 
 
 def planned(router, tried, level):

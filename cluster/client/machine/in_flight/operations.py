@@ -256,8 +256,12 @@ class OperationsInFlight:
 
         A write cannot move once it is sent, so it waits here if all other nodes rank worse.
         """
-        if operation.level is Level.LINEARIZABLE and self._router.coordinators.is_steady(link):
-            return True  # A second coordinator would compete with this one for the register.
+        coordinators = self._router.coordinators
+        if operation.level is Level.LINEARIZABLE:
+            if coordinators.is_steady(link):
+                return True  # A second coordinator would compete with this one for the register.
+            if coordinators.has_steady(tried):
+                return False
         if operation.moves_freely:
             return False
         return type(operation) is ControlOperation or self.placement.outranks_untried(link, tried)
