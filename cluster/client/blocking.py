@@ -322,7 +322,7 @@ class Cache:
 
     async def __aenter__(self) -> NoReturn:
         self.close()
-        raise elsewhere("`async with` for the blocking client")
+        raise elsewhere("`async with` on the blocking client")
 
     async def __aexit__(self, *_: object) -> None:
         """Never called. It exists so that `async with` reaches the error in `__aenter__`."""

@@ -99,7 +99,7 @@ def connect(
         from cluster.client.drivers.trio_block import opened, real_environment  # noqa: PLC0415
 
         if not trio.lowlevel.in_trio_task():
-            raise elsewhere("this `connect`")
+            raise elsewhere("the trio client")
         settings = check_arguments(
             codec, consistency, timeout, serializer, near, prefix, read_consistency
         )

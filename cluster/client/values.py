@@ -28,7 +28,7 @@ import msgpack
 from cluster.core.messages.operations import STAMP_FOLLOWS
 from cluster.core.storage import record
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.types import KEY_BYTES_MAX, MS_PER_S
+from cluster.core.types import KEY_BYTES_MAX, MS_PER_S, bad_key_length
 from cluster.core.values import Consistency
 from cluster.errors import InvalidKey, InvalidValue, ProtocolError
 from cluster.plugins import Serializer
@@ -114,13 +114,11 @@ def encode_key(key: Key, prefix: bytes = b"") -> bytes:
     else:
         raise InvalidKey(f"a key must be str or bytes, not {type_name(key)}{_unawaited(key)}")
     if not 0 < len(data) <= KEY_BYTES_MAX:
-        raise InvalidKey(f"a key has 1 to {KEY_BYTES_MAX} bytes, not {len(data)}")
+        raise InvalidKey(bad_key_length(len(data)))
     if prefix:
         data = prefix + data
         if len(data) > KEY_BYTES_MAX:
-            raise InvalidKey(
-                f"a key has at most {KEY_BYTES_MAX} bytes with the client's prefix, not {len(data)}"
-            )
+            raise InvalidKey(f"with the client's prefix, the {bad_key_length(len(data))}")
     return data
 
 
@@ -170,10 +168,9 @@ def keys_of_batch(method: str, keys: Iterable[K]) -> list[K]:
             iterable.
     """
     if isinstance(keys, str | bytes | bytearray | memoryview):
-        single = method.removesuffix("_many")
         raise InvalidKey(
-            f"{method} takes several keys, not one {type(keys).__name__}: put a single one into a "
-            f"list, or use {single}"
+            f"{method} takes a list of keys, not {type(keys).__name__}: pass [key], or use "
+            f"{method.removesuffix('_many')}"
         )
     if not isinstance(keys, Iterable):
         raise InvalidKey(
@@ -499,15 +496,14 @@ def _plain(value: Any) -> Any:
     if isinstance(value, enum.Enum) and isinstance(value, str | int) and value == value.value:
         return value.value
     if type(value) is int:
-        raise OverflowError("Integer value out of range")
+        raise OverflowError("an integer does not fit in 64 bits")
     if (form := _typed_values().packable(value, _packer)) is not None:
         return form
-    kind = _TupleError if type(value) is tuple else TypeError
-    raise kind(f"can not serialize {type_name(value)!r} object")
+    raise _UnsupportedError(type_name(value), _advice(value))
 
 
-class _TupleError(TypeError):
-    """Raised for a value that is or holds a tuple."""
+class _UnsupportedError(TypeError):
+    """Raised with the name of a type that cannot be stored, and the remedy."""
 
 
 def dumped(serializer: Serializer, value: Any) -> bytes:
@@ -532,26 +528,25 @@ def _unawaited(given: object) -> str:
 
 
 def _cannot_encode(value: Any, error: Exception) -> str:
+    whole = type_name(value)
+    part, why = error.args if isinstance(error, _UnsupportedError) else (whole, error)
     if inspect.isawaitable(value):
-        return f"a value of type {type(value).__name__} cannot be stored: await it first"
-    return (
-        f"a value of type {type_name(value)} cannot be stored: {error}{_advice(value, error)}; "
-        "store bytes, str or a msgpack type (None, bool, int, float, str, bytes, list, dict), a "
-        "date, time, Decimal, UUID or set, or give `connect` a serializer"
-    )
+        why = "await it first"
+    inside = "" if part == whole else f" inside a {whole}"
+    return f"cannot store a value of type {part}{inside}: {why}"
 
 
-def _advice(value: Any, error: Exception) -> str:
-    """Return a hint for an error message: what to store in place of this value."""
-    if isinstance(error, _TupleError):
-        return " (a tuple would come back as a list: store a list)"
+def _advice(value: Any) -> str:
+    """Return the remedy for a value of an unsupported type."""
+    if type(value) is tuple:
+        return "convert it to a list"
     if hasattr(type(value), "model_dump"):  # a pydantic model
-        return " (store its model_dump())"
+        return "convert it with model_dump()"
     if hasattr(type(value), "__dataclass_fields__"):
-        return " (store dataclasses.asdict of it)"
+        return "convert it with dataclasses.asdict()"
     if type(value).__module__ == "numpy" and hasattr(value, "tolist"):
-        return " (store its tolist(), which returns built-in Python types)"
+        return "convert it with tolist()"
     base = next((each for each in _BASES if isinstance(value, each)), None)
     if base is None or type(value) is base:
-        return ""
-    return f" (it would come back as {base.__name__}: store {base.__name__}(value))"
+        return "convert it to a type such as dict or str, or pass a serializer to `connect`"
+    return f"convert it to a plain {base.__name__}"

@@ -96,8 +96,14 @@ def check_key(key: bytes) -> bytes:
     if type(key) is not bytes:
         raise InvalidKeyError(f"a key must be bytes, not {type(key).__name__}")
     if not 0 < len(key) <= KEY_BYTES_MAX:
-        raise InvalidKeyError(f"a key has 1 to {KEY_BYTES_MAX} bytes, not {len(key)}")
+        raise InvalidKeyError(bad_key_length(len(key)))
     return key
+
+
+def bad_key_length(size: int) -> str:
+    """Return the error message for a key that is empty or too long."""
+    too_long = f"key is too long: {size:,} bytes (maximum {KEY_BYTES_MAX:,})"
+    return too_long if size else "key is empty"
 
 
 def check_node_id(node_id: str) -> NodeId:

@@ -6,6 +6,7 @@ message is one line that names the topic and the argument.
 
 import base64
 from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
 from typing import Annotated, Any, Final, TypeAlias, TypeVar
 
 import attrs
@@ -57,7 +58,7 @@ class Arguments:
 
     def text(self, name: str) -> str:
         """Return a string argument, or "" if it is missing."""
-        what = f"text of up to {ARGUMENT_CHARS_MAX} chars"
+        what = f"a string of up to {ARGUMENT_CHARS_MAX} characters"
         return self._converted(name, self.given.get(name, ""), str, what)
 
     def raw(self, name: str) -> bytes:
@@ -90,11 +91,12 @@ class Arguments:
 
     def whole(self, name: str, default: int, low: int, high: int) -> int:
         """Return an integer argument within the bounds. It may be given as a string."""
-        return self._within(name, default, int, (low, high), f"{low} to {high}")
+        return self._within(name, default, int, (low, high), f"an integer from {low} to {high}")
 
     def number(self, name: str, default: float, low: float, high: float) -> float:
         """Return a numeric argument within the bounds. It may be given as a string."""
-        return self._within(name, default, float, (low, high), f"{low:g} to {high:.12g}")
+        what = f"a number from {low:g} to {high:.12g}"
+        return self._within(name, default, float, (low, high), what)
 
     def flag(self, name: str) -> bool:
         """Return a boolean argument, or False if it is missing."""
@@ -105,7 +107,7 @@ class Arguments:
         value = self.given.get(name, [])
         if isinstance(value, str):
             value = self.text(name).split(",")
-        return self._converted(name, value, list[Name], "a list of names, or text such as a,b")
+        return self._converted(name, value, list[Name], "a list of names, or a string such as a,b")
 
     def pairs(self, name: str) -> dict[str, Any]:
         """Return a mapping, given as an object or as a string such as `a=1,b=2`.
@@ -120,15 +122,15 @@ class Arguments:
                 raise InvalidValue(
                     f"{self.topic}: {name} has more than one value for the same name"
                 )
-        what = "an object by name, or text such as a=1,b=2"
+        what = "an object, or a string such as a=1,b=2"
         return self._converted(name, value, dict[Name, Any], what)
 
     def _within(self, name: str, default: N, kind: type[N], bounds: tuple[N, N], what: str) -> N:
-        number = self._converted(name, self.given.get(name, default), kind, f"a number of {what}")
-        lowest, highest = bounds
-        if not lowest <= number <= highest:
-            raise InvalidValue(f"{self.topic}: {name} must be a number of {what}")
-        return number
+        given = self.given.get(name, default)
+        with suppress(ValueError, OverflowError):
+            if bounds[0] <= (number := structure(_CONVERTER, given, kind)) <= bounds[1]:
+                return number
+        raise InvalidValue(f"{self.topic}: {name} must be {what}, not {given!r:.40}")
 
     def _converted(self, name: str, value: Any, kind: type[T], what: str) -> T:
         """Convert a value to a type, or refuse it with a message that says what is expected."""

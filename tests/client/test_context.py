@@ -41,7 +41,7 @@ def test_a_connected_client_is_refused_to_other_loops():
             await cache.set("k", 1)
 
             def elsewhere() -> None:
-                with pytest.raises(WrongContext, match=r"another trio\.run: connect once in each"):
+                with pytest.raises(WrongContext, match=r"another trio\.run"):
                     trio.run(cache.get, "k")
                 for call in (
                     cache.get("k"),
@@ -50,7 +50,7 @@ def test_a_connected_client_is_refused_to_other_loops():
                     cache.get_or_load("k", cache.statistics),
                     cache.lock("k").__aenter__(),
                 ):
-                    with pytest.raises(WrongContext, match="connected in trio does not work here"):
+                    with pytest.raises(WrongContext, match="connected in trio"):
                         asyncio.run(wait_for(call))
                 assert trio.from_thread.run(cache.get, "k") == 1
 
@@ -72,7 +72,7 @@ async def test_after_its_block_a_client_says_so(town):
 async def use_twice(connecting) -> None:
     """Enter the return value of `connect` while it is open, and once more after that."""
     async with connecting as cache:
-        with pytest.raises(WrongContext, match="open already: connect once when the program"):
+        with pytest.raises(WrongContext, match="already open"):
             await connecting.__aenter__()
         assert await cache.get("k") is None
     async with connecting as cache:

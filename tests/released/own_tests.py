@@ -60,11 +60,29 @@ TIMEOUT_S = 3600
 HANG_S = 300
 """A test that takes this long ends the run with its traceback."""
 
+REWORDED = (
+    "client/methods/test_methods.py::test_bad_arguments_are_refused_before_anything_is_sent",
+    "client/methods/test_methods.py::test_of_a_batch_all_is_stored_but_what_is_too_large",
+    "cluster/requests/test_atomic.py::test_counters",
+    "cluster/requests/test_operations.py::test_invalid_keys_and_values_raise_and_store_nothing",
+    "management/http/test_actor.py::test_refusals[/internal/get?key=-400-InvalidKey-1 to 1024]",
+    (
+        "management/http/test_batch_endpoints.py::test_a_bad_batch_is_refused_as_a_whole"
+        "[get_many-body3-1 to 1024]"
+    ),
+    "management/http/test_data_endpoints.py::test_refusals[cache/-PUT---400-1 to 1024]",
+    "management/http/test_data_endpoints.py::test_refusals[path3-GET---400-1 to 1024]",
+    (
+        "management/http/test_data_endpoints.py::test_refusals"
+        "[cache/k?ttl=-PUT--v-400-ttl must be a number of 0.001 to 3153600000]"
+    ),
+)
 EXCEPTIONS = {
     "3d62ef34": {
         "actors/test_cli.py::test_bad_arguments_are_refused": (
             "it expects `--slow FILE` to be refused, which now works"
         ),
+        **dict.fromkeys(REWORDED, "it quotes an error message that has been reworded"),
         "chaos/workers/test_workers.py::test_a_hanging_worker_fails_with_its_stack": (
             "it expects two workers to hang on one `threading.Lock`, which each now has to itself"
         ),
@@ -91,7 +109,7 @@ EXCEPTIONS = {
 }
 """For each release, its tests that have to fail today, and why no correct program notices.
 
-A name stands for all parameters of a test. A new release starts without exceptions.
+A name without `[...]` stands for all parameters. A new release starts without exceptions.
 """
 LEFT_OUT = {
     "3d62ef34": (
@@ -160,7 +178,8 @@ def run_suites(folder, suites, *arguments):
 
 def problems_of(passed, suites, exceptions):
     """Return a line for each unexpected failure, needless exception and suite that did not run."""
-    failed = {name.partition("[")[0] for name, has_passed in passed.items() if not has_passed}
+    failed = {name for name, has_passed in passed.items() if not has_passed}
+    failed = {name if name in exceptions else name.partition("[")[0] for name in failed}
     files = {name.partition("::")[0] for name in passed}
     idle = [each for each in suites if not any(fnmatchcase(file, each) for file in files)]
     return [

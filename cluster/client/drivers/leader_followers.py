@@ -30,7 +30,7 @@ GATHERED_FROM: Final = 2
 
 _INTERRUPTED: Final = (
     "another thread was interrupted while it was using the shared connections; whether this took "
-    "effect is unknown: read it back or repeat it"
+    "effect is unknown: read it back before you retry"
 )
 
 

@@ -36,14 +36,14 @@ def loop_here() -> LoopKind:
 
 def elsewhere(what: str) -> WrongContext:
     """Return the error for a call that does not work with the current kind of event loop."""
-    return WrongContext(f"{what} does not work here, where {loop_here().value}")
+    return WrongContext(f"{what} cannot be used here; {loop_here().value}")
 
 
 def already_open() -> WrongContext:
     """Return the error for entering a `connect` block that is already open."""
     return WrongContext(
-        "this `connect` is open already: connect once when the program starts, and let all tasks "
-        "share the client"
+        "this `connect` block is already open: connect once when the program starts, and share "
+        "the client between tasks"
     )
 
 
@@ -51,7 +51,7 @@ class NotConnected:
     """The return value of `connect` on an event loop, before it is connected."""
 
     def __enter__(self) -> NoReturn:
-        raise elsewhere("`with` for this `connect`")
+        raise elsewhere("`with` on an async client")
 
     def __exit__(self, *_: object) -> None:
         """Never called. Without it, `with` would fail before `__enter__` raises a helpful error."""
@@ -60,7 +60,7 @@ class NotConnected:
 
         def __getattr__(self, name: str) -> NoReturn:
             raise AttributeError(
-                f"this has no {name!r} before it is connected; here {loop_here().value}"
+                f"cannot use {name!r} before the client is connected; {loop_here().value}"
             )
 
 
@@ -98,4 +98,4 @@ class Connecting(NotConnected, Generic[C]):
     if not TYPE_CHECKING:
 
         def __await__(self) -> NoReturn:
-            raise elsewhere("`await` for this `connect`")
+            raise elsewhere("`await connect(...)`")

@@ -365,11 +365,10 @@ class AsyncioDriver:
         return task
 
     def _elsewhere(self) -> WrongContext:
-        state = "has ended" if self._loop.is_closed() else "is another one"
+        state = "an event loop that has ended" if self._loop.is_closed() else "another event loop"
         return WrongContext(
-            f"this client belongs to the event loop in which it was connected, and that {state}: "
-            "connect once in each; other threads use asyncio.run_coroutine_threadsafe, or "
-            "cluster.client.blocking"
+            f"this client was connected in {state}: connect once per loop. From other threads, "
+            "use asyncio.run_coroutine_threadsafe or cluster.client.blocking"
         )
 
     # ---------------------------------------------------------------- Sockets interface

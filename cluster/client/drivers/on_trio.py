@@ -152,7 +152,7 @@ class TrioDriver:
             raise (WrongContext if self._is_forked else Unavailable)(self._closed)
         if trio.lowlevel.current_trio_token() is not self._run:
             raise WrongContext(
-                "this client was connected in another trio.run: connect once in each, or forward "
+                "this client was connected in another trio.run: connect once per run, or forward "
                 "the call with trio.from_thread.run"
             )
         begin(operation, name, self.now())

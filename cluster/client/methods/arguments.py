@@ -150,8 +150,8 @@ def check_arguments(
     if near_options is not None and read_level not in (Consistency.QUORUM, Consistency.ALL):
         name = "consistency" if read_consistency is None else "read_consistency"
         raise ConfigError(
-            f"near caches reads at QUORUM or ALL; with {name}={read_level.name} it has no effect: "
-            "remove one of the two options, and set the level on individual calls"
+            f"near has no effect with {name}={read_level.name}, because it only caches reads at "
+            f"QUORUM or ALL: remove one of the two options, and set the level on individual calls"
         )
     try:
         encoded_prefix = encode_prefix(prefix)
@@ -159,7 +159,7 @@ def check_arguments(
         raise ConfigError(str(error)) from None
     if len(encoded_prefix) > PREFIX_BYTES_MAX:
         raise ConfigError(
-            f"a prefix has at most {PREFIX_BYTES_MAX} bytes, not {len(encoded_prefix)}"
+            f"a prefix is too long: {len(encoded_prefix):,} bytes (maximum {PREFIX_BYTES_MAX})"
         )
     return CacheSettings(level, timeout_s, serializer, near_options, encoded_prefix, read_level)
 

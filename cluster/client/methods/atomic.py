@@ -227,7 +227,7 @@ class AtomicCache(DataCache):
                 await waiting.pause(
                     Contended(
                         "update: other clients changed the key on every attempt; nothing was "
-                        "written: try again, or wait longer (timeout)"
+                        "written: try again, or increase `timeout`"
                     )
                 )
 

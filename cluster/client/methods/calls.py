@@ -186,8 +186,8 @@ class Calls:
 
     def _too_large(self, body: bytes) -> ValueTooLarge:
         return ValueTooLarge(
-            f"a value has {len(body) - ENCODING_BYTES} bytes; "
-            f"the nodes store at most {self._driver.core.value_bytes_max}"
+            f"value is too large: {len(body) - ENCODING_BYTES:,} bytes "
+            f"(maximum {self._driver.core.value_bytes_max:,}, set by --value-max)"
         )
 
 
@@ -237,7 +237,7 @@ def all_or_raise(
         first = next(iter(errors.values()))
         has_too_large = any(isinstance(error, ValueTooLarge) for error in errors.values())
         raise (_TooLargeInBatch if has_too_large else BatchError)(
-            f"{method}: {len(errors)} of {asked} keys failed, see `errors`; the first: {first}",
+            f"{method}: {len(errors)} of {asked} keys failed, see `errors`; first error: {first}",
             results,
             errors,
         ).with_chain(max(error.chain for error in errors.values()))

@@ -128,7 +128,7 @@ async def hold(
     if lease.lost:
         raise LockLost(
             f"a lock was lost before its block ended: {lease.lost}; another client may have "
-            "acquired it: check what was done, then lock again"
+            "acquired it, so check what the block has done before you retry"
         )
 
 
@@ -139,8 +139,8 @@ async def _take(lease: Lease, line: LockLine, waiting: Waiting) -> None:
             if await line.try_take(lease, waiting):
                 return
             why: ClusterError = Contended(
-                "the lock was held by others until the timeout expired; wait longer (timeout) or "
-                "try again"
+                "the lock was held by others until the timeout expired: try again, or increase "
+                "`timeout`"
             )
         except PASSING as error:
             why = error

@@ -82,8 +82,8 @@ class Identity:
         if not self.scopes.issuperset(needed):
             lacking = [each.value for each in Scope if each in needed and each not in self.scopes]
             raise ForbiddenError(
-                f"{self.name} has no scope {' and no '.join(lacking)}, which this operation "
-                "requires; ask the cluster administrator to grant it"
+                f"{self.name} lacks the {' and the '.join(lacking)} scope for this operation; "
+                "ask the cluster administrator for access"
             )
         prefixes = self.key_prefixes
         if not prefixes:  # no prefixes means all keys

@@ -31,12 +31,12 @@ VERIFIED_MAX: Final = 10_000
 """Maximum number of verifier-confirmed tokens to cache."""
 
 NOT_KNOWN: Final = (
-    "this token is not known here: it may be mistyped, from another cluster, or replaced; ask the "
-    "cluster administrator for a new one (hypercache token creates one)"
+    "unknown token: it may be mistyped, replaced or for another cluster; ask the cluster "
+    "administrator for a new one (hypercache token creates one)"
 )
 SAY_WHO: Final = (
-    "this cluster admits only clients with an identity: provide a token (connect(token=...), "
-    "--token, HYPERCACHE_TOKEN, or Authorization: Bearer over HTTP) or a client certificate"
+    "authentication required: provide a token (connect(token=...), --token, HYPERCACHE_TOKEN, or "
+    "Authorization: Bearer over HTTP) or a client certificate"
 )
 SHOW_MEMBERSHIP: Final = (
     "this cluster accepts only nodes that know its secret: start yours with an --auth-file whose "
@@ -227,7 +227,7 @@ class IdentityResolver:
             if name in claim.names:
                 return identity, _NO_EXPIRY
         if rules.anonymous is None:
-            unknown_names = "the names in this client certificate are not known here; "
+            unknown_names = "the names in this client certificate match no identity; "
             raise DeniedError(unknown_names + SAY_WHO if claim.names else SAY_WHO)
         return rules.anonymous, _NO_EXPIRY
 

@@ -92,6 +92,6 @@ class JointQuorum:
     def description(self) -> str:
         """Describe the required owners, for an error message."""
         return (
-            f"{self.need} of {len(self.current)} owners and, as the ring is changing, "
-            f"{self.need_target} of the {len(self.target)} that are to take over"
+            f"{self.need} of {len(self.current)} replicas in the current ring and "
+            f"{self.need_target} of {len(self.target)} in the new one"
         )

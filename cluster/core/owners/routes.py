@@ -403,7 +403,7 @@ class Routes:
 
 def recovering_remark(nodes: Sequence[NodeId]) -> str:
     """Return an error message suffix that lists the recovering owners, if there are any."""
-    return f", where replicas are being recovered at {', '.join(nodes)}" if nodes else ""
+    return f" (recovering: {', '.join(nodes)})" if nodes else ""
 
 
 def names_of(owners: Iterable[NodeId]) -> str:

@@ -68,8 +68,8 @@ UNKNOWN_TOPIC: Final = "an unknown topic"
 """Replaces unknown topic names in the audit log, which must never contain client-supplied text."""
 
 OLD_CLIENT: Final = (
-    "this cluster admits only clients with an identity, and this client runs a release without "
-    "authentication: install a newer one, and give it a token"
+    "authentication required, but this client's release does not support it: upgrade the client, "
+    "and give it a token"
 )
 
 _UNTOLD: Final = (

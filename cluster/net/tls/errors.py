@@ -8,9 +8,7 @@ import ssl
 from collections.abc import Mapping
 from typing import Final
 
-NO_TLS: Final = (
-    "it does not use TLS: connect without TLS (clients without tls, nodes without --tls-cert)"
-)
+NO_TLS: Final = "it does not use TLS: connect without `tls`, --tls-ca or (on a node) --tls-cert"
 
 _NO_COMMON: Final = "it does not support TLS 1.2 or later"
 

@@ -68,10 +68,10 @@ class Refusal:
 
 
 _WRONG_PORT: Final = Refusal(
-    "it sent an HTTP request; HTTP is at the port of --http",
+    "it sent an HTTP request; HTTP is served on the --http port",
     "426 Upgrade Required",
-    "This port is for HyperCache clients and nodes, which use their own protocol. HTTP is at the "
-    "port of --http, which the node prints at startup.",
+    "This port is for HyperCache clients and nodes, which use their own protocol. For HTTP, use "
+    "the --http port, which the node prints at startup.",
     "Upgrade: websocket\r\nConnection: Upgrade, close\r\n",
 )
 _TOO_LONG: Final = Refusal(
@@ -104,8 +104,8 @@ WITHOUT_TLS: Final = Refusal(
     "it does not use TLS, but this port requires it: clients need tls (--tls-ca), other nodes "
     "--tls-cert",
     "503 Service Unavailable",  # all client releases display the body of a 503
-    "This port speaks TLS: connect by https, with `tls` in a Python client, with --tls-ca in a "
-    "command, or with --tls-cert from a node.",
+    "This port requires TLS: use `tls` in a Python client, --tls-ca in a command, --tls-cert on a "
+    "node, or https.",
 )
 _NOISE: Final = Refusal("it sent something other than a websocket request")
 

@@ -56,13 +56,13 @@ class ClientWebSocket(WebSocketProtocol):
         with status 503, and gives the reason in the body.
         """
         if not _HTTP.startswith(data[: len(_HTTP)]):
-            self.ended = "no websocket there: the response is not HTTP"
+            self.ended = "the response is not HTTP; check that this is a node's --bind port"
             return 0
         end = data.find(_HEAD_END, 0, HEAD_BYTES_MAX)
         if end < 0:
             self._needed = len(data) + 1
             if len(data) >= HEAD_BYTES_MAX:
-                self.ended = "no websocket there: the response headers are too long"
+                self.ended = "websocket handshake failed: the response headers are too long"
             return 0
         first, *lines = data[:end].split(b"\r\n")
         headers = dict(_header(line) for line in lines)
@@ -79,7 +79,7 @@ class ClientWebSocket(WebSocketProtocol):
             self.ended = f"refused: {reason.removesuffix('.')}"
         else:
             code = status.decode(errors="replace")
-            self.ended = f"no websocket there: HTTP status {code:.9}; is it the management port?"
+            self.ended = f"got HTTP status {code:.9}; check that this is a node's --bind port"
         return end + len(_HEAD_END)
 
     def _control_frame(self, opcode: int, payload: bytes | bytearray) -> bytes:

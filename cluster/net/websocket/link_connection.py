@@ -325,7 +325,7 @@ def _why_not_open(failure: Exception | None) -> str:
         reason = (failure.body or b"")[:REASON_SHOWN_BYTES].decode(errors="replace").strip()
         if failure.status_code == _NO_ROOM and reason:
             return f"refused: {reason.removesuffix('.')}"
-        return f"no websocket there: HTTP status {failure.status_code}; is it the management port?"
+        return f"got HTTP status {failure.status_code}; check that this is a node's --bind port"
     if failure is None:
         return "closed by the other side before the websocket handshake was done"
-    return f"no websocket there: {failure}"
+    return f"websocket handshake failed: {failure}"

@@ -91,7 +91,7 @@ def test_files_are_read_as_people_save_them(encoding, end):
         (b"[", "one object on each line"),
         (b'{"key": "x"}', 'with "key" and "value"'),
         (b'{"key": 1, "value": 1}', "the key must be a string"),
-        (b'{"key": "", "value": 1}', "1 to 1024 bytes"),
+        (b'{"key": "", "value": 1}', "empty"),
         (b'{"key": "\xe9", "value": 1}', "save the file as UTF-8"),
         (b'{"key": "x", "value": 1, "expires": 5}', "'expires' is not one of"),
         (b'{"key": "x", "value": 1, "ttl": 0}', "positive number"),

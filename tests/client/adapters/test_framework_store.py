@@ -181,7 +181,7 @@ def test_a_retried_delete_keeps_a_value_written_since(town, store):
 
 def test_a_value_that_is_too_large_leaves_none(store):
     store.set(KEY, "small", 60)
-    with pytest.raises(ValueTooLarge, match="1001 bytes; the nodes store at most 1000") as large:
+    with pytest.raises(ValueTooLarge, match=r"1,001 bytes.* 1,000") as large:
         store.set(KEY, "n" * 1001, 60)
     assert large.value.effect is Effect.UNKNOWN, "it does not claim that the key is unchanged"
     assert store.get(KEY, None) is None

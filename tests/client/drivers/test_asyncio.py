@@ -101,12 +101,12 @@ def test_a_client_of_another_loop_says_so(town):
 
     async def use(cache, why):
         for call in (cache.get("k"), cache.incr("k"), cache.get_or_load("k", main)):
-            with pytest.raises(WrongContext, match=f"event loop in which it was connected.*{why}"):
+            with pytest.raises(WrongContext, match=why):
                 await call
 
     with asyncio.Runner() as mine, asyncio.Runner() as other:
         cache = mine.run(main())
-        other.run(use(cache, "is another one"))
+        other.run(use(cache, "another event loop"))
         with pytest.raises(WrongContext):
             other.run(cache.close())
         assert mine.run(cache.set("k", 1))
@@ -235,7 +235,7 @@ def test_connecting_in_the_wrong_context_raises_and_names_the_right_client():
     with pytest.raises(WrongContext, match=for_threads), connect("127.0.0.1:1"):
         pytest.fail("connected")
     for unconnected in (connect("127.0.0.1:1"), on_trio.connect("127.0.0.1:1")):
-        with pytest.raises(AttributeError, match=rf"no 'get' before.*{for_threads}"):
+        with pytest.raises(AttributeError, match=rf"'get' before.*{for_threads}"):
             unconnected.get("k")
     with pytest.raises(WrongContext, match=for_asyncio):
         asyncio.run(wait_for(on_trio.connect("127.0.0.1:1")))

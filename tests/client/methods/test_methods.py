@@ -156,7 +156,7 @@ async def test_a_batch_error_names_what_was_done_and_what_not(town):
 @in_both(worlds=WORLDS, value_max=100)
 async def test_bad_arguments_are_refused_before_anything_is_sent(town):
     async with town.connect() as cache:
-        with pytest.raises(ValueTooLarge, match="has 101 bytes; the nodes store at most 100"):
+        with pytest.raises(ValueTooLarge, match=r"101 bytes.* 100"):
             await cache.set("k", b"v" * 101)
         for key in ("", "k" * 1025, 5):
             with pytest.raises(InvalidKey):
@@ -186,9 +186,7 @@ async def test_of_a_batch_all_is_stored_but_what_is_too_large(town):
         for name, store in (("set", cache.set_many), ("add", cache.add_many)):
             items = {f"{name} {size}": b"v" * size for size in (100, 101, 99)}
             fits, too_large, least = items
-            with pytest.raises(
-                BatchError, match=r"1 of 3 keys .* 101 bytes; .* at most 100"
-            ) as caught:
+            with pytest.raises(BatchError, match=r"1 of 3 keys .* 101 bytes.* 100") as caught:
                 await store(items)
             assert set(caught.value.results) == {fits, least}
             assert isinstance(caught.value.errors[too_large], ValueTooLarge)

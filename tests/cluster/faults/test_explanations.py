@@ -97,7 +97,7 @@ async def test_errors_name_the_owners_that_are_silent_or_away(method, level, sil
         for name in silent:
             cluster.kill(name)
         await trio.sleep(10)
-        with pytest.raises(Unavailable, match=rf"can be reached \(not {names}\)") as failure:
+        with pytest.raises(Unavailable, match=rf"unreachable: {names}\)") as failure:
             await getattr(cache, method)("key", consistency=level)
         chain = cache.last_chain
         assert chain == failure.value.chain

@@ -110,7 +110,7 @@ async def test_a_silent_link_and_a_killed_node_are_both_named(traces):
         cluster.kill("n3")
         (error,) = await errors_of(cache, 1)
         await trio.sleep(3)
-        assert re.search(r"\(not n[12], n3\)", str(error))
+        assert re.search(r"\(unreachable: n[12], n3\)", str(error))
         traces.assert_explained(error)
         story = traces.show("--story")
         assert re.search(r"n1 +failure_detector +needs other nodes to reach n2", story)
@@ -127,7 +127,7 @@ async def test_full_memory_is_the_reason_and_a_part_of_the_story(traces, direct)
     ):
         errors = await errors_of(cache, 45, bytes(25_000), pause_s=0.01)
         await trio.sleep(3)
-        assert "may not evict" in str(errors[-1])
+        assert "--eviction" in str(errors[-1])
         traces.assert_explained(errors[-1])
         assert traces.failed()[errors[-1].chain]["why"] == str(errors[-1])  # no stall is blamed
         refused = sum(

@@ -127,9 +127,9 @@ async def test_one_node_killed_of_three():
                 await one.set("key", name, consistency=QUORUM)
                 for level in (ONE, QUORUM):
                     assert await one.get("key", consistency=level) == name
-                with pytest.raises(Unavailable, match="3 of 3 owners and 2 can be reached"):
+                with pytest.raises(Unavailable, match=r"2 of 3 .* 3 required"):
                     await one.get("key", consistency=ALL)
-                with pytest.raises(Unavailable, match="3 of 3 owners and 2 can be reached"):
+                with pytest.raises(Unavailable, match=r"2 of 3 .* 3 required"):
                     await one.set("key", "never", consistency=ALL)
                 assert await one.get("key") == name
 

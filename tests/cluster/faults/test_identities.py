@@ -152,7 +152,7 @@ async def test_a_token_that_is_taken_out_ends_what_is_open(identities):
             life.node.identities.reload()
         await trio.sleep(3)
         assert await web.get("k") == 1
-        with pytest.raises(Unauthorized, match="not known"):
+        with pytest.raises(Unauthorized, match="unknown token"):
             await old.get("k")
 
 
@@ -217,7 +217,7 @@ async def test_revocation_during_a_pending_write_reports_an_unknown_outcome(iden
         async with trio.open_nursery() as nursery:
             nursery.start_soon(take_out)
             began = trio.current_time()
-            with pytest.raises(Timeout, match=r"shut out after .* sent to node n1.*not known here"):
+            with pytest.raises(Timeout, match=r"shut out after .* sent to node n1.*unknown token"):
                 await old.set("k", 2)
             assert trio.current_time() - began < 10
 
@@ -333,7 +333,7 @@ async def test_a_token_that_its_provider_revokes_is_good_for_minutes_at_most(
             if is_told:
                 life.node.identities.authority.ask_again()
             await trio.sleep(1 if is_told else 300)
-            with pytest.raises(Unauthorized, match=r"not known here|too many attempts"):
+            with pytest.raises(Unauthorized, match=r"unknown token|too many attempts"):
                 await cache.get("n")
 
 

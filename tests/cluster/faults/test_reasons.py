@@ -120,8 +120,8 @@ async def test_reasons_of_redis_commands(database):
             "error",
             "full",
         ]
-        assert ("no memory left" if database else "may not evict") in full[1]
-        assert ("ordered database 16" if database else "(not n2, n3)") in away[1]
+        assert ("no memory left" if database else "--eviction") in full[1]
+        assert ("ordered database 16" if database else "unreachable: n2, n3") in away[1]
 
 
 @pytest.mark.slow
@@ -145,7 +145,7 @@ async def test_reasons_of_http_requests():
             await http.post("/v1/get_many", json={"keys": [KEY]})
         invalid, *unavailable = failures_in(node.trace)
         assert invalid == ("invalid_value", "a value or an argument is not valid")
-        assert ["(not n2, n3)" in reason for _, reason in unavailable] == [True, True]
+        assert ["unreachable: n2, n3" in reason for _, reason in unavailable] == [True, True]
         rows = (await cluster.ask("n1", "slow_requests"))["requests"]
         assert all(bool(row["reason"]) is (row["outcome"] != "ok") for row in rows)
         assert unavailable[0][1] in [row["reason"] for row in rows]

@@ -102,7 +102,7 @@ async def test_an_owner_that_missed_a_write_and_one_that_forgot_it_are_no_quorum
             await start_again(cluster, "n3")
             await cluster.wait_reachable("n3", "n2", "n3")
             async with cluster.only("n3") as other:
-                with pytest.raises(Unavailable, match="replicas are being recovered at n3"):
+                with pytest.raises(Unavailable, match="recovering: n3"):
                     await other.get("key", consistency=QUORUM, timeout=2)
                 body = await cluster.ask("n3", "status")
                 assert body["reason"] == "recovering 256 of 256 partitions"

@@ -69,7 +69,7 @@ async def test_counters():
         }
         assert set(await cache.add_many({"n1": 0, "new": 0})) == {"new"}
         await cache.set("text", "one")
-        with pytest.raises(WrongValue, match="the key holds a text, no integer"):
+        with pytest.raises(WrongValue, match="string"):
             await cache.incr("text")
         await cache.incr("n1", 2**63 - 2)
         with pytest.raises(WrongValue):

@@ -83,9 +83,9 @@ async def test_without_a_quorum_nothing_is_done():
         await trio.sleep(10)
         async with cluster.client() as cache:
             for level in (LINEARIZABLE, ONE):  # a write at ONE needs a majority here, too
-                with pytest.raises(Unavailable, match="needs 2 of 3 owners"):
+                with pytest.raises(Unavailable, match="2 required"):
                     await cache.set("key", 2, consistency=level)
-                with pytest.raises(Unavailable, match="needs 2 of 3 owners"):
+                with pytest.raises(Unavailable, match="2 required"):
                     await cache.touch("key", 2, consistency=level)
             with pytest.raises(Unavailable):
                 await cache.get("key", consistency=LINEARIZABLE)

@@ -200,7 +200,7 @@ async def test_invalid_keys_and_values_raise_and_store_nothing():
             await cache.set("", 1)
         with pytest.raises(InvalidKey):
             await cache.set("k" * 1025, 1)
-        with pytest.raises(ValueTooLarge, match="at most 1000"):
+        with pytest.raises(ValueTooLarge, match="1,000"):
             await cache.set("key", b"x" * 1001)
         with pytest.raises(InvalidValue):
             await cache.set("key", 1, ttl=-1)

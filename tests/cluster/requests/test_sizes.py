@@ -197,7 +197,7 @@ async def test_a_value_that_no_node_takes_is_refused_by_the_node_too():
             body = b"\x01" + b"x" * 30_001
             answer = await client.ask(Write(1, Level.ONE, deadline, [b"key"], [body]))
             assert isinstance(answer, Refused)
-            assert "30001 bytes, the limit is 30000" in answer.message
+            assert all(each in answer.message for each in ("30,001", "30,000"))
 
         await with_raw_client(cluster, "n1", check)
         assert_no_crashes(cluster)

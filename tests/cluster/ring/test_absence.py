@@ -405,7 +405,9 @@ async def test_errors_name_a_void_member_and_not_its_placeholder():
             cut_off(cluster, "n2")
             calls = (("get", "k"), ("set", "k", 1), ("incr", "n"), ("clear", "k"))
             errors += [await cluster.note("alone", cache, *call, timeout=0.5) for call in calls]
-    assert "(not n3; the replicas of n3 no longer count after a long absence)" in str(errors[0])
+    assert "(unreachable: n3; the replicas of n3 no longer count after a long absence)" in str(
+        errors[0]
+    )
     for error in errors:
         assert isinstance(error, ClusterError)
         assert "void:" not in str(error)

@@ -441,6 +441,6 @@ async def test_nodes_of_an_earlier_release_get_no_relayed_pulls(monkeypatch):
         await power_cut_beside_a_broken_link(cluster)
         await start(cluster, *NAMES)
         await trio.sleep(BACK_S)
-        with pytest.raises(ClusterError, match="being recovered at n1, n3"):
+        with pytest.raises(ClusterError, match="recovering: n1, n3"):
             await read(cluster, "n2")
         assert (await cluster.ask("n2", "stats"))["replicator"]["transfer_relayed"] == 0

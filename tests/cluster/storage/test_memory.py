@@ -384,7 +384,7 @@ async def test_comparing_replicas_does_not_fill_a_node_beyond_its_limit():
         assert 0.9 * limit < third <= 1.1 * limit
         body = await cluster.ask("n3", "sync")
         assert [each["outcome"] for each in body["peers"]] == ["full", "full"]
-        assert all("n3 holds" in each["reason"] for each in body["peers"])
+        assert all("n3 is full" in each["reason"] for each in body["peers"])
         async with cluster.only("n1") as cache:
             await cache.delete_many([f"key-{number}" for number in range(200)])
         await trio.sleep(40)

@@ -51,7 +51,7 @@ def test_without_rules_everybody_may_do_everything():
 
 
 def test_a_stranger_is_nobody_unless_the_rules_say_otherwise():
-    with pytest.raises(DeniedError, match="admits only clients with an identity"):
+    with pytest.raises(DeniedError, match="--token"):
         IdentityResolver(rules()).identify(ANONYMOUS, 0)
     known = IdentityResolver(rules(more='[anonymous]\nscopes = ["read"]'))
     assert known.identify(ANONYMOUS, 0)[0].scopes == {Scope.READ}
@@ -79,11 +79,11 @@ def test_a_token_is_known_in_the_open_and_covered():
         resolver.covered_claim(hint_of(digest_of("web")), covered("web", TRANSCRIPT), TRANSCRIPT)
         == claim
     )
-    with pytest.raises(DeniedError, match="not known here"):
+    with pytest.raises(DeniedError, match="unknown token"):
         resolver.identify(resolver.token_claim("wed"), 0)
-    with pytest.raises(DeniedError, match="not known here"):
+    with pytest.raises(DeniedError, match="unknown token"):
         resolver.covered_claim(hint_of(digest_of("web")), covered("wed", TRANSCRIPT), TRANSCRIPT)
-    with pytest.raises(DeniedError, match="not known here"):
+    with pytest.raises(DeniedError, match="unknown token"):
         resolver.covered_claim(hint_of(digest_of("wed")), covered("wed", TRANSCRIPT), TRANSCRIPT)
 
 

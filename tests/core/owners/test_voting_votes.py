@@ -84,7 +84,7 @@ def test_a_write_is_unavailable_at_once_if_a_majority_is_recovering():
     write = cluster.write("n1", {b"k": b"v"})
     failure = cluster.reply(write)
     assert failure.code is FailureCode.UNAVAILABLE
-    assert "1 can be reached, where replicas are being recovered at n2, n3" in failure.message
+    assert all(each in failure.message for each in ("1 of 3", "recovering: n2, n3"))
     assert cluster.sent == []
 
 

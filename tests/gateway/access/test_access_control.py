@@ -76,7 +76,7 @@ async def test_a_client_may_do_what_its_scopes_say():
         [refused] = await caller.receive()
         assert isinstance(refused, Refused)
         assert (refused.request_id, refused.code) == (1, FailureCode.FORBIDDEN)
-        assert "reader has no scope write" in refused.message
+        assert all(each in refused.message for each in ("reader", "write"))
         await trio.sleep(0.1)
         assert world.told(world.replicator, ClientBatch) == []
 
@@ -325,9 +325,9 @@ async def assert_revoked(caller, *answers):
     messages, ending = await rest_of(caller)
     assert tuple(messages[:-1]) == answers
     assert messages[-1].request_id == NO_REQUEST
-    assert "not known here" in messages[-1].message
+    assert "unknown token" in messages[-1].message
     assert "1008" in ending
-    assert "not known here" in ending
+    assert "unknown token" in ending
 
 
 @virtual()
@@ -362,7 +362,7 @@ async def test_nothing_is_said_of_what_has_no_answer_soon_after_somebody_was_tak
         began = trio.current_time()
         messages, ending = await rest_of(caller)
         assert messages == []
-        assert "not known here" in ending
+        assert "unknown token" in ending
         assert trio.current_time() - began == pytest.approx(ANSWERED_MAX_S, abs=0.1)
 
 
@@ -384,7 +384,7 @@ async def test_answers_to_an_earlier_connection_stand_for_none_of_this_one():
             identities.authority.put_in_force(rules("reader"))
             messages, ending = await rest_of(caller)
             assert messages == [answer]
-            assert "not known here" in ending
+            assert "unknown token" in ending
 
 
 @pytest.mark.slow
@@ -469,8 +469,8 @@ async def test_a_wrong_token_is_logged_separately_from_a_missing_one(log):
         for headers in ("", "", "Authorization: Bearer wrong\r\n", "Authorization: Bearer bad\r\n"):
             assert (await get("/metrics", headers=headers)).status == 401
     said = [text for text, extra in log if "audit" in extra]
-    assert ["only clients with an identity" in each for each in said] == [True, False]
-    assert "this token is not known" in said[1]
+    assert ["--token" in each for each in said] == [True, False]
+    assert "unknown token" in said[1]
 
 
 @pytest.mark.slow
@@ -574,7 +574,7 @@ async def test_a_verifier_is_given_nothing_that_can_be_no_token():
     async with front_door(identities) as world:
         for number, token in enumerate((forged, long)):
             credential = TokenCredential(nonce, token, is_encrypted=True)
-            with pytest.raises(Unauthorized, match="not known here"):
+            with pytest.raises(Unauthorized, match="unknown token"):
                 async with world.dial(f"client-{number}", client_hello(7), credential):
                     pass
         assert verifier.asked == 0

@@ -358,9 +358,9 @@ async def test_config_actors_and_trace():
     [
         ("nonsense", {}, InvalidValue, "known: status, members"),
         ("status", {"key": "k"}, InvalidValue, "unknown argument 'key'; known: partial"),
-        ("ring", {"key": ""}, InvalidKey, "1 to 1024"),
-        ("ring", {"key": "k" * 1025}, InvalidKey, "1 to 1024"),
-        ("ring", {"key": 5}, InvalidValue, "key must be text"),
+        ("ring", {"key": ""}, InvalidKey, "empty"),
+        ("ring", {"key": "k" * 1025}, InvalidKey, "1,025"),
+        ("ring", {"key": 5}, InvalidValue, "key must be a string"),
         ("ring", {"key": "k", "key_b64": "aw=="}, InvalidValue, "not both"),
         ("record", {}, InvalidKey, "needs key="),
         ("record", {"key_b64": "?"}, InvalidValue, "not valid base64"),

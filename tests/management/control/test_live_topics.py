@@ -128,7 +128,7 @@ async def test_hot_keys_and_slow_requests():
                 "client": "",
             }
         ]
-        with pytest.raises(InvalidValue, match="limit must be a number of 1 to 100"):
+        with pytest.raises(InvalidValue, match=r"limit .* 1 to 100"):
             await node.control.answer("hot_keys", {"limit": 0}, 1)
 
 

@@ -271,7 +271,7 @@ async def test_internal_keys():
     [
         ("/nothing", 404, "NotFound", "/openapi.json"),
         ("/internal/get", 400, "InvalidKey", "needs key="),
-        ("/internal/get?key=", 400, "InvalidKey", "1 to 1024"),
+        ("/internal/get?key=", 400, "InvalidKey", "empty"),
         ("/internal/get?key=a&key=b", 400, "InvalidValue", "given twice"),
         ("/internal/get?kye=a", 400, "InvalidValue", "unknown argument 'kye'"),
         ("/internal/keys?limit=x", 400, "InvalidValue", "limit"),

@@ -227,7 +227,7 @@ async def test_few_values_are_read_together_until_they_prove_small(monkeypatch):
         ("get_many", {}, "needs keys"),
         ("get_many", {"keys": "k"}, "a list"),
         ("get_many", {"keys": ["k"] * 1001}, "up to 1000"),
-        ("get_many", {"keys": [""]}, "1 to 1024"),
+        ("get_many", {"keys": [""]}, "empty"),
         ("get_many", {"keys": [{"b64": "%"}]}, "a key must be"),
         ("get_many", {"keys": ["a", 7]}, "keys[1]: a key must be"),
         ("delete_many", {"keys": ["k"], "consistency": "SOME"}, "consistency must be one of"),

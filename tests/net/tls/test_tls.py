@@ -196,8 +196,8 @@ async def test_an_authority_that_does_not_say_what_its_key_is_for(tmp_path):
 async def test_plain_text_at_a_port_with_tls(office):
     told, error = await refused(Certificates(office.files(), "none"), None)
     assert told == (
-        "cannot connect to NODE: refused: This port speaks TLS: connect by https, with `tls` in a "
-        "Python client, with --tls-ca in a command, or with --tls-cert from a node"
+        "cannot connect to NODE: refused: This port requires TLS: use `tls` in a Python client, "
+        "--tls-ca in a command, --tls-cert on a node, or https"
     )
     assert error.startswith("it does not use TLS, but this port requires it")
 
@@ -284,7 +284,7 @@ async def test_a_strict_node_cannot_be_downgraded_to_plain_text(office):
                     pass
         nursery.cancel_scope.cancel()
     assert heard == [TLS_BEGINS[:1]] * 2
-    assert "This port speaks TLS" in await plain_sides_or_error(strict, None)
+    assert "requires TLS" in await plain_sides_or_error(strict, None)
 
 
 @attrs.define(eq=False)

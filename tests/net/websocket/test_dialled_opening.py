@@ -120,7 +120,7 @@ def test_pieces_over_the_limit_together_end_it():
 @pytest.mark.parametrize(
     ("answer", "words"),
     [
-        (b"HTTP/1.1 200 OK\r\n\r\nhello", "HTTP status 200; is it the management port"),
+        (b"HTTP/1.1 200 OK\r\n\r\nhello", "HTTP status 200"),
         (b"HTTP/1.1 503 Service Unavailable\r\n\r\n9 are open here\n", "refused: 9 are open here"),
         (b"HTTP/1.1 101 Yes\r\nSec-WebSocket-Accept: x\r\n\r\n", "HTTP status 101"),
         (b"\x16\x03\x01 something else altogether", "not HTTP"),

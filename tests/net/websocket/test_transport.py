@@ -197,10 +197,10 @@ STRANGERS = {
     "blank lines": (b"\r\n" * 50, b"", "other than a websocket request"),
     "letters": (b"A" * 100_000, b"", "other than a websocket request"),
     "TLS": (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(500), b"", "TLS"),
-    "HTTP": (b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", b"HTTP/1.1 426 ", "HTTP is at the port"),
-    "HEAD": (b"HEAD / HTTP/1.1\r\nHost: x\r\n\r\n", b"HTTP/1.1 426 ", "at the port of"),
-    "an upload": (b"PUT /a HTTP/1.1\r\n\r\n" + bytes(500_000), b"HTTP/1.1 426 ", "at the port of"),
-    "HTTP/2": (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", b"HTTP/1.1 426 ", "at the port of"),
+    "HTTP": (b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", b"HTTP/1.1 426 ", "--http"),
+    "HEAD": (b"HEAD / HTTP/1.1\r\nHost: x\r\n\r\n", b"HTTP/1.1 426 ", "--http"),
+    "an upload": (b"PUT /a HTTP/1.1\r\n\r\n" + bytes(500_000), b"HTTP/1.1 426 ", "--http"),
+    "HTTP/2": (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", b"HTTP/1.1 426 ", "--http"),
     "a web page": (
         UPGRADE.replace(b"Host: x", b"Host: x\r\nOrigin: https://elsewhere.example"),
         b"HTTP/1.1 403 ",
@@ -250,8 +250,8 @@ async def test_a_non_websocket_client_is_refused_and_counted(transport, errors, 
         await stream.aclose()
         await assert_echoes(transport, address)
     assert heard.startswith(answer)
-    if "HTTP is at" in reason:
-        assert b"HTTP is at the port of --http" in heard
+    if name == "HTTP":
+        assert b"--http" in heard
     assert (b"\r\nDate: " in heard) is heard.startswith(b"HTTP/")
     assert heard.endswith(b"\r\n\r\n") is (name == "HEAD"), "only the answer to HEAD has no body"
     assert [reason in str(error) for error in errors] == [True] * bool(reason)

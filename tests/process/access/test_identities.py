@@ -54,7 +54,7 @@ async def test_a_name_in_a_certificate_says_who_it_is(tmp_path):
             async with connect(address, tls=ops, timeout=PATIENCE_S) as cache:
                 assert await cache.get("k") is None
                 assert (await cache.control("config"))["node_id"]
-                with pytest.raises(Forbidden, match="no scope write"):
+                with pytest.raises(Forbidden, match="write scope"):
                     await cache.set("k", 1)
             for tls, said in (
                 (other, "names in this client certificate"),

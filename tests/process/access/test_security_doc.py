@@ -101,7 +101,7 @@ async def test_the_set_up_of_the_page_works_as_pasted(tmp_path):
             lambda: run("drain", node.id, HYPERCACHE_TOKEN=token)
         )
         assert forbidden.returncode == 4, "the exit code for 'not allowed'"
-        assert b"no scope admin" in forbidden.stderr
+        assert b"admin scope" in forbidden.stderr
     log = node.log_path.read_text()
     assert "audit: refused" in log
     for each in tmp_path.glob("*.token"):

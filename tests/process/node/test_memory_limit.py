@@ -43,7 +43,7 @@ def fill_and_free(address):
         keys, refusal = fill(client, "old")
         assert len(keys) > 250
         assert "is about to run out of memory" in refusal
-        assert "left of the limit of ulimit -d, 300 MiB: delete something" in refusal
+        assert all(each in refusal for each in ("ulimit -d", "300 MiB"))
         assert client.exists(*keys) == len(keys), "nothing is evicted"
         assert client.get(keys[0]) == VALUE
         assert client.delete(*keys[:200]) == 200
@@ -77,7 +77,7 @@ async def test_a_full_node_takes_writes_again_when_its_limit_is_raised():
             await limit_to(node, 400)
             keys, refusal = await trio.to_thread.run_sync(fill, client, "new")
         assert len(keys) > 150
-        assert "left of the limit of ulimit -d, 400 MiB" in refusal
+        assert all(each in refusal for each in ("ulimit -d", "400 MiB"))
 
 
 async def test_a_derived_limit_for_records_follows_the_container():

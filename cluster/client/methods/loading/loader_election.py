@@ -202,6 +202,6 @@ def lease_of(calls: "Calls", wanted: Loading) -> Lease:
 def contended_error() -> Contended:
     """Return the error for a caller whose timeout has expired."""
     return Contended(
-        "another caller was still loading the value when the timeout expired; wait longer "
-        "(timeout) or try again"
+        "another caller was still loading the value when the timeout expired: try again, or "
+        "increase `timeout`"
     )

@@ -369,19 +369,20 @@ def _sum(
     if before is None:
         if held and rec.flags_of(held) & rec.ENCODING_MASK == rec.CUSTOM:
             return held, (
-                "the value was stored with a serializer, so nodes cannot count it: delete it, "
-                "and give the counter its initial value with incr(key, value)"
+                "cannot increment a value that was stored with a serializer: delete it, and set "
+                "the initial value with incr(key, value)"
             )
-        return held, f"the key holds {_kind_of(held)}, no integer: delete it to count from 0"
+        return held, f"cannot increment: the value is {_kind_of(held)}"
     total = before + amount
     if not INTEGER_MIN <= total <= INTEGER_MAX:
-        return held, "the result does not fit in 64 bits"
+        return held, "cannot increment: the result does not fit in 64 bits"
     return rec.make(stamp, body_of_integer(total), expiry_ms), NO_PROBLEM
 
 
 def _kind_of(held: bytes | None) -> str:
     encoding = rec.flags_of(held) & rec.ENCODING_MASK if held else rec.MSGPACK
-    return {rec.STR: "a text", rec.BYTES: "bytes"}.get(encoding, "another value")
+    kind = {rec.STR: "a string", rec.BYTES: "bytes"}.get(encoding)
+    return f"{kind}, not an integer" if kind else "not an integer"
 
 
 def _meets(held: bytes, condition: bytes) -> bool:

@@ -163,7 +163,7 @@ class StepOutcomes:
         codes = proposal.refusal_codes
         refused = {node: codes[node] for node in proposal.owners if node in codes}
         missing = unanswered(proposal.awaited, refused)
-        text = f"{proposal.answers} of {len(proposal.owners)} owners answered in time{missing}; "
+        text = f"{proposal.answers} of {len(proposal.owners)} replicas answered in time{missing}; "
         _note_owners(proposal, step.request)
         if step.act is Act.GET:
             self._fail(step, FailureCode.TIMEOUT, text + "try again")

@@ -35,7 +35,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, is_ballot, stamps_in
 from cluster.core.storage.integers import integer_of_body
 from cluster.core.storage.memory.limit import MemoryLimit
-from cluster.core.types import KEY_BYTES_MAX, WALL_MS_MAX, Level
+from cluster.core.types import KEY_BYTES_MAX, WALL_MS_MAX, Level, bad_key_length
 
 RETRY_AFTER_MS: Final = 50
 """How long a client should wait before retrying after a temporary refusal."""
@@ -112,7 +112,7 @@ class Admission:
             return Refused(request.request_id, FailureCode.UNAVAILABLE, text, detail=detail)
         if isinstance(request, _SET_OR_DELETE) and request.tried and self._lacks_owners(request):
             self._counters.requests_unavailable += 1
-            text = f"{node} reaches too few owners; ask another node"
+            text = f"{node} cannot reach enough replicas; try another node"
             return Refused(request.request_id, FailureCode.UNAVAILABLE, text, RETRY_AFTER_MS)
         return None
 
@@ -129,7 +129,7 @@ class Admission:
             if self._routes.route(group).serves[request.level]:
                 served[group] = indices
             else:
-                text = f"{self._settings.node_id} reaches too few owners; ask another node"
+                text = f"{self._settings.node_id} cannot reach enough replicas; try another node"
                 request.fail(indices, FailureCode.UNAVAILABLE, text)
         return served
 
@@ -142,17 +142,14 @@ class Admission:
 def why_unavailable(request: PendingRequest, need: int, route: Route) -> str:
     """Return the error message for keys with too few reachable owners."""
     nothing = "" if request.op == GET else "nothing was done, "
-    needed = f"{need} of {len(route.owners)} owners and {route.reachable} can be reached"
+    why = f"{route.reachable} of {len(route.owners)} replicas available and {need} required"
     joint = route.joints[request.level]
     if joint is not None:
-        needed = f"{joint.description()}, and too few of them can be reached"
+        why = f"it needs {joint.description()}"
     if route.unreachable:
-        needed += f" (not {names_of(route.unreachable)}{void_remark(route.unreachable)})"
-    return (
-        f"{request.verb} at {request.level_name} needs {needed}"
-        f"{recovering_remark(route.recovering)}: "
-        f"{nothing}try again later"
-    )
+        why += f" (unreachable: {names_of(route.unreachable)}{void_remark(route.unreachable)})"
+    why += recovering_remark(route.recovering)
+    return f"{request.verb} at {request.level_name}: no quorum, {why}; {nothing}try again later"
 
 
 def with_room(
@@ -191,12 +188,12 @@ def _invalid(request: ClientRequest, settings: Settings) -> tuple[FailureCode, s
         known = ", ".join(f"{level.value} {level.name}" for level in Level)
         return FailureCode.INVALID, f"level {request.level} is not known: {known}"
     if not 0 < len(keys) <= REQUEST_KEYS_MAX:
-        text = f"a request names 1 to {REQUEST_KEYS_MAX} keys, not {len(keys)}"
+        text = f"a request must have 1 to {REQUEST_KEYS_MAX} keys, not {len(keys)}"
         return FailureCode.INVALID, text
     sizes = set(map(len, keys))
     if 0 in sizes or max(sizes) > KEY_BYTES_MAX:
         bad = 0 if 0 in sizes else max(sizes)
-        return FailureCode.INVALID, f"a key has 1 to {KEY_BYTES_MAX} bytes, not {bad}"
+        return FailureCode.INVALID, bad_key_length(bad)
     if (
         isinstance(request, (Write, Delete))
         and request.tried
@@ -248,7 +245,7 @@ def _invalid_bodies(bodies: Sequence[bytes], value_max: int) -> tuple[FailureCod
         return FailureCode.INVALID, "a body must begin with its encoding, 1 to 4"
     longest = max(map(len, bodies)) - rec.ENCODING_BYTES
     if longest > value_max:
-        text = f"a value has {longest} bytes, the limit is {value_max} (--value-max)"
+        text = f"value is too large: {longest:,} bytes (maximum {value_max:,}, set by --value-max)"
         return FailureCode.VALUE_TOO_LARGE, text
     return None
 

@@ -148,8 +148,8 @@ class RoomElsewhere(RequestHandler[RoomRound], Generic[FollowUpT_contra]):
         """Fail keys as `FULL`, because this node has no memory for them."""
         memory_limit = self._replicas.memory_limit
         assert memory_limit is not None, "only a node with a limit is full"
-        why = f"{self._settings.node_id} {memory_limit.why_full()}"
-        request.fail(indices, FailureCode.FULL, f"{request.verb}: nothing was done, as {why}")
+        why = f"node {self._settings.node_id} {memory_limit.why_full()}"
+        request.fail(indices, FailureCode.FULL, f"{request.verb}: {why}; nothing was done")
 
     def _end(self, round_: RoomRound) -> None:
         self._rounds.close(round_)

@@ -468,7 +468,7 @@ class RequestHandler(RoundHandler[RequestRoundT]):
 def why_late(round_: RequestRound, request: PendingRequest, position: int = 0) -> str:
     """Return the error message for a key that did not get enough answers in time."""
     answered = round_.answered_at(position)
-    needed = f"{answered} of {round_.need} needed owners answered in time"
+    needed = f"{answered} of {round_.need} required replicas answered in time"
     if round_.joint is not None:
         needed = f"it needs {round_.joint.description()}, and {answered} answered in time"
     silent = [node for node in round_.owners_at(position) if round_.awaits(node)]

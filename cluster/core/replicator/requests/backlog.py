@@ -239,7 +239,7 @@ class Backlog:
             each = self._take(number, memory_limit)
             memory_limit.refusals.value += 1
             why = memory_limit.why_full(each.grows)
-            text = f"nothing was done, as {self._settings.node_id} {why}"
+            text = f"node {self._settings.node_id} {why}; nothing was done"
             yield each.session, Refused(each.request.request_id, FailureCode.FULL, text)
 
     def check_invariants(self) -> None:

@@ -65,7 +65,7 @@ class ContainerLimit(MemoryLimit):
         """Return the message for a refused write. The caller prefixes the node's name."""
         spare = self._spare
         return (
-            f"is about to run out of memory: {max(spare.free_bytes, 0) // MIB} MiB are left of "
-            f"{spare.name}, {spare.limit_bytes // MIB} MiB: delete something, give it more memory, "
-            "or allow --eviction lfu"
+            f"is about to run out of memory ({max(spare.free_bytes, 0) // MIB} MiB free; "
+            f"{spare.name} is {spare.limit_bytes // MIB} MiB): delete keys, give it more memory, "
+            "or set --eviction lfu"
         )

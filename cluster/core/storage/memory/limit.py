@@ -260,34 +260,28 @@ class MemoryLimit:
         Args:
             grows: how many bytes the write would have added, or 0 if unknown.
         """
+        full = f"is full ({self.held_bytes:,} of {self.bytes_max:,} bytes used)"
         if self.is_undersized:
             return (
-                f"holds {self.held_bytes} of {self.bytes_max} bytes and has no room for more; it "
-                "does not evict while other nodes have far more memory: give it their --memory-max"
+                f"{full} and does not evict while other nodes have far more memory: give it the "
+                "same --memory-max"
             )
         if (markers := self._table.counted_marker_bytes) > self.bytes_max // BLAMED_SHARE:
             return (
-                f"holds {self.held_bytes} of {self.bytes_max} bytes, {markers} of them for "
-                "deleted, expired or evicted keys: these are purged within minutes while all "
-                "owners run; start any that are down, or raise --tombstone-bytes-max"
+                f"{full}, with {markers:,} bytes for deleted, expired or evicted keys, which are "
+                "purged within minutes if all their owners are up: start any that are down, or "
+                "raise --tombstone-bytes-max"
             )
         if self.evicts and not self.can_make_room:
-            what = "the ordered databases" if self._table.reserved else "the cache, such as locks"
-            return (
-                f"holds {self.held_bytes} of {self.bytes_max} bytes and finds nothing to evict: "
-                f"delete data from {what}, or raise --memory-max"
-            )
+            what = "data from the ordered databases" if self._table.reserved else "cache keys"
+            return f"{full} and has nothing to evict: delete {what}, or raise --memory-max"
         if self.evicts:
-            more = f" and has no room for {grows} more" if grows else ""
+            more = f"{grows:,} bytes" if grows else "memory"
             return (
-                f"holds {self.held_bytes} bytes of --memory-max {self.bytes_max}{more}: evicting "
-                "others takes longer than this write could wait; write less at once, allow it more "
-                "time, or raise --memory-max"
+                f"{full} and cannot free {more} fast enough for this write: write less at once, "
+                "increase the timeout, or raise --memory-max"
             )
-        return (
-            f"holds {self.held_bytes} of {self.bytes_max} bytes and may not evict: delete "
-            "something, raise --memory-max, or allow --eviction lfu"
-        )
+        return f"{full} and eviction is off: delete keys, raise --memory-max, or set --eviction lfu"
 
 
 def make_table(

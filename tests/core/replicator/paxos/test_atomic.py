@@ -154,13 +154,13 @@ def test_a_lock_is_no_counter_though_its_number_may_look_like_one():
     lease = rec.make(OLD_BALLOT, rec.lease_body(0x1234567890123456), WALL_MS + TTL_MS)
     record, result = execute(Act.INCREMENT, lease, body_of_integer(1))
     assert record is None
-    assert "no integer" in result.problem
+    assert "not an integer" in result.problem
 
 
 @pytest.mark.parametrize(
     ("body", "amount", "problem"),
     [
-        (b"\x01v", 1, "no integer"),
+        (b"\x01v", 1, "not an integer"),
         (body_of_integer(INTEGER_MAX), 1, "64 bits"),
         (body_of_integer(INTEGER_MIN), -1, "64 bits"),
     ],

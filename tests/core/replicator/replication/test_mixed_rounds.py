@@ -142,7 +142,7 @@ def test_two_silent_nodes_delay_only_the_requests_that_need_them(make):
     cluster.run()
     failed = {key: each for key in KEYS if type(each := cluster.reply(ids[key])) is Refused}
     assert list(failed) == stuck
-    assert all("1 of 2 needed owners answered" in each.message for each in failed.values())
+    assert all("1 of 2" in each.message for each in failed.values())
 
 
 @pytest.mark.parametrize("level", [Level.QUORUM, Level.LINEARIZABLE])

@@ -73,7 +73,7 @@ def test_a_write_that_gets_no_memory_is_refused_before_its_deadline():
     assert isinstance(reply, Refused)
     assert reply.code is FailureCode.FULL
     assert "nothing was done" in reply.message
-    assert f"--memory-max {LIMIT}" in reply.message
+    assert f"{LIMIT:,}" in reply.message
     cluster.run(3)
     assert set(cluster.held(b"large 1").values()) == {None}
     assert cluster.nodes["n1"].coordinator.pending == 0

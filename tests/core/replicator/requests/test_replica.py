@@ -78,7 +78,7 @@ def test_a_full_node_merges_only_the_records_that_need_no_more_memory():
     large = record_at(1, b"\x01" + bytes(500))
     world.write({b"k": large})
     world.coordinator.replicas.memory_limit = MemoryLimit(world.table, 1, evicts=True)
-    with pytest.raises(NoRoomError, match="n1 holds"):
+    with pytest.raises(NoRoomError, match="n1 is full"):
         world.replica.merge_requested([b"new", b"k"], [large, rec.tombstone(stamp_at(2))])
     assert world.table.get(b"k") == rec.tombstone(stamp_at(2))
     assert world.table.get(b"new") is None

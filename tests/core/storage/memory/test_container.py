@@ -66,7 +66,7 @@ def test_writes_stop_at_the_reserve_and_go_on_after_deletes(seed):
     process.fill(fit=True)
     assert 0 <= process.spare().above_reserve < 7000
     assert is_filling_up(process.spare(), process.table.held_bytes)
-    assert "delete something, give it more memory" in process.limit.why_full()
+    assert "--eviction" in process.limit.why_full()
     process.resident += RESERVE // 2  # the buffers of clients
     process.delete(100)
     freed = process.gaps

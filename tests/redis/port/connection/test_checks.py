@@ -74,8 +74,8 @@ async def test_a_reader_may_not_write():
     reader = await caller_as("reader", PortKind.ORDERED)
     assert reader.refusal("GET k") is None
     assert reader.refusal("SET k v") == (
-        "NOPERM reader has no scope write, which this operation requires; ask the cluster "
-        "administrator to grant it"
+        "NOPERM reader lacks the write scope for this operation; ask the cluster "
+        "administrator for access"
     )
 
 

@@ -53,7 +53,7 @@ def test_without_a_quorum_a_write_fails_at_once_and_is_never_proposed():
     entrance = Entrance(peers=())
     reply = entrance.write(b"k").reply(WALL_MS, 1000)
     assert reply.code is FailureCode.UNAVAILABLE
-    assert "needs 2 of 3 owners and 1 can be reached" in reply.message
+    assert "1 of 3" in reply.message
     assert not entrance.queues.by_key
 
 

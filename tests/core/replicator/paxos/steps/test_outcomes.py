@@ -109,7 +109,7 @@ def test_a_timeout_names_the_missing_owners_and_a_later_result_is_not_reported()
     (reply,) = read.report(StepResult(b"", RECORD))
     assert reply.code is FailureCode.TIMEOUT
     assert reply.message == (
-        "get at LINEARIZABLE: 1 of 3 owners answered in time (n2 did not answer) "
+        "get at LINEARIZABLE: 1 of 3 replicas answered in time (n2 did not answer) "
         "(n3 refused: OVERLOADED); try again"
     )
 
