@@ -16,7 +16,6 @@ from typing import Any, Final
 
 import trio
 
-from chaos.errors import NotPossible
 from chaos.simulated.workers.boundary import record_real_thread
 from chaos.simulated.workers.green_threads import detect_green_threads
 from chaos.simulated.workers.locks import simulate_locks
@@ -107,7 +106,7 @@ def _start(process: Process, start: Callable[..., None], real: threading.Thread)
     if is_unwinding():
         raise RunOver
     if why := _why_not(process, real):
-        raise _refusal(process, why)
+        raise process.cannot(why)
     thread = WorkerThread(process, partial(_run, process, real, real.run), None)
     _started[id(real)], thread.real = thread, real
     thread.launch(start)
@@ -123,12 +122,8 @@ def _submit_to_processes(
     """Refuse before the pool starts processes, for which the interpreter would wait at exit."""
     __tracebackhide__ = True
     if process.environment is not None and not vars(pool)["_processes"]:
-        raise _refusal(process, _MULTIPROCESSING)
+        raise process.cannot(_MULTIPROCESSING)
     return submit(pool, *args, **kwargs)
-
-
-def _refusal(process: Process, why: str) -> Exception:
-    return process.simulation.refuse(NotPossible(f"a simulated worker cannot {why}"))
 
 
 def _why_not(process: Process, thread: threading.Thread) -> str:

@@ -13,7 +13,6 @@ from functools import partial
 from importlib import import_module
 from typing import Any, Final
 
-from chaos.errors import NotPossible
 from chaos.simulated.workers.asyncio_client import simulate_asyncio_client
 from chaos.simulated.workers.asyncio_locks import separate_asyncio_locks
 from chaos.simulated.workers.loop import Future, Loop, OrderedWeakSet
@@ -24,8 +23,8 @@ from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.threads import current_worker_thread
 
 _FOREIGN_LOOP: Final = (
-    "a simulated worker cannot run a custom event loop such as uvloop.Loop, or a loop that it has "
-    "not created: call asyncio.run or asyncio.new_event_loop in the worker"
+    "run a custom event loop such as uvloop.Loop, or a loop that it has not created: call "
+    "asyncio.run or asyncio.new_event_loop in the worker"
 )
 
 
@@ -85,7 +84,7 @@ def _run_loop(process: Process, run: Callable[[Any], None], loop: Any) -> None:
     __tracebackhide__ = True
     if loop is not None and is_application() and getattr(loop, "process", None) is not process:
         refuse_on_trio(process)
-        raise process.simulation.refuse(NotPossible(_FOREIGN_LOOP))
+        raise process.cannot(_FOREIGN_LOOP)
     run(loop)
 
 

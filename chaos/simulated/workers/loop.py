@@ -19,7 +19,6 @@ from typing import Any, Final, NoReturn
 from warnings import catch_warnings
 from weakref import WeakKeyDictionary
 
-from chaos.errors import NotPossible
 from chaos.simulated.workers.loop_selector import VirtualSelector
 from chaos.simulated.workers.origins import Origin, called_from_here, origin_here
 from chaos.simulated.workers.points import IN_SLEEP, NO_PLACE, format_stack, point_here
@@ -147,8 +146,7 @@ class Loop(asyncio.SelectorEventLoop):
 
     async def subprocess_exec(self, *_: Any, **__: Any) -> NoReturn:
         """Refuse, because a real thread or signal would have to report the exit."""
-        why = "a simulated worker cannot use asyncio's subprocesses: use a fake, or subprocess.run"
-        raise self.process.simulation.refuse(NotPossible(why))
+        raise self.process.cannot("use asyncio's subprocesses: use a fake, or subprocess.run")
 
     subprocess_shell = subprocess_exec
 

@@ -17,7 +17,6 @@ from typing import Any, Final
 import outcome
 import trio
 
-from chaos.errors import NotPossible
 from chaos.simulated.workers.in_place import replace_builtin
 from chaos.simulated.workers.points import (
     IN_SLEEP,
@@ -142,7 +141,7 @@ def _refuse(
 ) -> Any:
     __tracebackhide__ = True
     if is_application():
-        raise process.simulation.refuse(NotPossible(f"a simulated worker cannot {what}"))
+        raise process.cannot(what)
     return original(*args, **kwargs)
 
 

@@ -19,6 +19,7 @@ from typing import Any, Final, TypeVar
 import attrs
 import trio
 
+from chaos.errors import NotPossible
 from chaos.simulated.cluster import SimulatedCluster
 from chaos.simulated.workers.escapes import ESCAPES_KEPT, NEVER_RETRIEVED, Escape
 from chaos.simulated.workers.points import Point, format_stack, point_in
@@ -134,6 +135,10 @@ class Process:
         """Like `Simulation.reach`, but only for a living worker."""
         is_target = self.is_alive and self.environment is not None
         return is_target and self.simulation.reach(self.name, point)
+
+    def cannot(self, what: str) -> Exception:
+        """Refuse something that is not simulated; see `Simulation.refuse`."""
+        return self.simulation.refuse(NotPossible(f"a simulated worker cannot {what}"))
 
     def pause(self) -> Callable[[], None]:
         """Stop all tasks until the returned function is called. Pauses can overlap."""

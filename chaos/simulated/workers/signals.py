@@ -17,11 +17,10 @@ from typing import Any, Final
 import outcome
 import trio
 
-from chaos.errors import NotPossible
 from chaos.simulated.workers.boundary import record
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.threads import current_worker_thread, on_loop, unsimulated
+from chaos.simulated.workers.threads import answer, current_worker_thread, on_loop, unsimulated
 
 HARMLESS: Final = ("SIGCHLD", "SIGCONT", "SIGINFO", "SIGURG", "SIGWINCH")
 """The signals that a process ignores by default."""
@@ -72,10 +71,7 @@ class _Signals:
 
         async def finish(awaitable: Awaitable[object]) -> None:
             with scope:
-                try:
-                    results.append(outcome.Value(await awaitable))
-                except Exception as error:  # noqa: BLE001 - raised in the thread
-                    results.append(outcome.Error(error))
+                results.append(await answer(lambda: awaitable))
                 done.set()
 
         def begin() -> None:
@@ -149,7 +145,7 @@ def _set_timer(
     signals: _Signals, _: object, which: int, seconds: float, interval_s: float = 0.0
 ) -> tuple[float, float]:
     if which != signal.ITIMER_REAL:
-        raise signals.process.simulation.refuse(NotPossible("a worker cannot set a CPU timer"))
+        raise signals.process.cannot("set a CPU timer")
     signals.listen()
     now_s = on_loop(trio.current_time)
     before = max(signals.alarm_s - now_s, 0.0) if signals.alarm_s < math.inf else 0.0

@@ -127,15 +127,10 @@ class WorkerThread(threading.Thread):
         __tracebackhide__ = True
         if self.real.ident is None:
             self.launch()
-        try:
-            await trio.lowlevel.checkpoint_if_cancelled()
-        except BaseException:
-            self._unwind()
-            raise
-        _put(self._replies, outcome.Value(None))
-        while (request := self._next_request()) is not None:
+        request: Callable[[], Any] | None = lambda: None  # its reply starts the thread  # noqa: E731
+        while request is not None:
             try:
-                reply = await _answer(request)
+                reply = await answer(request)
                 if self.process.is_stopped:  # the request has paused or killed it; see `process`
                     await trio.lowlevel.checkpoint()
                 await trio.lowlevel.checkpoint_if_cancelled()
@@ -143,6 +138,7 @@ class WorkerThread(threading.Thread):
                 self._unwind()
                 raise
             _put(self._replies, reply)
+            request = self._next_request()
         return self._result.unwrap()
 
     def _next_request(self) -> Callable[[], Any] | None:
@@ -221,7 +217,8 @@ def is_unwinding() -> bool:
     return (thread := current_worker_thread()) is not None and thread.is_unwinding
 
 
-async def _answer(request: Callable[[], Any]) -> "outcome.Outcome[Any]":
+async def answer(request: Callable[[], Any]) -> "outcome.Outcome[Any]":
+    """Call a function, await its result if necessary, and capture any `Exception`."""
     try:
         value = request()
         return outcome.Value(await value if inspect.isawaitable(value) else value)
