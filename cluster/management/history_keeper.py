@@ -9,7 +9,7 @@ from typing import Final, TypeAlias, assert_never
 
 import attrs
 
-from actors import Behaviour, Context
+from actors import Behaviour, Context, Outcome
 from cluster.core.telemetry.history import STEP_S, Sample, SampleHistory
 from cluster.core.telemetry.load import RECENT
 from cluster.services.messages.history import GetHistory
@@ -26,8 +26,15 @@ class _Take:
     """A sample is due."""
 
 
+@attrs.frozen
+class _Reviewed:
+    """The search for problems has ended."""
+
+    outcome: Outcome[None]
+
+
 Review: TypeAlias = Callable[[Sequence[Sample]], Awaitable[None]]
-HistoryMessage: TypeAlias = GetHistory | _Take
+HistoryMessage: TypeAlias = GetHistory | _Take | _Reviewed
 _Context: TypeAlias = Context[HistoryMessage]
 
 
@@ -37,6 +44,7 @@ class HistoryKeeper(Behaviour[HistoryMessage]):
     def __init__(self, node: NodeContext, review: Review) -> None:
         self._review: Final = review
         self._is_reviewing = False
+        self._log: Final = node.log
         self._wall_ms: Final = node.environment.wall_ms
         self._timer: Final = Timer(_Take())
         self._history: Final = SampleHistory(node.registry, node.environment.now())
@@ -55,13 +63,13 @@ class HistoryKeeper(Behaviour[HistoryMessage]):
                 self._wait(ctx)
                 if not self._is_reviewing:
                     self._is_reviewing = True
-                    ctx.start_task(self._run_review)
+                    ctx.start_task(self._review, self._history.after(0)[-RECENT:], then=_Reviewed)
+            case _Reviewed():
+                self._is_reviewing = False
+                if error := message.outcome.error:  # repeated crashes would stop a working node
+                    self._log("error", f"the checks for the story have failed: {error!r}")
             case _:
                 assert_never(message)
-
-    async def _run_review(self) -> None:
-        await self._review(self._history.after(0)[-RECENT:])
-        self._is_reviewing = False
 
     def _wait(self, ctx: _Context) -> None:
         """Set the timer to the next step of the wall clock, unless that is the present one."""

@@ -54,12 +54,13 @@ async def test_samples_are_taken_at_the_steps_of_the_wall_clock():
 
 
 @virtual()
-async def test_reviews_do_not_overlap():
+async def test_reviews_do_not_overlap_and_a_failed_one_crashes_nothing():
     began_s, reviewed_s = trio.current_time(), []
 
     async def review(_samples):
         reviewed_s.append(round(trio.current_time() - began_s))
         await trio.sleep(7)
+        raise KeyError("a bug in a check")
 
     clock = Clock(ahead_ms=-round(began_s * 1000))
     spec = ChildSpec("history", lambda: HistoryKeeper(context, review))
@@ -68,5 +69,6 @@ async def test_reviews_do_not_overlap():
     async with trio.open_nursery() as nursery:
         await nursery.start(system.run)
         await trio.sleep(23)
+        assert system.cell("history").crashes == 0
         system.stop()
     assert reviewed_s == [5, 15]

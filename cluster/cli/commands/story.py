@@ -8,7 +8,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from actors.calls import TimeOfDay, episode_lines, gather, parse_time
+from actors.calls import ClockCheck, TimeOfDay, clock_warnings, episode_lines, gather, parse_time
 from cluster.cli.asking import EACH_BY_ITSELF, ask_all, find_members
 from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
@@ -62,11 +62,16 @@ async def _story(shell: Shell, arguments: argparse.Namespace) -> int:
     gaps = {each.member.id: gap for each in answers if (gap := _gap_in(each, since_s))}
     for node, gap in gaps.items():
         shell.output.remark(f"{node} {gap}")
+    warnings = [*clock_warnings((x["node"], ClockCheck(*x.get("clock", ()))) for x in bodies)]
+    for each in warnings:
+        shell.output.remark(each)
     if story.is_cut:
         shell.output.remark("earlier lines are omitted: see --limit N")
     if shell.output.as_json:
         rows = [attrs.asdict(each) for each in story.episodes]
-        shell.output.json({"rows": rows, "is_cut": story.is_cut, "gaps": gaps})
+        shell.output.json(
+            {"rows": rows, "is_cut": story.is_cut, "gaps": gaps, "warnings": warnings}
+        )
     elif story.episodes:
         for line in episode_lines(story.episodes):
             shell.output.line(line)

@@ -14,6 +14,7 @@ def story_body(trace: TraceLog) -> dict[str, Any]:
 
     `anchor_s` added to the times of the records is the wall clock. `dropped_until_s` is the wall
     clock up to which the node may have dropped records; None if it has all since its start.
+    `now_s` is the current time, and `clock` the `ClockCheck` by which all these were corrected.
     """
     records = kept_records(trace)
     dropped_until = trace.kept.story.dropped_until
@@ -21,6 +22,7 @@ def story_body(trace: TraceLog) -> dict[str, Any]:
         "node": trace.node,
         "anchor_s": trace.anchor_s,
         "now_s": trace.anchor_s + trace.clock(),
+        "clock": list(trace.clock_check),
         "dropped_until_s": None if dropped_until is None else trace.anchor_s + dropped_until,
         "records": [*map(trace_row, records)],
     }

@@ -105,3 +105,31 @@ async def test_a_period_chooses_the_lines_by_the_clock_of_the_cluster(flags, min
         assert ran.code == 2
     else:
         assert [(x["since_s"] - MIDNIGHT_S) / 60 for x in json.loads(ran.out)["rows"]] == minutes
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_wrong_clock_is_corrected_and_named():
+    async with memory_cluster() as cluster:
+        await cluster.stop("n1")
+        await cluster.start("n1", seeds=("n2",), skew_ms=600_000)
+        await trio.sleep(10)
+        cluster.kill("n3")
+        await trio.sleep(0.5)
+        ran = await SimulatedShell(cluster).run("story", "--json", "--since", "5s")
+    body = json.loads(ran.out)
+    [lost] = [each for each in body["rows"] if each["kind"] == "cannot_reach"]
+    assert (sorted(lost["nodes"]), lost["peers"]) == (["n1", "n2"], ["n3"])
+    [warning] = body["warnings"]
+    assert "n1" in warning
+    assert warning in ran.err
+
+
+async def test_the_times_of_a_release_without_correction_get_a_warning():
+    bodies = [
+        {"node": node, "anchor_s": 0.0, "dropped_until_s": None, "records": []} | more
+        for node, more in {"n1": {"clock": ["agreed", 0]}, "n2": {}}.items()
+    ]
+    ran = await run(*bodies, Unavailable("no route"), flags="--limit 1")
+    [warning] = json.loads(ran.out)["warnings"]
+    assert re.findall(r"n\d", warning) == ["n2"]

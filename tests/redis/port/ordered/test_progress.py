@@ -6,9 +6,11 @@ import attrs
 import pytest
 import trio
 
+from actors.calls import gather
 from actors.testing import virtual
 from chaos.history.result import Verdict
 from chaos.runner.scenario import Scenario, run_simulated
+from cluster.management.control.story import story_body, story_entries
 from cluster.redis.core.ordered.databases import OrderedDatabases
 from cluster.redis.core.ordered.leading.execution import Executor
 from cluster.redis.core.ordered.leading.leader import _Term
@@ -223,3 +225,22 @@ async def test_a_pop_is_woken_again_if_that_message_was_lost(monkeypatch, pop, p
         monkeypatch.undo()
         with trio.fail_after(1):
             assert await waiter.receive()
+
+
+@pytest.mark.slow
+@virtual()
+async def test_the_story_has_each_leader_and_a_long_script(monkeypatch):
+    monkeypatch.setattr(
+        "cluster.redis.ordered.actor.LONG_SCRIPT_S", 0.0
+    )  # virtual time stands still
+    async with ordered() as (cluster, connect):
+        link = await connect("n1")
+        await link.send(["EVAL", "for i = 1, 1000000 do end return 1", 0])
+        assert await link.receive() == 1
+        [first] = leaders(cluster)
+        stories = [story_body(cluster[name].node.system.trace) for name in cluster.names]
+    lines = gather([entry for body in stories for entry in story_entries(body)], 100).episodes
+    assert [(each.kind, each.nodes) for each in lines if each.actor == "ordered"] == [
+        ("leads_database", [first]),
+        ("long_script", [first]),
+    ]
