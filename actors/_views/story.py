@@ -163,7 +163,9 @@ def _with_failed_stops(entries: Iterable[Entry]) -> Iterator[tuple[str, Record]]
     for wall_s, node, raw in entries:
         if raw[KIND] in {"start", "stop"} and raw[ACTOR] == f"/{node}/front_door":
             closed = closed | {node} if raw[KIND] == "stop" else closed - {node}
-        if not is_in_story(raw) or (node in closed and raw[TYPE] == "cannot reach"):
+        if not is_in_story(raw) or (
+            raw[TYPE] == "cannot reach" and (node in closed or crashed[node])
+        ):
             continue
         record = attrs.evolve(TraceRecord(*raw), at=wall_s)
         if record.kind == Kind.FAIL and "/" not in record.actor.removeprefix(f"/{node}/"):
@@ -199,7 +201,8 @@ def kept_records(trace: TraceLog) -> list[TraceRecord]:
 
 
 def _key_of_peers(episode: Episode) -> Hashable:
-    if episode.what == _STALLED:  # keep nodes apart, because their stalls differ in length
+    # Keep nodes apart if their stalls differ in length, or if one succeeds the other as a leader.
+    if episode.what == _STALLED or episode.kind in {"leads_database", "stops_leading_database"}:
         return _key_of_nodes(episode)
     return episode.actor, episode.what, episode.detail, episode.times, tuple(episode.peers)
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 
 from cluster.config.redis_ports import PortKind
 from cluster.management.diagnosis.advice import with_restarts
-from cluster.management.diagnosis.findings import Finding, grouped, judged, nodes_that
+from cluster.management.diagnosis.findings import Finding, grouped, judged, named, nodes_that
 from cluster.management.diagnosis.situation import Situation
 
 
@@ -38,11 +38,20 @@ def _options(situation: Situation) -> Iterator[Finding]:
     advice = "give all nodes the same options: otherwise results depend on the node that is used"
     yield judged(
         "nodes have the same options",
-        "; ".join(f"{flag} {grouped(dict(sorted(x.items())))}" for flag, x in differing.items()),
+        "; ".join(f"{flag} is {_values_text(each)}" for flag, each in differing.items()),
         with_restarts(situation, advice, odd),
         headline=nodes_that(odd, "has different options", "have different options"),
         is_warning=True,
     ).about(odd)
+
+
+def _values_text(by_node: Mapping[str, str]) -> str:
+    """Return each value with its nodes, the rarest first."""
+    nodes = defaultdict[str, list[str]](list)
+    for node_id, value in sorted(by_node.items()):
+        nodes[value].append(node_id)
+    rarest_first = sorted(nodes.items(), key=lambda each: len(each[1]))
+    return " but ".join(f"{value} on {named(ids, ', ')}" for value, ids in rarest_first)
 
 
 def _event_options(situation: Situation) -> Iterator[Finding]:

@@ -210,7 +210,7 @@ def test_a_crash_is_neither_a_clean_stop_nor_a_network_failure(tmp_path, capsys,
     for _, each in (
         record(1, "n1", "ClientBatch", "KeyError", kind="fail", chain=7),
         *[record(1, "n1", "", kind="restart")] * is_restarted,
-        record(2, "n1", "", kind="stop", actor="/n1/front_door"),
+        *[record(2, "n1", "", kind="stop", actor="/n1/front_door")] * is_restarted,
         record(3, "n1", "cannot reach", "n2", actor="/n1/peers"),
         record(4, "n1", "", kind="stop", actor="/n1/peers"),
     ):
@@ -228,3 +228,11 @@ def test_a_brief_complaint_of_clients_blames_no_node(show, lasts_s, count):
     complaint = record(0, "n1", "hears that clients cannot reach n2 from", "host")
     withdrawal = record(lasts_s, "n1", "hears that clients reach n2 again from", "host")
     assert len(show(complaint, withdrawal, flags=["--json"])) == count
+
+
+def test_a_takeover_is_not_merged_into_the_line_of_the_previous_leader(show):
+    records = [record(1, "n3", "leads database 16"), record(4, "n1", "leads database 16")]
+    assert [json.loads(line)["nodes"] for line in show(*records, flags=["--json"])] == [
+        ["n3"],
+        ["n1"],
+    ]
