@@ -189,6 +189,7 @@ def _http(wiring: Wiring, gateway: GatewayParts) -> HttpActor:
         client.cache, config.value_max_bytes, config.read_consistency, config.write_consistency
     )
     app = make_app(_control_with_standby(wiring, gateway), data, wiring.node)
+    wiring.node.member_changes.add(wiring.find_actor("http"))
     return HttpActor(
         app,
         client,

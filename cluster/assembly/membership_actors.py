@@ -20,15 +20,13 @@ from cluster.net.tcp.dns import is_name
 from cluster.parsing.values import is_local
 from cluster.plugins import SeedSource
 from cluster.services.failure_detector.failure_detector import FailureDetector
-from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.peers.link import LinkOptions
-from cluster.services.peers.peers import Peers, PeerSubscribers
+from cluster.services.peers.peers import Peers
 from cluster.services.peers.seed_poller import SeedPoller
 from cluster.services.peers.seed_resolver import LookUp, SeedResolver
 from cluster.services.peers.traffic import Traffic
 from cluster.services.ring_keeper.idle_warning import CommandAccess, IdleWarning
 from cluster.services.ring_keeper.ring_keeper import RingKeeper
-from cluster.services.subscribers import Subscribers
 from cluster.wire.codec import Codec
 
 DETECTOR_MESSAGES: Final = 1024
@@ -73,14 +71,11 @@ def members_spec(
             return SeedPoller(wiring.node, source, own_address, threads=wiring.threads)
 
         finders.append(ChildSpec("seed_source", poller))
-    ring_subscribers, peer_subscribers = Subscribers[RingChanged](), PeerSubscribers()
     return SupervisorSpec(
         "",
         (
-            ChildSpec(
-                "ring_keeper", lambda: _ring_keeper(wiring, plan, consensus, ring_subscribers)
-            ),
-            ChildSpec("peers", lambda: _peers(wiring, on_outdated, cluster_ids, peer_subscribers)),
+            ChildSpec("ring_keeper", lambda: _ring_keeper(wiring, plan, consensus)),
+            ChildSpec("peers", lambda: _peers(wiring, on_outdated, cluster_ids)),
             *finders,
         ),
     )
@@ -131,9 +126,7 @@ def _start_plan(
     return plan_start(config.founding, journal.ring, consensus.ring_found, journal.founding)
 
 
-def _ring_keeper(
-    wiring: Wiring, plan: StartPlan, consensus: RingConsensus, subscribers: Subscribers[RingChanged]
-) -> RingKeeper:
+def _ring_keeper(wiring: Wiring, plan: StartPlan, consensus: RingConsensus) -> RingKeeper:
     config, environment = wiring.config, wiring.environment
     core = RingMachine(
         RingMember(config.node_id, UNKNOWN_ADDRESS, config.weight, config.zone),
@@ -145,7 +138,7 @@ def _ring_keeper(
         replication_factor=config.replication_factor,
     )
     warning = IdleWarning(wiring.node, _command_access(config), joins=config.join)
-    return RingKeeper(wiring.node, core, warning, subscribers)
+    return RingKeeper(wiring.node, core, warning)
 
 
 def _command_access(config: Config) -> CommandAccess:
@@ -162,10 +155,7 @@ def _command_access(config: Config) -> CommandAccess:
 
 
 def _peers(
-    wiring: Wiring,
-    on_outdated: Callable[[BootId, str], None],
-    cluster_ids: ClusterIds,
-    subscribers: PeerSubscribers,
+    wiring: Wiring, on_outdated: Callable[[BootId, str], None], cluster_ids: ClusterIds
 ) -> Peers:
     config, node, local, limits = wiring.config, wiring.node, wiring.local, wiring.limits
     credential = wiring.access_control.node_credential
@@ -191,7 +181,6 @@ def _peers(
         entry,
         config.seeds,
         options,
-        subscribers,
         clock_offset_max_ms=config.clock_offset_max_ms,
         log_held=wiring.log_suppressed,
         cluster_ids=cluster_ids,

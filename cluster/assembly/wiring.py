@@ -92,7 +92,7 @@ class Wiring:
         is_whole = journal is not None and journal.is_whole
         self._journal_position: Final = () if replay is None else ((*replay.position, is_whole),)
         self.trace: Final = trace
-        self._find_actor: Final = find_actor
+        self.find_actor: Final = find_actor
         self.limits: Final = FrameLimits(frame_bytes_max=config.frame_max_bytes)
         self.logger: Final = logger.bind(node=config.node_id)
         self._throttle: Final = LogThrottle(all_matter=True)
@@ -133,7 +133,7 @@ class Wiring:
             journal_position=self._journal_position,
             environment=self.environment,
             registry=self.registry,
-            refs=NodeRefs.found_by(self._find_actor, self.absent),
+            refs=NodeRefs.found_by(self.find_actor, self.absent),
             new_id=self.trace.new_id,
             trace=self.trace,
             log=self.log,

@@ -57,10 +57,11 @@ from cluster.services.messages.peers import (
     PeerNews,
     PeerProgress,
     PeersReset,
+    PeerUp,
     ReplyOverdue,
+    RepublishMembers,
     SeedsFound,
     SeedStandsFor,
-    SubscribeToMembers,
 )
 from cluster.services.messages.rebalancer import (
     LookUpRoots,
@@ -251,8 +252,8 @@ ToPeers: TypeAlias = (
     | SeedStandsFor
     | SeedsFound
     | RingChanged
-    | Republish[PeerNews]
-    | SubscribeToMembers
+    | Republish[PeerUp]
+    | RepublishMembers
     # Requests.
     | GetIntroduction
     | GetMembers

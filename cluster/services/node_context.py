@@ -12,8 +12,11 @@ from cluster.core.telemetry.plugin_failures import PluginFailures
 from cluster.core.types import BootId, NodeId
 from cluster.services.decisions import Decision, record_decision
 from cluster.services.inboxes import NodeRefs
+from cluster.services.messages.peers import MembersChanged, PeerNews
+from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_clock import NodeClock
 from cluster.services.spans import Spans
+from cluster.services.subscribers import Subscribers
 
 
 class LogFunction(Protocol):
@@ -45,6 +48,9 @@ class NodeContext:
         token: returns the token that this node uses when it acts as a client, or None if the
             cluster has no identities.
         plugin_failures: the latest error of each plug-in.
+        ring_changes: the subscribers to the ring; see `FollowedRing`.
+        peer_changes: the subscribers to the reachability of peers; see `FollowedPeers`.
+        member_changes: the subscribers to the whole member list.
     """
 
     node_id: NodeId
@@ -61,6 +67,9 @@ class NodeContext:
     spans: Spans | None = None
     token: Callable[[], str | None] = lambda: None
     plugin_failures: PluginFailures = attrs.field(factory=PluginFailures)
+    ring_changes: Subscribers[RingChanged] = attrs.field(factory=Subscribers)
+    peer_changes: Subscribers[PeerNews] = attrs.field(factory=Subscribers)
+    member_changes: Subscribers[MembersChanged] = attrs.field(factory=Subscribers)
 
     def announce(
         self,

@@ -1,4 +1,4 @@
-"""The list of subscribers that a publishing actor keeps."""
+"""The actors that have subscribed to ring and membership changes."""
 
 from typing import Final, Generic, TypeVar
 
@@ -10,7 +10,8 @@ News = TypeVar("News")
 class Subscribers(Generic[News]):
     """The receivers of one kind of message.
 
-    Only the publisher uses it. The assembly creates it, so that subscriptions survive a crash.
+    The list belongs to the node and holds only refs. If actors subscribed by message instead, a
+    crash of the publisher could lose that message, and with it all later ones.
     """
 
     def __init__(self) -> None:

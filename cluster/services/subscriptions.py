@@ -7,11 +7,11 @@ from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.types import NodeId
 from cluster.services.hops import carry_to_peer
-from cluster.services.inboxes import NodeRefs
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import PeerDown, PeerNews, PeersReset, PeerUp
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
+from cluster.services.node_context import NodeContext
 from cluster.wire.client_messages import FrameHeader
 
 
@@ -26,9 +26,10 @@ class FollowedPeers:
         self._trace: Final = trace
         self.up: Final[dict[NodeId, PeerUp]] = {}
 
-    def subscribe(self, ctx: Context[PeerNews], refs: NodeRefs) -> None:
+    def subscribe(self, ctx: Context[PeerNews], node: NodeContext) -> None:
         """Receive a `PeerUp` for each peer that is reachable now, and then all changes."""
-        refs.peers.tell_control(Republish(ctx.ref))
+        node.peer_changes.add(ctx.ref)
+        node.refs.peers.tell_control(Republish(ctx.ref))
 
     def add(self, peer: PeerUp) -> None:
         """Add a peer that has become reachable, or update its link."""
@@ -69,9 +70,10 @@ class FollowedRing:
         self.view: RingView | None = None
         self.header = header_of(None)
 
-    def subscribe(self, ctx: Context[RingChanged], refs: NodeRefs) -> None:
+    def subscribe(self, ctx: Context[RingChanged], node: NodeContext) -> None:
         """Receive a `RingChanged` for the current ring, if there is one, and for each later one."""
-        refs.ring_keeper.tell_control(Republish(ctx.ref))
+        node.ring_changes.add(ctx.ref)
+        node.refs.ring_keeper.tell_control(Republish(ctx.ref))
 
     def use(self, view: RingView) -> None:
         """Switch to a new ring."""

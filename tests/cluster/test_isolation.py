@@ -40,6 +40,7 @@ ALLOWED = {
         "AccessControl IdentityResolver Principal Usages InFlight KeptBytes ClientTurns FairLine",
         "UnreadReplies ClientBudget",
     ),
+    "subscribers are refs, like the names of actors, and outlive a crash": ("*", "Subscribers"),
     "a stuck node turns requests away at all ports at once": ("front_door resp", "RequestGate"),
     "`READONLY` reads need no message": ("replicator resp", "ReplicaReader"),
     "the node above the actors knows their names and its address, and ends them": (

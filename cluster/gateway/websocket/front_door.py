@@ -266,8 +266,8 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
 
     async def started(self, ctx: _Context) -> None:
         """Listen; ask the ring keeper and the peers actor to publish their state again."""
-        self._ring.subscribe(ctx, self._node.refs)
-        self._peers.subscribe(ctx, self._node.refs)
+        self._ring.subscribe(ctx, self._node)
+        self._peers.subscribe(ctx, self._node)
         self._options.gate.has_peers = False
         ctx.start_task(self._principals.follow_rules, name="rules")
         ctx.start_task(self._listen, ctx, then=_ListeningEnded, name="listen")

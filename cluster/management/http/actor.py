@@ -19,7 +19,7 @@ from cluster.gateway.own_client import HttpDataClient
 from cluster.management.http.server.server import BACKLOG, CONNECTIONS_MAX, HttpServer
 from cluster.net.tcp.bind import open_port
 from cluster.net.tls.certificates import Certificates
-from cluster.services.messages.peers import MembersChanged, SubscribeToMembers
+from cluster.services.messages.peers import MembersChanged, RepublishMembers
 
 HEALTH_CHECKS: Final = ("/healthz", "/readyz")
 """Paths that are served even if there is no room for a connection."""
@@ -56,7 +56,7 @@ class HttpActor(Behaviour[MembersChanged]):
         app: Starlette,
         client: HttpDataClient,
         *listeners: socket.socket,
-        peers: Ref[SubscribeToMembers],
+        peers: Ref[RepublishMembers],
         events: EventLog,
         registry: Registry,
         connections_max: int = CONNECTIONS_MAX,
@@ -75,7 +75,7 @@ class HttpActor(Behaviour[MembersChanged]):
         """Start the server; if it fails, this actor crashes."""
         ctx.start_task(self._client.run, name="client")
         ctx.start_task(self._serve, name="server")
-        self._peers.tell_control(SubscribeToMembers(ctx.ref))
+        self._peers.tell_control(RepublishMembers(ctx.ref))
 
     def receive(self, ctx: _Context, message: MembersChanged) -> None:
         """Tell the client which members this node reaches."""

@@ -301,8 +301,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
     async def started(self, ctx: _Context) -> None:
         """Ask for the peers that can be reached, and for the ring."""
         self._budget.note_use(0)  # the pages of an earlier incarnation are gone
-        self._peers.subscribe(ctx, self._node.refs)
-        self._ring.subscribe(ctx, self._node.refs)
+        self._peers.subscribe(ctx, self._node)
+        self._ring.subscribe(ctx, self._node)
         if self._has_port and ctx.incarnation > 1:
             redis_port_ref(self._node).tell_control(TransactionsEnded(None))
         self._check_soon(ctx)

@@ -39,7 +39,7 @@ from cluster.services.messages.peers import (
     MembersChanged,
     PeerProgress,
     PeerUp,
-    SubscribeToMembers,
+    RepublishMembers,
 )
 from cluster.services.node_context import NodeContext
 from cluster.wire.client_messages import FrameHeader
@@ -151,7 +151,8 @@ class Publisher:
     async def run(self, port: Ref[MembersChanged]) -> None:
         """Watch deadlines and listeners until cancelled; `port` passes its mail on to `take`."""
         async with trio.open_nursery() as self._nursery:
-            self._node.refs.peers.tell_control(SubscribeToMembers(port))
+            self._node.member_changes.add(port)
+            self._node.refs.peers.tell_control(RepublishMembers(port))
             self._nursery.start_soon(self._watch)
             self._nursery.start_soon(self.events.run)
             while True:

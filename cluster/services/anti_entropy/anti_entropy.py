@@ -130,8 +130,8 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
     async def started(self, ctx: _Context) -> None:
         """Request the current peers, ring and hint status from the other actors."""
         refs = self._node.refs
-        self._peers.subscribe(ctx, self._node.refs)
-        self._ring.subscribe(ctx, self._node.refs)
+        self._peers.subscribe(ctx, self._node)
+        self._ring.subscribe(ctx, self._node)
         if refs.hint_queue is not None:
             refs.hint_queue.tell_control(Republish(ctx.ref))
 

@@ -109,7 +109,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         now = ctx.now()
         self._swim = Swim(self._node.node_id, self._node.boot, self._settings, ctx.rng, now=now)
         self._metrics.follow(self._swim)
-        self._ring.subscribe(ctx, self._node.refs)
+        self._ring.subscribe(ctx, self._node)
         self._carry_out(ctx, self._swim.begin(now))
         self.settled(ctx)
 

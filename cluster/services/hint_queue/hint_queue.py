@@ -94,8 +94,8 @@ class HintQueue(Behaviour[HintQueueMessage]):
     async def started(self, ctx: _Context) -> None:
         """Mark the partitions of lost hints, and ask for the current peers and ring."""
         self._hints.start()
-        self._peers.subscribe(ctx, self._node.refs)
-        self._ring.subscribe(ctx, self._node.refs)
+        self._peers.subscribe(ctx, self._node)
+        self._ring.subscribe(ctx, self._node)
         self.settled(ctx)
 
     def receive(self, ctx: _Context, message: HintQueueMessage) -> None:

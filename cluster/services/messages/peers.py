@@ -122,8 +122,8 @@ class MembersChanged:
 
 
 @attrs.frozen
-class SubscribeToMembers:
-    """Asks for a `MembersChanged` now and after each change."""
+class RepublishMembers:
+    """Like `Republish`, but asks for one `MembersChanged` with the whole list."""
 
     to: Ref[MembersChanged]
 

@@ -14,8 +14,7 @@ class Republish(Generic[News]):
     """Asks the receiver to publish its current state again.
 
     An actor sends this to its dependencies each time it starts, so it also catches up after a
-    crash. `News` is the type of the messages that `to` then receives. The ring keeper and `peers`
-    also subscribe `to` to all later changes.
+    crash. `News` is the type of the messages that `to` then receives.
     """
 
     to: Ref[News]

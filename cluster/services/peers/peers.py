@@ -39,13 +39,12 @@ from cluster.services.messages.peers import (
     MembersHeard,
     MemberStatus,
     PeerDown,
-    PeerNews,
     PeersReset,
     PeerUp,
     ReplyOverdue,
+    RepublishMembers,
     SeedsFound,
     SeedStandsFor,
-    SubscribeToMembers,
     UnreachableAddress,
 )
 from cluster.services.messages.republish import Republish
@@ -53,7 +52,6 @@ from cluster.services.messages.ring_keeper import MemberMet, RingChanged
 from cluster.services.node_context import NodeContext
 from cluster.services.peers.dial_failures import DialFailures
 from cluster.services.peers.link import Link, LinkOptions, weigh
-from cluster.services.subscribers import Subscribers
 from cluster.services.subscriptions import FollowedRing
 from cluster.services.timer import Timer
 from cluster.wire.messages import MembersUpdate
@@ -91,14 +89,6 @@ class _Minute:
     """Time for what is done every `MINUTE_S`."""
 
 
-@attrs.frozen
-class PeerSubscribers:
-    """The subscribers to each peer's reachability, and to the whole member list."""
-
-    news: Subscribers[PeerNews] = attrs.field(factory=Subscribers)
-    members: Subscribers[MembersChanged] = attrs.field(factory=Subscribers)
-
-
 PeersMessage: TypeAlias = ToPeers | _IntroduceAgain | _SeekAgain | _Minute
 _Context: TypeAlias = Context[PeersMessage]
 
@@ -112,7 +102,6 @@ class Peers(Behaviour[PeersMessage]):
         own: Callable[[str], MemberEntry],
         seeds: Sequence[str],
         link_options: Callable[[str], LinkOptions],
-        subscribers: PeerSubscribers,
         *,
         clock_offset_max_ms: int,
         log_held: Callable[[], None] = lambda: None,
@@ -125,13 +114,11 @@ class Peers(Behaviour[PeersMessage]):
             own: makes this node's member entry from the address at which others dial it.
             seeds: addresses at which to look for the cluster.
             link_options: makes the options of all links from that address.
-            subscribers: the actors that have subscribed so far.
             clock_offset_max_ms: how far clocks of other nodes may be ahead.
             log_held: called every minute, to log lines that were held back.
             cluster_ids: those from the node's disk.
         """
         self._node: Final = node
-        self._subscribers: Final = subscribers
         self._make_own: Final = own
         self._seeds: Final = seeds
         self._make_options: Final = link_options
@@ -170,8 +157,8 @@ class Peers(Behaviour[PeersMessage]):
 
     async def started(self, ctx: _Context) -> None:
         """Publish that no peer is reachable yet, and ask for the current ring and connections."""
-        self._subscribers.news.publish(PeersReset())
-        self._ring.subscribe(ctx, self._node.refs)
+        self._node.peer_changes.publish(PeersReset())
+        self._ring.subscribe(ctx, self._node)
         self._node.refs.front_door.tell_control(Republish(ctx.ref))
         self._tell_detector(PeersReset())
         self._introduce_timer.restart(ctx, INTRODUCE_INTERVAL_S)
@@ -186,9 +173,9 @@ class Peers(Behaviour[PeersMessage]):
                 self._ring.use(message.view)
                 await self._meet_ring(ctx)
             case Republish():
-                self._subscribe(message.to)
-            case SubscribeToMembers():
-                self._subscribe_to_members(message.to)
+                self._republish(message.to)
+            case RepublishMembers():
+                message.to.tell_control(self._member_list())
             case GetIntroduction():
                 ctx.answer(message, self._introduction(message.address))
             case GetMembers():
@@ -228,16 +215,11 @@ class Peers(Behaviour[PeersMessage]):
             case _:
                 assert_never(message)
 
-    def _subscribe(self, to: Ref[PeerNews]) -> None:
-        self._subscribers.news.add(to)
+    def _republish(self, to: Ref[PeerUp]) -> None:
         for up in self._up.values():
             to.tell_control(up)
         if to == self._node.refs.front_door:
             self._tell_cluster_ids()
-
-    def _subscribe_to_members(self, to: Ref[MembersChanged]) -> None:
-        self._subscribers.members.add(to)
-        to.tell_control(self._member_list())
 
     def _introduction(self, address: str) -> Introduction:
         if self._members is None:
@@ -422,14 +404,14 @@ class Peers(Behaviour[PeersMessage]):
             self._transitions.labels("unreachable").value += 1
             why = "its link is down, or it does not answer"
             has_left = any(each.id == node and each.state == "left" for each in self._statuses())
-            self._subscribers.news.publish(PeerDown(node, boot, why, has_left))
+            self._node.peer_changes.publish(PeerDown(node, boot, why, has_left))
         for node, boot, address in output.up:
             self._up[node] = _peer_up(self._accepted[node], boot, self._links[address])
             self._node.log("info", f"{node} can be reached", peer=node)
             if self._ring.view is not None:  # else this node starts, and meets all others
                 record_decision(self._node.trace, ctx, "reaches", [node])
             self._transitions.labels("alive").value += 1
-            self._subscribers.news.publish(self._up[node])
+            self._node.peer_changes.publish(self._up[node])
         if output.up or output.down or self._ring.view is None:
             self._tell_members()
         if output.news and self._members is not None:
@@ -440,7 +422,7 @@ class Peers(Behaviour[PeersMessage]):
             self._tell_links(self._members)
 
     def _tell_members(self) -> None:
-        self._subscribers.members.publish(self._member_list())
+        self._node.member_changes.publish(self._member_list())
 
     def _member_list(self) -> MembersChanged:
         return MembersChanged(self._statuses(), tuple(self._up.values()))

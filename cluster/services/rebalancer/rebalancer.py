@@ -129,7 +129,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
 
     async def started(self, ctx: _Context) -> None:
         """Ask which peers are reachable, and which partitions to pull."""
-        self._peers.subscribe(ctx, self._node.refs)
+        self._peers.subscribe(ctx, self._node)
         self._node.refs.replicator.tell_control(SubscribeToPulls(ctx.ref))
 
     def receive(self, ctx: _Context, message: RebalancerMessage) -> None:

@@ -170,8 +170,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
         """Restore the saved state, if any, and request the current peers and ring."""
         if self._parts.journal is not None:
             self._restore(ctx, self._parts.journal)
-        self._parts.links.peers.subscribe(ctx, self._node.refs)
-        self._parts.links.ring.subscribe(ctx, self._node.refs)
+        self._parts.links.peers.subscribe(ctx, self._node)
+        self._parts.links.ring.subscribe(ctx, self._node)
 
     def receive(self, ctx: _Context, message: ReplicatorMessage) -> None:  # noqa: PLR0915 - one case for each message
         """Dispatch a message to its handler. The output is sent in `settled`."""

@@ -60,7 +60,6 @@ from cluster.services.messages.ring_keeper import (
 from cluster.services.node_context import NodeContext
 from cluster.services.ring_keeper.idle_warning import IdleWarning
 from cluster.services.ring_keeper.metrics import RingKeeperMetrics
-from cluster.services.subscribers import Subscribers
 from cluster.services.subscriptions import FollowedPeers, header_of
 from cluster.services.timer import Timer
 from cluster.wire.client_messages import RingRequest, RingState
@@ -98,14 +97,7 @@ _Context: TypeAlias = Context[RingKeeperMessage]
 class RingKeeper(Behaviour[RingKeeperMessage]):
     """The actor that owns the ring and publishes views of it."""
 
-    def __init__(
-        self,
-        node: NodeContext,
-        core: RingMachine,
-        idle_warning: IdleWarning,
-        subscribers: Subscribers[RingChanged],
-    ) -> None:
-        self._subscribers: Final = subscribers
+    def __init__(self, node: NodeContext, core: RingMachine, idle_warning: IdleWarning) -> None:
         self._node: Final = node
         self._core: Final = core
         self._tracker: Final = core.tracker
@@ -151,7 +143,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
                 for node in self._peers.remove(message):
                     core.on_peer_down(node)
             case Republish():
-                self._subscribe(message.to)
+                self._republish(message.to)
             case GetRing():
                 ctx.answer(message, self._status(ctx))
             case ChangeRing() | CancelChange() | ReturnToRing():
@@ -201,7 +193,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         refs = self._node.refs
         refs.front_door.tell_control(Republish(ctx.ref))
         refs.replicator.tell_control(Republish(ctx.ref))
-        self._peers.subscribe(ctx, self._node.refs)
+        self._peers.subscribe(ctx, self._node)
         if refs.journal is not None:
             refs.journal.tell_control(Republish(ctx.ref))
 
@@ -245,8 +237,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
 
     # ------------------------------------------------------------------ requests
 
-    def _subscribe(self, to: Ref[RingChanged]) -> None:
-        self._subscribers.add(to)
+    def _republish(self, to: Ref[RingChanged]) -> None:
         if self._tracker.view is not None:
             to.tell_control(_ring_changed(self._core.publication()))
 
@@ -390,7 +381,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         changed = _ring_changed(ring)
         self._confirmed = changed.confirmed
         self._idle_warning.follow(ring.view, self._address, is_confirmed=changed.confirmed)
-        self._subscribers.publish(changed)
+        self._node.ring_changes.publish(changed)
 
     # ------------------------------------------------------------------ logs and traces
 

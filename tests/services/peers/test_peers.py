@@ -20,7 +20,7 @@ from cluster.services.messages.peers import (
 )
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import MemberMet, RingChanged
-from cluster.services.peers.peers import INTRODUCE_INTERVAL_S, Peers, PeerSubscribers
+from cluster.services.peers.peers import INTRODUCE_INTERVAL_S, Peers
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.messages import MembersUpdate
 from tests.services.context import context_of
@@ -41,19 +41,17 @@ class World:
             log=self.log,
         )
         self.registry = context.registry
-        subscribers = PeerSubscribers()
         self.harness = Harness(
             Peers(
                 context,
                 lambda _: OWN,
                 seeds,
                 lambda _: object(),
-                subscribers,
                 clock_offset_max_ms=500,
             ),
             path="/n1/peers",
         )
-        subscribers.news.add(self.ref("subscriber"))  # as after a crash
+        context.peer_changes.add(self.ref("subscriber"))
         self.harness.start()
 
     def current_time(self):

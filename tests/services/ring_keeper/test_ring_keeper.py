@@ -22,7 +22,6 @@ from cluster.services.messages.ring_keeper import (
 )
 from cluster.services.ring_keeper.idle_warning import CommandAccess, IdleWarning
 from cluster.services.ring_keeper.ring_keeper import RingKeeper
-from cluster.services.subscribers import Subscribers
 from cluster.services.subscriptions import header_of
 from cluster.wire.client_messages import RingRequest, RingState
 from tests.services.context import SettlingHarness, context_of
@@ -45,12 +44,10 @@ class World:
             partitions=256,
             replication_factor=3,
         )
-        subscribers = Subscribers()
-        warning = IdleWarning(context, CommandAccess(), joins=False)
-        keeper = RingKeeper(context, core, warning, subscribers)
+        keeper = RingKeeper(context, core, IdleWarning(context, CommandAccess(), joins=False))
         self.harness = SettlingHarness(keeper, path="/n1/ring_keeper")
         for name in SUBSCRIBERS:
-            subscribers.add(self.ref(name))
+            context.ring_changes.add(self.ref(name))
         self.harness.start()
         if bound:
             self.deliver(Bound("h1:1"))
