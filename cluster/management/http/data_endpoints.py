@@ -189,7 +189,8 @@ def level_of(given: Arguments) -> Consistency | None:
     name = given.text("consistency").upper()
     known = Consistency.__members__
     if name and name not in known:
-        raise InvalidValue(f"{given.topic}: consistency must be one of {', '.join(known)}")
+        levels = ", ".join(known)
+        raise InvalidValue(f"{given.topic}: consistency must be one of {levels}, not {name!r:.40}")
     return known.get(name)
 
 

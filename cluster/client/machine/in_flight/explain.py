@@ -23,7 +23,7 @@ from cluster.errors import ClusterError, Overloaded, Timeout, Unauthorized, Unav
 _VERBS: Final = {"read": "get", "write": "set"}
 """Method names of the client that differ from the message names."""
 
-_UNKNOWN: Final = "whether it took effect is unknown: read it back or repeat it"
+_UNKNOWN: Final = "whether it took effect is unknown: read it back before you retry"
 
 _SILENCE: Final = ("connection refused", "no answer", "timed out")
 """Parts of the reasons for which no node may run at an address. Other reasons name their cause."""
