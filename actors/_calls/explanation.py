@@ -34,6 +34,7 @@ SHARE_MIN: Final = 0.1
 PARTS_MAX: Final = 3
 # Shorter round trips are not blamed on the network, because clients can miss stalls that short.
 NETWORK_MIN_S: Final = 0.1
+LASTING_NOTES: Final = 4
 RETRANSMIT_MIN_S: Final = 0.2  # TCP's shortest retransmission timeout
 UNKNOWN: Final = "(cause unknown)"
 INSIDE: Final = "inside that node"
@@ -439,9 +440,13 @@ class _CriticalPath:
         transit_s = leg.end_s - leg.begin_s - _worked_s(exchange, leg)
         trips = conditions.of_link("RoundTrip", ends, *span)
         trip_s = min((each.took for each in trips), default=0.0)
-        held_up_s = sum(conditions.held_up_s(each, *span) for each in ends)
+        # Stalls delay probes too, so next to a stall only a lasting round trip is trusted.
+        is_trusted = (
+            sum(not each.chain_id for each in trips) >= LASTING_NOTES
+            or sum(conditions.held_up_s(each, *span) for each in ends) < MOST * transit_s
+        )
         # A trip that is much shorter than the measurement shows that the measurement is outdated.
-        if MOST * transit_s < trip_s < transit_s / MOST and held_up_s < MOST * transit_s:
+        if is_trusted and MOST * transit_s < trip_s < transit_s / MOST:
             return network._replace(why=f"its round trip was {milliseconds(trip_s)}")
         if leg.end_s - leg.begin_s < NETWORK_MIN_S or not exchange.is_answered:
             return None

@@ -50,6 +50,8 @@ REPORT_AFTER_S: Final = 0.5
 """How long a report waits for late answers and further reports."""
 STALLS_MAX: Final = 16
 """The last stalls of the program that are remembered for calls that are still open."""
+SETTLED_AFTER_S: Final = 2.0
+"""An earlier measurement of a new connection may only show that the program was starting."""
 LINKS_MAX: Final = 256
 CANCELLED: Final = "cancelled"
 
@@ -209,7 +211,7 @@ class CallLog:
             if is_new and node == attempts[0][STEP_NODE]:
                 setup = sent_at, "wait", "setup", NO_NODE, NO_CHAIN, sent_at - call.started
                 call.steps.append([setup])
-            if link is not None and link.distance_s >= FAR_S:
+            if link and link.distance_s >= FAR_S and link.probed_at > up_at + SETTLED_AFTER_S:
                 trip = call.ended, "note", "RoundTrip", node, NO_CHAIN, link.distance_s
                 call.steps.append([trip])
 

@@ -61,12 +61,14 @@ def test_a_measured_round_trip_explains_a_wait_of_its_length(story, measurer, pe
     assert main_cause(story, 44) == cause
 
 
-def test_a_round_trip_does_not_explain_a_wait_between_stalled_nodes(story):
+@pytest.mark.parametrize(("notes", "cause"), [(1, ("unknown", "n2")), (4, ("network", "n1", "n2"))])
+def test_between_stalled_nodes_only_a_lasting_round_trip_explains_a_wait(story, notes, cause):
     story.trip("n2", 0, 41, 44)
-    note(story, 1000, "n1", "RoundTrip", 0.04, outcome="n2")
+    for second in range(1, notes + 1):
+        note(story, 1000 * second, "n1", "RoundTrip", 0.04, outcome="n2")
     note(story, 12, "n1", "Stall", 0.012)
     note(story, 26, "n2", "Stall", 0.012)
-    assert main_cause(story, 44) == ("unknown", "n2")
+    assert main_cause(story, 44) == cause
 
 
 def test_a_round_trip_is_forgotten_after_a_few_seconds(story):

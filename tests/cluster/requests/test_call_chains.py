@@ -284,11 +284,12 @@ def test_lock_waits_do_not_keep_a_slow_read_from_being_reported():
 )
 def test_a_report_has_the_setup_time_and_the_distance(connected_at, setup_at, waits):
     log = CallLog(1)
-    log.connected(SimpleNamespace(node_id="n1", distance_s=0.04), connected_at)
+    log.connected(SimpleNamespace(node_id="n1", distance_s=0.04, probed_at=3.0), connected_at)
     if setup_at:
         log.note_setup(SimpleNamespace(origin=("get", setup_at, None, None)))
     attempt = 1.25, "attempt", "Read", "n1", 7, 0.0
     log.end(Call("get", 1.0, 1.5, steps=[[attempt]], outcome="ok"))
     (report,) = log.take_reports(2.0, started_before=2.0)
     assert [step[-1] for step in report.steps if step[2] == "setup"] == waits
-    assert [step[3::2] for step in report.steps if step[2] == "RoundTrip"] == [("n1", 0.04)]
+    trips = [step[3::2] for step in report.steps if step[2] == "RoundTrip"]
+    assert trips == ([("n1", 0.04)] if connected_at < 1 else []), "too early after connecting"
