@@ -34,8 +34,8 @@ SHARE_MIN: Final = 0.1
 PARTS_MAX: Final = 3
 # Shorter round trips are not blamed on the network, because clients can miss stalls that short.
 NETWORK_MIN_S: Final = 0.1
-LASTING_NOTES: Final = 4
-RETRANSMIT_MIN_S: Final = 0.2  # TCP's shortest retransmission timeout
+LASTING_NOTES: Final = 4  # `RoundTrip` notes around a wait that show a steady delay
+RETRANSMITS_MIN: Final = 2  # TCP sends single tail-loss probes even on a link without loss
 UNKNOWN: Final = "(cause unknown)"
 INSIDE: Final = "inside that node"
 ROUND_TRIP: Final = "the round trip from"
@@ -392,10 +392,10 @@ class _CriticalPath:
         ):
             return blame
         is_watched = conditions.is_watched(peer, leg.begin_s, until_s)
-        if is_watched and (stall := conditions.stall_after(peer, at_s, served_s)):
-            return stall
         if blame := self._network(exchange, leg, is_watched=is_watched):
             return blame
+        if is_watched and (stall := conditions.stall_after(peer, at_s, served_s)):
+            return stall
         due_s = exchange.sends[0].end_s + SILENCE_S
         is_overdue = not is_watched and min([until_s, *served]) > max(at_s, due_s)
         silence = self._silent(exchange, due_s, served_s) if is_overdue else None
@@ -448,15 +448,17 @@ class _CriticalPath:
         # A trip that is much shorter than the measurement shows that the measurement is outdated.
         if is_trusted and MOST * transit_s < trip_s < transit_s / MOST:
             return network._replace(why=f"its round trip was {milliseconds(trip_s)}")
-        if leg.end_s - leg.begin_s < NETWORK_MIN_S or not exchange.is_answered:
+        if transit_s < SILENCE_S or not exchange.is_answered:
             return None
         if self._delay(exchange, leg) or not all(conditions.was_responsive(x, *span) for x in ends):
             return None
-        count = sum(each.bytes for each in conditions.of_link("Retransmits", ends, *span))
-        if count and transit_s >= RETRANSMIT_MIN_S:
-            return network._replace(why=f"TCP retransmissions ({count} around that time)")
+        counts = [each.bytes for each in conditions.of_link("Retransmits", ends, *span)]
+        if max(counts, default=0) >= RETRANSMITS_MIN:
+            return network._replace(why=f"TCP retransmitted {sum(counts)} segments around then")
+        took_s = leg.end_s - leg.begin_s
         unseen_s = max(conditions.unseen_s(each, *span) for each in ends)
-        return network if is_watched and unseen_s < MOST * (leg.end_s - leg.begin_s) else None
+        is_clear = is_watched and unseen_s < MOST * took_s and took_s >= NETWORK_MIN_S
+        return network if is_clear else None
 
     def _holds_at(self, place: str, at_s: float, until_s: float = -math.inf) -> list[CallEvent]:
         """Return a place's holds at `at_s` that can explain a wait until `until_s`."""

@@ -34,7 +34,7 @@ class NodeClock:
         offset_max_ms: int,
         registry: Registry,
         log: Callable[[str, str], object],
-        trace: TraceLog,
+        trace: TraceLog | None = None,
     ) -> None:
         """Start with no readings from other members.
 
@@ -64,7 +64,8 @@ class NodeClock:
         self._offset_max_ms: Final = offset_max_ms
         self._log: Final = log
         self._trace: Final = trace
-        trace.clock_check = ClockCheck()
+        if trace is not None:
+            trace.clock_check = ClockCheck()
         self._is_wrong = False
         self._unsure_since: float | None = None
         registry.gauge(
@@ -100,9 +101,9 @@ class NodeClock:
         cluster's time is only recorded.
         """
         trace, time = self._trace, self._time
-        state, correction_ms = trace.clock_check
-        if state == "stepped" or not time.is_learned():
+        if trace is None or trace.clock_check.state == "stepped" or not time.is_learned():
             return
+        state, correction_ms = trace.clock_check
         agreed_ms = self.machine_ms() - time.ahead_ms()
         behind_ms = round(agreed_ms - (trace.anchor_s + self.now()) * 1000)
         if state == "agreed":

@@ -78,19 +78,20 @@ def test_a_round_trip_is_forgotten_after_a_few_seconds(story):
 
 
 @pytest.mark.parametrize(
-    ("unseen_ms", "retransmitted_to", "cause"),
+    ("unseen_ms", "retransmitted_to", "count", "cause"),
     [
-        (50, "n3", ("network", "n1", "n2")),
-        (500, "n2", ("network", "n1", "n2")),
-        (500, "n3", ("unknown", "n2")),
+        (50, "n3", 2, ("network", "n1", "n2")),
+        (500, "n2", 2, ("network", "n1", "n2")),
+        (500, "n2", 1, ("unknown", "n2")),  # may be a probe
+        (500, "n3", 2, ("unknown", "n2")),
     ],
 )
 def test_retransmissions_explain_a_wait_that_could_have_been_a_stall(
-    story, unseen_ms, retransmitted_to, cause
+    story, unseen_ms, retransmitted_to, count, cause
 ):
     story.trip("n2", 0, 210, 211)
     watch(story, unseen_ms)
-    note(story, 900, "n1", "Retransmits", 1.0, outcome=retransmitted_to, size=1)
+    note(story, 900, "n1", "Retransmits", 1.0, outcome=retransmitted_to, size=count)
     assert main_cause(story, 211) == cause
 
 
