@@ -16,10 +16,9 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from itertools import count
 from math import inf
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 from weakref import ref
 
-from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.trace_context import current_context, end_span, start_span
 from cluster.core.messages.operations import CallReport, chain_of
@@ -41,6 +40,9 @@ from cluster.core.telemetry.calls import (
     Step,
 )
 from cluster.errors import ClusterError, reason_for_trace
+
+if TYPE_CHECKING:
+    from cluster.client.machine.links import ClientLink
 
 PERIOD_S: Final = 10.0
 SLOWEST: Final = 5
@@ -190,7 +192,7 @@ class CallLog:
             self.end(call, is_wanted=True)
         return NO_CHAIN if call is None else call.chain
 
-    def connected(self, link: ClientLink, now: float) -> None:
+    def connected(self, link: "ClientLink", now: float) -> None:
         """Note a new connection, which calls may have waited for."""
         self._links[link.node_id] = link, now
         if len(self._links) > LINKS_MAX:
