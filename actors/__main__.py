@@ -63,9 +63,10 @@ def _of_failed_calls(
     if len(calls) > args.failed:
         warnings.append("earlier failed calls are not shown: see --failed N")
     warnings += calls_view.missing_failures(source)
-    if calls or warnings:
-        return _listed(calls[: args.failed], args)
     entries = (x for x in wanted.in_period(source()) if any(wanted.of_file(x[1], [x[2]])))
+    if calls or warnings:
+        warnings += calls_view.crashes(entries)
+        return _listed(calls[: args.failed], args)
     messages = calls_view.failed_messages(entries, args.failed)
     if args.json:
         warnings += ["messages between actors failed: omit --json to see them"] if messages else []

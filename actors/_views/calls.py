@@ -1,6 +1,7 @@
 """Shows a single call as a tree or diagram, and lists the slowest or failed calls in a table."""
 
 import heapq
+import itertools
 import json
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
@@ -9,7 +10,7 @@ from actors._calls.conditions import milliseconds
 from actors._calls.explanation import explain, explanation_of, fault_text
 from actors._calls.search import Source, records_of, span_of, worst_calls
 from actors._calls.structure import CallEvent, CallStructure, PeerExchange, PlaceWork
-from actors._fields import BYTES, CHAIN_ID, KIND, LEAVES_OUT, OUTCOME, TOOK, TYPE
+from actors._fields import ACTOR, BYTES, CHAIN_ID, KIND, LEAVES_OUT, OUTCOME, TOOK, TYPE
 from actors._trace_files.entries import RECORD, Entry, Filter
 from actors._trace_files.writer import DROPPED
 from actors._views.lines import aligned, as_json, printable, time_text
@@ -17,6 +18,7 @@ from actors._views.mermaid import Diagram
 from actors._views.sequence import ANSWERED, HANDLED, LOST
 
 CALLS_AT_ONCE: Final = 100  # calls whose records are held in memory at a time
+CRASHES_MAX: Final = 5
 HEADINGS: Final = ("ms", "since", "caller", "call", "outcome", "chain", "key", "why")
 
 
@@ -211,6 +213,13 @@ def failed_messages(entries: Iterable[Entry], count: int) -> list[Entry]:
     ends = (each for each in entries if each[RECORD][KIND] in {"fail", "reply", "expire"})
     failed = (each for each in ends if each[RECORD][OUTCOME] not in {"ok", "cancelled"})
     return heapq.nlargest(count, failed)
+
+
+def crashes(entries: Iterable[Entry]) -> Iterator[str]:
+    """Yield a warning for each actor that crashed, since calls may fail long after that."""
+    errors = {x[RECORD][ACTOR]: x[RECORD][OUTCOME] for x in entries if x[RECORD][KIND] == "fail"}
+    for actor, error in itertools.islice(errors.items(), CRASHES_MAX):
+        yield f"{actor} crashed with {error}: see --story"
 
 
 def missing_failures(source: Source) -> Iterator[str]:

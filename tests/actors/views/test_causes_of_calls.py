@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.actors.kit.trace_files import CHAIN
+from tests.actors.kit.trace_files import CHAIN, run
 from tests.actors.views.test_calls import ROUND, Story
 
 BATCH = 0x61
@@ -101,6 +101,14 @@ def test_a_crash_that_lost_the_request_is_not_blamed_on_the_network(story):
     story.trip("n2", 200, 201, 202)
     watch(story)
     assert main_cause(story, 202) == ("crash", "n2")
+
+
+def test_the_list_of_failed_calls_mentions_an_earlier_crash(story):
+    story.add(-5000, "n2", "fail", "PeerBatch", chain=0, outcome="KeyError")
+    story.end(1, "unavailable")
+    _, lines, warnings = run(story.capsys, *story.files(), "--failed")
+    assert len(lines) == 2
+    assert "/n2/replicator crashed with KeyError" in warnings
 
 
 @pytest.mark.parametrize(
