@@ -1,11 +1,11 @@
-"""Gives each call one chain, and picks the calls that a node is told about.
+"""Assigns each call a trace ID (chain), and selects the calls to report to a node.
 
-Only the client knows how long its caller has waited, and which requests belong together. A message
-about each call would cost too much. So it reports the slowest, and those whose chain the program
-gets to see: by an error or by `last_chain`. In a flood of failures it goes on reporting a few, with
-the number of those that it leaves out.
+Only the client knows how long its caller waited and which requests belong together. Reporting every
+call would be too expensive, so it reports the slowest calls and those whose trace ID the program
+sees, in an error or through `last_chain`. During a flood of failures it still reports a few,
+together with the number of omitted ones.
 
-Any thread may call this module. A race can only cost a report, or allow one more.
+Any thread may call this module. At worst, a race loses a report or allows an extra one.
 """
 
 import heapq
@@ -47,13 +47,13 @@ if TYPE_CHECKING:
 PERIOD_S: Final = 10.0
 SLOWEST: Final = 5
 OTHERS_MAX: Final = 50
-"""In each period a client reports calls that are among the `SLOWEST` so far, and so many others."""
+"""Per period, calls among the `SLOWEST` so far are reported, plus up to `OTHERS_MAX` others."""
 REPORT_AFTER_S: Final = 0.5
 """How long a report waits for late answers and further reports."""
 STALLS_MAX: Final = 16
-"""The last stalls of the program that are remembered for calls that are still open."""
+"""Number of recent program stalls to remember for calls that are still in progress."""
 SETTLED_AFTER_S: Final = 2.0
-"""An earlier measurement of a new connection may only show that the program was starting."""
+"""Round trips measured sooner after connecting are ignored: they may reflect program startup."""
 LINKS_MAX: Final = 256
 CANCELLED: Final = "cancelled"
 
@@ -62,7 +62,7 @@ _WHOLE: Final["ContextVar[ref[WholeCall] | None]"] = ContextVar("hypercache_call
 
 
 def begin(operation: BatchOperation, name: str, now: float) -> None:
-    """Begin an operation, in the task or thread of its caller."""
+    """Record the start of an operation. Must run in the caller's task or thread."""
     current, context, span = _WHOLE.get(), current_context(), None
     whole = None if current is None else current()
     if whole is not None and whole.call.outcome:  # this task has outlived the call that started it
@@ -76,7 +76,7 @@ def begin(operation: BatchOperation, name: str, now: float) -> None:
 
 @contextmanager
 def waiting_for(what: str) -> Iterator[None]:
-    """Note a block as a wait of the current call. Calls within the block are no part of that."""
+    """Record the block as a wait of the current call, without the calls made inside it."""
     whole = None if (current := _WHOLE.get()) is None else current()
     if whole is None or whole.call.outcome:
         yield
@@ -89,9 +89,9 @@ class WholeCall:
     """A `with` block whose operations make up one call.
 
     Args:
-        call: has begun. Operations join it while it has no outcome.
-        now: returns the time on its clock.
-        on_end: takes the call at its end, and gives it a chain if it has none.
+        call: the started call. Operations are added to it until it has an outcome.
+        now: returns the time on the call's clock.
+        on_end: receives the finished call, and may assign it a trace ID.
     """
 
     __slots__ = ("__weakref__", "_on_end", "_outer", "_span", "call", "context", "failure", "now")
@@ -100,7 +100,7 @@ class WholeCall:
         self.call, self.now, self._on_end = call, now, on_end
         self._outer, self._span, self.context = _WHOLE.get(), None, current_context()
         self.failure: ClusterError | None = None
-        """The error of the last operation that has failed."""
+        """The error of the most recent failed operation."""
 
     def __enter__(self) -> None:
         if self.context and not self.call.outcome:
@@ -120,7 +120,7 @@ class WholeCall:
                 error.with_chain(call.chain)
 
     def add_operation(self, operation: BatchOperation, name: str) -> None:
-        """Add an operation that has ended. The first one with a name gives the call its keys."""
+        """Add a finished operation. The first named one provides the call's keys."""
         call = self.call
         if name and not call.key_count:
             call.key = operation.keys[0]
@@ -132,7 +132,7 @@ class WholeCall:
             self.failure = operation.error
 
     def add_wait(self, wait: Call) -> None:
-        """Add a wait to the call."""
+        """Add a finished `waiting_for` block as a single step."""
         self.add([[(wait.ended, "wait", wait.name, NO_NODE, NO_CHAIN, wait.took_s)]])
 
     def add(self, steps: Sequence[list[Step]]) -> None:
@@ -143,14 +143,14 @@ class WholeCall:
 
 
 class CallLog:
-    """The calls of one session that have ended.
+    """The finished calls of one session.
 
     Attributes:
-        on_call: takes every call, in place of reports.
-        on_due: called when `due_at` has moved forward.
+        on_call: if set, receives every call, and nothing is reported.
+        on_due: called when a new report is scheduled.
         pending: calls to report.
         due_at: when to report them.
-        unreported: calls that were not reported because of a limit.
+        unreported: number of calls that were not reported because of a limit.
     """
 
     def __init__(self, session_id: int) -> None:
@@ -161,45 +161,45 @@ class CallLog:
         self.unreported = 0
         self.session_id = session_id
         self._left_out = 0
-        """Failed calls without a report; the next report tells their number."""
-        self._numbers: Final = count(start=-1, step=-1)  # those of requests count up
+        """Number of unreported failed calls, to be included in the next report."""
+        self._numbers: Final = count(start=-1, step=-1)  # request IDs are positive
         self._stalls: Final = deque[Step](maxlen=STALLS_MAX)
         self._links: Final[dict[str, tuple[ClientLink, float]]] = {}
         """The latest connection to each node, and when it was established."""
         self._setup_at = self._ticked_at = inf
         self._last: Call | None = None
         self._is_last_known = False
-        """Whether the last call has its final chain."""
+        """Whether the last call has its final trace ID."""
         self._begin_period(-inf)
 
     def _begin_period(self, now: float) -> None:
-        """Renew the allowance of reports."""
+        """Reset the report limits."""
         self._slowest = [SLOW_S] * SLOWEST
-        """A heap of the longest durations in this period. A call is slow if it beats the first."""
+        """Min-heap of the period's longest durations. A call is slow if it exceeds the root."""
         self._slowest_waiting = [SLOW_S] * SLOWEST
         self._others = 0
         self._until = now + PERIOD_S
 
     @property
     def pending_since(self) -> float:
-        """When the oldest call has ended that is still to be reported; inf: there is none."""
+        """The end time of the oldest pending call, or inf if there is none."""
         return self.pending[0].ended if self.pending else inf
 
     def last_chain(self) -> int:
-        """Return the chain of the call that has ended last, and report that call; 0: none has."""
+        """Report the last finished call and return its trace ID, or 0 if there is no such call."""
         call = self._last
         if call is not None and not self._is_last_known:
             self.end(call, is_wanted=True)
         return NO_CHAIN if call is None else call.chain
 
     def connected(self, link: "ClientLink", now: float) -> None:
-        """Note a new connection, which calls may have waited for."""
+        """Record a new connection, which calls may have waited for."""
         self._links[link.node_id] = link, now
         if len(self._links) > LINKS_MAX:
             del self._links[next(iter(self._links))]
 
     def note_setup(self, operation: BatchOperation) -> None:
-        """Note that the client loads its direct path before it sends this operation."""
+        """Record that this operation has to wait while the client loads its direct path."""
         if operation.origin is not None:
             _, self._setup_at, *_ = operation.origin
 
@@ -218,8 +218,8 @@ class CallLog:
                 call.steps.append([trip])
 
     def ticked(self, due_at: float, now: float) -> None:
-        """Note a tick of the client. If it is late, the program has kept it from running."""
-        was_planned = due_at >= self._ticked_at  # an earlier time only asks for a tick at once
+        """Record a client tick. A late tick means that the program stalled the client."""
+        was_planned = due_at >= self._ticked_at  # an earlier time requests an immediate tick
         self._ticked_at = now
         if was_planned and now - due_at >= SLOW_S:
             stall = now, "note", "Stall", NO_NODE, NO_CHAIN, now - due_at
@@ -228,7 +228,7 @@ class CallLog:
                 _add_stalls(call, [stall])
 
     def completed(self, operations: Sequence[BatchOperation], now: float) -> None:
-        """End operations that have their outcomes, or whose callers have left."""
+        """Finish operations that have completed or were abandoned by their callers."""
         slow_after_s = self._slowest[0] if now < self._until else SLOW_S
         for each in operations:
             if each.origin is None:
@@ -259,7 +259,7 @@ class CallLog:
                     _mark_errors(each, call.chain)
 
     def end(self, call: Call, *, is_wanted: bool = False) -> None:
-        """Take a call that has ended."""
+        """Record a finished call, and queue a report if it qualifies."""
         if call.ended >= self._until:
             self._begin_period(call.ended)
         slowest = self._slowest_waiting if call.name in WAITING_CALLS else self._slowest
@@ -278,7 +278,7 @@ class CallLog:
         if not has_room and self.on_call is None:
             self.unreported += 1
             self._left_out += call.outcome != OK
-            call.chain = call.chain or call.first_request  # nodes know that one
+            call.chain = call.chain or call.first_request  # an ID that nodes already know
         call.chain = call.chain or chain_of(self.session_id, next(self._numbers))
         if self.on_call is not None:
             self._add_link_steps(call)
@@ -290,31 +290,31 @@ class CallLog:
                 self.on_due()
 
     def _has_room(self, call: Call, *, is_slow: bool) -> bool:
-        """Whether a call is reported. A failed one is left out only if a report will count it."""
+        """Whether to report a call. A failure is omitted only if another report will count it."""
         if call.outcome != OK and not self.pending:
             return True
         return (is_slow or self._others <= OTHERS_MAX) and len(self.pending) < 2 * OTHERS_MAX
 
     def take_reports(self, now: float, *, started_before: float) -> list[CallReport]:
-        """Take the pending calls up to the first that has started too late; the rest is put off."""
+        """Pop reports for the leading calls that began before `started_before`; defer the rest."""
         reports = []
         while self.pending and self.pending[0].started < started_before:
             left_out = self._left_out
-            self._left_out -= left_out  # not 0: another thread may have added to it
-            self._add_link_steps(self.pending[0])  # only now, since distances take time to measure
+            self._left_out -= left_out  # not `= 0`: another thread may have added to it
+            self._add_link_steps(self.pending[0])  # done late: round trips take time to measure
             reports.append(_report_of(self.pending.popleft(), now, left_out))
         self.put_off_reports(now)
         return reports
 
     def put_off_reports(self, now: float) -> None:
-        """Plan the next attempt to report, if calls are still pending."""
-        self.due_at = inf  # first, so that a call that another thread adds meanwhile is not missed
+        """Schedule the next report if calls are still pending."""
+        self.due_at = inf  # reset first, so that a call added by another thread is not missed
         if self.pending:
             self.due_at = now + REPORT_AFTER_S
 
 
 def _report_of(call: Call, now: float, left_out: int) -> CallReport:
-    """Return the report of a call. It has ages instead of times, since nodes have other clocks."""
+    """Build a call's report. It uses ages instead of times, because node clocks differ."""
     steps = [
         (float(now - at), kind, name, node, chain, wait_s)
         for at, kind, name, node, chain, wait_s in call.kept_steps()
@@ -324,14 +324,14 @@ def _report_of(call: Call, now: float, left_out: int) -> CallReport:
 
 
 def _mark_errors(operation: BatchOperation, chain: int) -> None:
-    """Give the errors of an operation the chain by which its call is found in traces."""
+    """Attach the call's trace ID to the operation's errors."""
     for outcome in operation.outcomes:
         if isinstance(outcome, ClusterError):
             outcome.with_chain(chain)
 
 
 def _add_stalls(call: Call, stalls: Iterable[Step]) -> None:
-    """Add the stalls that have held up a call."""
+    """Add the stalls that overlapped the call by at least `SLOW_S`."""
     for stall in stalls:
         until, *_, took_s = stall
         if min(until, call.ended) - max(until - took_s, call.started) >= SLOW_S:
@@ -339,7 +339,7 @@ def _add_stalls(call: Call, stalls: Iterable[Step]) -> None:
 
 
 def _add_size(operation: BatchOperation, now: float) -> None:
-    """Note the bytes of the values that an operation has sent and got, if they are many."""
+    """Add a `Size` note if the values sent and received total at least `LARGE_BYTES`."""
     size_bytes = sum(map(len, getattr(operation, "bodies", ())))
     for each in operation.outcomes:
         if type(each) is bytes:
@@ -349,7 +349,7 @@ def _add_size(operation: BatchOperation, now: float) -> None:
 
 
 def note_outcome(call: Call, error: BaseException | None) -> None:
-    """Give a call the outcome and the reason of the error that has ended it; None: it is done."""
+    """Set a call's outcome and reason from its error. None means success."""
     if error is None:
         call.outcome = OK
         return

@@ -1,9 +1,9 @@
-"""Opens and closes the connections of a client, and admits only nodes of its own cluster.
+"""Opens and closes a client's connections, and admits only nodes of its own cluster.
 
-Any address may lead to another cluster by now. A node of that cluster is refused, with one
-exception: if no node is connected, and a seed leads to a new cluster of the same name, that node
-waits as an *offer*. The client then tries every address of its own cluster once more. It takes the
-offer only if none of them answers.
+Any address may have been reused by another cluster. Nodes of that cluster are refused, with one
+exception: if no node is connected and a seed leads to a new cluster with the same name, the node is
+kept waiting as an *offer*. The client then retries every address of its own cluster, and accepts
+the offer only if none of them answers.
 """
 
 from collections.abc import Callable, Sequence
@@ -21,8 +21,8 @@ class AdmittedNode(NamedTuple):
     """A node that the client may use.
 
     Attributes:
-        ring: the ring of the node; None: it has none yet.
-        is_first: whether no node was connected before it.
+        ring: the node's ring, or None if it has none yet.
+        is_first: whether no other node was connected when it was admitted.
     """
 
     ring: RingSpec | None
@@ -34,13 +34,13 @@ class Connector:
 
     Args:
         links: the connections, and the addresses that should have one.
-        actions: get the addresses to dial and the connections to close.
-        on_new_home: called with the seed at which the client goes over to a new cluster.
+        actions: collects the addresses to dial and the connections to close.
+        on_new_home: called with the seed address when the client switches to a new cluster.
     """
 
     def __init__(self, links: Links, actions: Actions, on_new_home: Callable[[str], None]) -> None:
         self.ring_conflicts = 0
-        """How often the ring of a node has shown that it belongs to another cluster."""
+        """Number of times a node's ring showed that it belongs to another cluster."""
         self._links: Final = links
         self._actions: Final = actions
         self._on_new_home: Final = on_new_home
@@ -49,7 +49,7 @@ class Connector:
     # ---------------------------------------------------------------- dialling and closing
 
     def dial(self, now: float) -> None:
-        """Dial the addresses that are due, and ask for a tick when the next one is."""
+        """Dial the addresses that are due, and schedule a tick for the next one."""
         for link in self._links.due(now):
             self._actions.dials.append(link.address)
             self._actions.dirty = True
@@ -72,7 +72,7 @@ class Connector:
                 self.close(link, reason)
 
     def close_strays(self) -> list[ClientLink]:
-        """Close unused connections to nodes outside the ring, and return the other nodes' links."""
+        """Close unused links to strays (nodes outside the ring). Return the other nodes' links."""
         strays = self._links.outside_ring()
         for link in strays:
             is_used = link.outstanding or link.outbox or link.node_id in self._links.outsiders
@@ -93,9 +93,9 @@ class Connector:
     # ---------------------------------------------------------------- admission
 
     def admit(self, link: ClientLink, welcome: Welcome) -> AdmittedNode | None:
-        """Bring a link up after its handshake; returns None if the node is refused or has to wait.
+        """Bring a link up after its handshake. Return None if the node is refused or must wait.
 
-        If the node has two connections now, one of them is closed, which may be the new one.
+        If the node now has two connections, one of them is closed, possibly the new one.
         """
         link.offer = None
         try:
@@ -126,11 +126,11 @@ class Connector:
             self._refuse(link, f"{reason}; only a new client can use that one")
 
     def release_offers(self, now: float) -> list[ClientLink]:
-        """Return the links whose offers need not wait any more; pass each to `admit` again.
+        """Return the links whose offers can now be decided. Pass each to `admit` again.
 
-        If the client's own cluster has answered, `admit` will refuse them. If it has failed at
-        every address, the client leaves it here, so that `admit` will take the first offer. Until
-        one of the two has happened, the remaining addresses are dialled and the offers wait.
+        If the client's own cluster has answered, `admit` will refuse them. If all its addresses
+        have failed, this method leaves that cluster, so that `admit` will accept the first offer.
+        Until then, the remaining addresses are dialled and the offers wait.
         """
         offers = self._links.offers()
         if not offers or self._links.up:
@@ -147,14 +147,14 @@ class Connector:
     # ---------------------------------------------------------------- rings of connected nodes
 
     def read_ring(self, link: ClientLink, message: RingState) -> RingSpec | None:
-        """Return the ring that a node has sent; None if it is a reason to close the connection."""
+        """Parse a node's ring. If it is unacceptable, close the connection and return None."""
         try:
             ring = self._parse_ring(message.view)
         except CoreError as error:
             self.close(link, f"node {link.node_id} sent a bad ring: {error}")
             return None
         if not link.tells_ring:
-            # The node had no ring at the handshake, so only now it shows which cluster it is in.
+            # The node had no ring during the handshake, so its cluster can only be checked now.
             link.tells_ring = True
             if objection := self._objection(link.cluster, message.roots, ring):
                 self.close(link, f"node {link.node_id} {objection}")
@@ -183,6 +183,6 @@ class Connector:
         return self._last_ring[1]
 
     def _objection(self, name: str, cluster_ids: Sequence[int], ring: RingSpec | None) -> str:
-        """Return why a node is not of this client's cluster; empty if it may be."""
+        """Return why a node cannot belong to this client's cluster, or "" if it can."""
         home = self._links.home
         return "" if home is None else home.objection(name, cluster_ids, ring)

@@ -1,6 +1,6 @@
-"""Finds the current span of a caller, if its program is traced with OpenTelemetry.
+"""Finds the caller's current span if the program is traced with OpenTelemetry.
 
-Requests include it, so that the spans of nodes appear in the caller's trace. This module never
+Requests carry its context, so that node spans appear in the caller's trace. This module never
 imports OpenTelemetry: a program that has not imported it has no spans.
 """
 
@@ -19,9 +19,9 @@ ASKED_IN: Final[ContextVar[bytes]] = ContextVar("hypercache_asked_in", default=b
 
 
 def current_context() -> bytes:
-    """Return the caller's context in the form for nodes; empty if it is not traced or sampled."""
-    # Other libraries may import OpenTelemetry without using it: then its context is empty. During
-    # the import its modules are incomplete.
+    """Return the caller's context in wire format, or b"" if it is not traced or sampled."""
+    # The context is empty if a library imported OpenTelemetry without using it. Its modules may
+    # also be incomplete while the import is in progress.
     get_current = getattr(sys.modules.get(CONTEXT), "get_current", None)
     if get_current is None or not get_current() or TRACE not in sys.modules:
         return ASKED_IN.get()
@@ -33,8 +33,8 @@ def current_context() -> bytes:
 
 
 def start_span(name: str, context: bytes) -> tuple[Any, bytes]:
-    """Start the span of a traced call; returns it, or None, and the context for its requests."""
-    if context is ASKED_IN.get():  # it is only forwarded: this program has no span
+    """Start a call's span. Return the span (or None) and the context for the call's requests."""
+    if context is ASKED_IN.get():  # a forwarded context: this program has no span
         return None, context
     trace: Any = sys.modules[TRACE]
     span = trace.get_tracer("hypercache").start_span(name, kind=trace.SpanKind.CLIENT)

@@ -1,12 +1,12 @@
 """Finds the clients that send the most requests to a node, in bounded memory.
 
-Requests are counted in periods of `PERIOD_S`. A rate is the average over the last complete period
-and the present one, so a client that stops is forgotten after two periods.
+Requests are counted in periods of `PERIOD_S`. A rate is the average over the previous and the
+current period, so a client that stops is forgotten after two periods.
 
-Up to `CLIENTS_MAX` clients of a period are counted exactly. With more, the median count is taken
-from all, and the clients that have nothing left are dropped (the summary of Misra and Gries). A
-count is then too low by at most two in `CLIENTS_MAX` of all requests, so a busy client is found
-among any number of others.
+Up to `CLIENTS_MAX` clients per period are counted exactly. Beyond that, the median is subtracted
+from every count, and clients that reach zero are dropped (a Misra-Gries summary). A count is then
+too low by at most 2 / `CLIENTS_MAX` of all requests, so a busy client is found among any number of
+others.
 """
 
 import heapq
@@ -18,25 +18,25 @@ import attrs
 
 PERIOD_S: Final = 10.0
 CLIENTS_MAX: Final = 1_024
-"""Most clients that are counted in one period."""
+"""Maximum number of clients tracked per period."""
 
 
 @attrs.frozen
 class BusyClient:
-    """A client, and how many requests it has recently sent to one node."""
+    """A client and its recent request rate at one node."""
 
     client: str
     requests_per_s: float
 
 
 class BusiestClients:
-    """The recent requests of the clients of one node; see the module."""
+    """Recent request counts per client, for one node."""
 
     __slots__ = ("_counts", "_counts_before", "_period")
 
     def __init__(self) -> None:
         self._period = 0.0
-        """The number of the present period."""
+        """Index of the current period."""
         self._counts: dict[str, int] = {}
         self._counts_before: dict[str, int] = {}
 
@@ -44,12 +44,12 @@ class BusiestClients:
         return len(self._counts) + len(self._counts_before)
 
     def add(self, client: str, requests: int, now: float) -> None:
-        """Count requests of a client.
+        """Count a client's requests.
 
         Args:
-            client: the name of its identity, or else its address without the port.
-            requests: how many it has sent since they were last counted.
-            now: a monotonic clock, in seconds.
+            client: its identity name, or otherwise its address without the port.
+            requests: the number of requests since the previous call.
+            now: monotonic time in seconds.
         """
         self._advance(now)
         counts = self._counts
@@ -69,7 +69,7 @@ class BusiestClients:
         return [BusyClient(name, counts[name] / seconds) for name in busiest]
 
     def _advance(self, now: float) -> None:
-        """Begin a new period if the present one is over."""
+        """Start a new period if the current one has ended."""
         period = now // PERIOD_S
         if period != self._period:
             self._counts_before = self._counts if period == self._period + 1 else {}

@@ -1,7 +1,7 @@
 """A call as its caller saw it, with the requests that carried it.
 
-Nodes record each request under a chain of its own, since one request may serve many calls. A call
-links to these chains. Times are seconds on the caller's clock.
+Nodes record each request under its own trace ID (chain), since one request may serve many calls. A
+call links to these IDs. Times are seconds on the caller's clock.
 """
 
 from operator import itemgetter
@@ -13,30 +13,30 @@ OK: Final = "ok"
 SLOW_S: Final = 0.01
 """Calls that take longer count as slow."""
 FAR_S: Final = 0.02
-"""A link with a round trip this long gets a note `RoundTrip`."""
+"""A link with at least this round-trip time gets a `RoundTrip` note."""
 LARGE_BYTES: Final = 200_000
-"""A slow call whose values have so many bytes gets a note `Size`."""
+"""A slow call whose values total at least this size gets a `Size` note."""
 STEPS_MAX: Final = 128
-"""Steps that are kept of a call: half of them from its start, and half from its end."""
+"""Maximum number of steps kept per call: half from its start and half from its end."""
 REASON_CHARS_MAX: Final = 500
-"""Characters that are kept of the reason for a failure."""
+"""Maximum length of a failure reason."""
 CALLER_LEFT: Final = "the caller stopped waiting: it was cancelled or interrupted"
-"""The reason of a call that has ended without an answer or an error of its own."""
+"""The failure reason for a call that ended without an answer or an error of its own."""
 
 NO_NODE: Final = ""
 NO_CHAIN: Final = 0
 NO_WAIT: Final = 0.0
-"""Fill the places of a `Step` that its kind does not use."""
+"""Placeholders for unused `Step` fields."""
 
 WAITING_CALLS: Final = frozenset(("lock", "get_or_load"))
 """Calls that wait for application code by design. They are ranked separately from other slow calls,
 which they would otherwise crowd out."""
 
 Step: TypeAlias = tuple[float, str, str, str, int, float]
-"""Time, kind (`attempt`, `answer`, `wait`), type, node, chain of the request, length of a wait.
+"""Time, kind (`attempt`, `answer`, `wait` or `note`), type, node, request trace ID, wait duration.
 
-The kind `note` has the types `Stall` and `RoundTrip`, with their lengths, and `Size`, with bytes
-in place of a chain.
+Notes of type `Stall` and `RoundTrip` carry a duration. `Size` notes store a byte count in place of
+the trace ID.
 """
 STEP_TIME: Final = 0
 STEP_KIND: Final = 1
@@ -47,16 +47,16 @@ STEP_CHAIN: Final = 4
 
 @attrs.define(eq=False)
 class Call:
-    """One call of a method of a client, or one request to a port.
+    """One client method call, or one request to a port.
 
     Attributes:
-        key: the first of its keys.
-        level: its consistency level; 0: unknown.
-        steps: a list for each request or wait. Calls in one request share its list, which also gets
-            the answers that come after their end.
-        chain: its id in traces; 0: it has none yet.
-        outcome: `ok`, or the name of its error; empty while it runs.
-        reason: why it has failed, without any key or value; empty if it has not.
+        key: its first key.
+        level: its consistency level, or 0 if unknown.
+        steps: one list per request or wait. Calls batched in one request share its list, which also
+            receives answers that arrive after they end.
+        chain: its trace ID, or 0 if it has none yet.
+        outcome: `ok` or the error name. Empty while the call is running.
+        reason: why it failed, without any key or value. Empty unless it failed.
     """
 
     name: str
@@ -72,12 +72,12 @@ class Call:
 
     @property
     def took_s(self) -> float:
-        """How long the caller has waited."""
+        """How long the caller waited."""
         return self.ended - self.started
 
     @property
     def first_request(self) -> int:
-        """The chain of its first request; 0: it has sent none."""
+        """The trace ID of the first request, or 0 if none was sent."""
         return next(
             (
                 step[STEP_CHAIN]
@@ -89,11 +89,11 @@ class Call:
         )
 
     def kept_steps(self) -> list[Step]:
-        """Return at most `STEPS_MAX` steps, in order of time."""
+        """Return at most `STEPS_MAX` steps, in chronological order."""
         steps = sorted((step for group in self.steps for step in group), key=itemgetter(STEP_TIME))
         if len(steps) > STEPS_MAX:
-            # One wait replaces the middle. Else a node whose answer is left out would seem to
-            # have taken all that time.
+            # Replace the middle with a single wait. Otherwise a node whose answer was omitted would
+            # seem to have taken all that time.
             head = steps[: STEPS_MAX // 2 - 1]
             tail = steps[-(STEPS_MAX // 2) :]
             next_attempt = next((step for step in tail if step[STEP_KIND] == "attempt"), tail[0])

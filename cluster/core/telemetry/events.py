@@ -1,9 +1,9 @@
-"""Events: changes in the cluster as one node saw them, for people and programs that watch.
+"""A log of cluster changes as seen by one node, for operators and monitoring programs.
 
-A log of limited length keeps the newest events. A reader that wants to continue asks for the events
-after a number, and sees by the numbers whether it has missed any. The numbers of each boot are
-above those of the previous one, so a number from an earlier boot is recognized as well. Metrics
-count and logs explain; events tell each change once, in order.
+The log is bounded and keeps the newest events. A reader resumes by asking for the events after a
+given number, and gaps in the numbers show whether it missed any. Numbers keep increasing across
+restarts, so this also works with a number from an earlier boot. Unlike metrics and log lines,
+events report each change exactly once, in order.
 """
 
 from collections import deque
@@ -13,7 +13,6 @@ from typing import Final
 import attrs
 
 EVENTS_MAX: Final = 1_000
-"""Events that are kept."""
 
 
 @attrs.frozen
@@ -21,12 +20,12 @@ class Event:
     """One change in the cluster.
 
     Attributes:
-        number: one more for each event. The first event of a boot has its `wall_ms` as its number.
-            A node has far fewer than one event a millisecond, so no number is used twice.
-        wall_ms: the node's wall clock, milliseconds since the epoch.
-        kind: the topic: `member`, `ring`, ...
+        number: a sequence number, starting at the `wall_ms` of the boot's first event. A node
+            produces far fewer than one event per millisecond, so numbers are never reused.
+        wall_ms: the node's wall clock, in milliseconds since the epoch.
+        kind: the topic, such as `member` or `ring`.
         subject: the node id that the event is about; empty if it is about the cluster.
-        text: for people.
+        text: a human-readable description.
     """
 
     number: int
@@ -44,7 +43,7 @@ class EventLog:
         self._last = 0
         self._listeners: Final[list[Callable[[], None]]] = []
         self.over = False
-        """Whether the node is about to stop, so that listeners should leave."""
+        """Whether the node is about to stop, so that listeners should unsubscribe."""
 
     def add(self, wall_ms: int, kind: str, subject: str, text: str) -> None:
         """Add an event and call the listeners."""
@@ -58,10 +57,10 @@ class EventLog:
         self._call()
 
     def after(self, number: int) -> list[Event]:
-        """The events that are kept and have a greater number, oldest first.
+        """Return the retained events after `number`, oldest first.
 
-        All events if no event has reached that number yet: it comes from an earlier boot whose
-        clock was ahead.
+        If `number` is beyond the newest event, return all events: it comes from an earlier boot
+        whose clock was ahead.
         """
         if number > self._last:
             number = 0
@@ -73,7 +72,7 @@ class EventLog:
         return self._last
 
     def listen(self, listener: Callable[[], None]) -> Callable[[], None]:
-        """Call `listener` at each new event; returns a function that ends this."""
+        """Call `listener` on each new event. Return a function that unsubscribes it."""
         self._listeners.append(listener)
 
         def end() -> None:

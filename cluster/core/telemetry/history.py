@@ -1,10 +1,10 @@
-"""The last ten minutes of a node: one sample of its metrics for every five seconds.
+"""Ten minutes of a node's metrics history, sampled every five seconds.
 
-A sample has the growth of counters since the one before, so samples of several nodes can be added
-up. Their numbers count steps of the wall clock: samples with the same number are from the same time
-on all nodes. Latencies are kept as counts of buckets, since percentiles cannot be added.
+A sample holds counter increases since the previous sample, so samples from several nodes can be
+summed. Sample numbers derive from the wall clock, so equal numbers refer to the same time on all
+nodes. Latencies are stored as bucket counts, since percentiles cannot be summed.
 
-This module reads a `Registry`, and knows no clock.
+This module reads a `Registry`. The caller supplies the time.
 """
 
 from collections import deque
@@ -19,13 +19,13 @@ from cluster.core.values import quorum
 STEP_S: Final = 5
 """Seconds between two samples."""
 SAMPLES_MAX: Final = 120
-"""Samples that are kept: ten minutes."""
+"""Number of samples retained (ten minutes)."""
 
 _PREFIX: Final = "hypercache_dist_"
 _Number = TypeVar("_Number", int, float)
 
 Buckets: TypeAlias = tuple[tuple[int, int], ...]
-"""A histogram as pairs of a bucket of `SECONDS_BOUNDS` and its count, without empty buckets."""
+"""A sparse histogram: (index into `SECONDS_BOUNDS`, count) for each non-empty bucket."""
 
 
 @attrs.frozen(kw_only=True)
@@ -80,23 +80,22 @@ class Sample:
     syncs: Buckets = ()
 
     def asked(self, replicas: int) -> float:
-        """The number of requests of clients, given the number of replicas of each key.
+        """Return the number of client requests, given the replication factor.
 
-        Of a request on the direct path, each owner counts its share. So the sum over all nodes is
-        right.
+        Each owner counts only its share of a direct request, so the sum over all nodes is correct.
         """
         owners = max(1, replicas)
         return self.requests + self.direct_reads / quorum(owners) + self.direct_writes / owners
 
 
 def row_of_sample(sample: Sample) -> dict[str, Any]:
-    """A sample as a node sends it: without calls, `latency` falls back on direct requests."""
+    """Serialize a sample. With no coordinated calls, `latency` is that of direct requests."""
     latency = sample.latency or sample.replica_latency
     return attrs.asdict(sample) | {"latency": latency, "call_latency": sample.latency}
 
 
 def sample_of(row: Mapping[str, Any]) -> Sample:
-    """A sample as a node has sent it; other releases may send more or fewer fields."""
+    """Deserialize a sample. Other releases may send more or fewer fields."""
     if "call_latency" in row:
         row = {**row, "latency": row["call_latency"]}
     fields = {name: row[name] for name in attrs.fields_dict(Sample) if name in row}
@@ -122,7 +121,7 @@ class _Totals:
     unavailable: int
     latency: Sequence[int]
     reads_at_one: int
-    """Those on the direct path. They are among `requests`, since no other node counts them."""
+    """Direct reads at ONE. They are included in `requests`, since no other node counts them."""
     direct_latency: Sequence[int]
     """Only some requests on the direct path are timed."""
     busy_s: float | None
@@ -166,8 +165,8 @@ class SampleHistory:
     """The samples of one node.
 
     Args:
-        registry: its metrics.
-        now: a monotonic clock, in seconds.
+        registry: the node's metrics.
+        now: monotonic time in seconds.
     """
 
     def __init__(self, registry: Registry, now: float) -> None:
@@ -214,12 +213,12 @@ class SampleHistory:
         self._taken_at = now
 
     def after(self, number: int) -> tuple[Sample, ...]:
-        """The samples with a greater number, oldest first."""
+        """Return the samples after `number`, oldest first."""
         return tuple(each for each in self._samples if each.number > number)
 
 
 def added_up(samples: Iterable[Sample]) -> list[Sample]:
-    """Add up the samples of several nodes, by their numbers; oldest first."""
+    """Sum the samples of several nodes by sample number, oldest first."""
     found: dict[int, list[Sample]] = {}
     for each in samples:
         found.setdefault(each.number, []).append(each)
@@ -227,7 +226,7 @@ def added_up(samples: Iterable[Sample]) -> list[Sample]:
 
 
 def percentile(latency: Buckets, fraction: float) -> float | None:
-    """Estimate the seconds within which a fraction of the requests was answered; None: no data."""
+    """Estimate a latency percentile in seconds. Return None if there is no data."""
     histogram = Histogram(SECONDS_BOUNDS)
     for bucket, count in latency:
         histogram.counts[bucket] += count
@@ -279,12 +278,12 @@ def _seconds_between(before_s: float | None, after_s: float | None) -> float | N
 
 
 def _share(part_s: float | None, seconds: float) -> float | None:
-    """The share of a time, at most 1: the kernel counts a long wait for a core when it ends."""
+    """Return `part_s / seconds`, capped at 1: the kernel counts a CPU wait only when it ends."""
     return None if part_s is None or not seconds else round(min(1.0, part_s / seconds), 4)
 
 
 def _latency(before: _Totals, after: _Totals) -> Buckets:
-    """The durations of the calls that were coordinated in one step."""
+    """Return the latency histogram of the calls coordinated in one step."""
     counts = _growth(before.latency, after.latency)
     refused = after.unavailable - before.unavailable
     # The histogram has no outcomes, but refusals are the fastest: take them from its low end.
@@ -295,7 +294,7 @@ def _latency(before: _Totals, after: _Totals) -> Buckets:
 
 
 def _replica_latency(before: _Totals, after: _Totals) -> Buckets:
-    """The handling times of one step's direct requests. The timed ones stand for all."""
+    """Return one step's latency histogram of direct requests, scaled up from the timed ones."""
     timed = _growth(before.direct_latency, after.direct_latency)
     direct = after.direct_reads + after.direct_writes - before.direct_reads - before.direct_writes
     direct += after.reads_at_one - before.reads_at_one
@@ -312,12 +311,12 @@ def _growth(before: Sequence[int], after: Sequence[int]) -> list[int]:
 
 
 def total_of(registry: Registry, name: str, label: str = "") -> int:
-    """The sum of a counter or gauge over its series, or over those with a label value."""
+    """Sum all series of a counter or gauge, or only those with the label value `label`."""
     return int(_measured(registry, name, label) or 0)
 
 
 def _measured(registry: Registry, name: str, label: str = "") -> float | None:
-    """The exact sum of `total_of`; None if the node has no such metric."""
+    """Like `total_of`, but return a float, or None if the node has no such metric."""
     family = registry.find(_PREFIX + name)
     if family is None:
         return None
@@ -330,7 +329,7 @@ def _measured(registry: Registry, name: str, label: str = "") -> float | None:
 
 
 def _counts(registry: Registry, name: str) -> Sequence[int]:
-    """The counts of a histogram of seconds, over all its series."""
+    """Return the bucket counts of a duration histogram, summed over its series."""
     family = registry.find(_PREFIX + name)
     counts = [0] * (len(SECONDS_BOUNDS) + 1)
     for each in () if family is None else family.series.values():

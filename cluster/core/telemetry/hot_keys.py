@@ -1,14 +1,13 @@
-"""Finds the keys that clients use most, by a sample of their requests.
+"""Finds the most frequently used keys by sampling client requests.
 
-One frame in about `EVERY` is noted, with the keys of its requests. The distance varies, so that a
-client that uses keys in turn has all of them noted. Uses are counted only when the result is
-requested, so the memory does not depend on the number of keys. A key that was noted only once is
-left out: it may be one of a million that were each used once. Of a large batch only some keys are
-noted, and each stands for many. Chance may pick one of them twice, so no key counts more often than
-there were such batches.
+About one frame in `EVERY` is sampled. The interval varies, so that sampling does not fall into step
+with a client that cycles through its keys. Uses are aggregated only on demand, so memory does not
+depend on the number of keys. A key that was sampled only once is omitted: it may be one of a
+million that were each used once. In a large batch, only some keys are sampled, and each represents
+many. One may be picked twice by chance, so its count is capped at the number of such batches.
 
-On the direct path, several owners serve one request of a client. Each of them counts its share, so
-that the rates of all nodes can be added up.
+On the direct path, several owners serve one client request. Each counts only its share, so that
+rates can be summed across nodes.
 """
 
 from collections import defaultdict, deque
@@ -18,29 +17,29 @@ from typing import Final, TypeAlias
 import attrs
 
 EVERY: Final = 32
-"""On average, one frame in this many is noted."""
+"""On average, one frame in this many is sampled."""
 USES_MAX: Final = 4_096
-"""Uses of keys that are kept."""
+"""Maximum number of sampled key uses retained."""
 SAMPLED_KEYS_MAX: Final = 16
-"""Most keys noted of one request: of a batch, some at equal distances."""
+"""Maximum number of keys sampled per request. They are evenly spaced within a batch."""
 AGE_MAX_S: Final = 600.0
 """Older uses do not count."""
 SECONDS_MIN: Final = 10.0
-"""Rates are averages over at least this time, so that a single use is no storm."""
+"""Minimum averaging window, so that a few uses do not look like a high rate."""
 
 _FACTOR: Final = 1_103_515_245
 _INCREMENT: Final = 12_345
 _MODULUS: Final = 1 << 31
-"""A linear congruential generator: the distances need to vary, not to be secret."""
+"""A linear congruential generator. Intervals need to vary, but may be predictable."""
 _WEAK_BITS: Final = 16
-"""The low bits of its state repeat soon, and are not used."""
+"""The generator's low bits have a short period, so they are discarded."""
 _TIME: Final = 0
-"""The position of the time in a noted use."""
+"""Index of the time in a `_Use`."""
 
 
 @attrs.frozen
 class HotKey:
-    """A key, and about how often clients read and write it at one node."""
+    """A key and its estimated read and write rates at one node."""
 
     key: bytes
     reads_per_s: float
@@ -48,17 +47,18 @@ class HotKey:
 
     @property
     def per_s(self) -> float:
-        """How often clients use it."""
+        """The combined read and write rate."""
         return self.reads_per_s + self.writes_per_s
 
 
 _Use: TypeAlias = tuple[float, bytes, float, bool, int]
-"""When a key was used, the key, how many uses that stands for, whether it was written, and how many
-keys its request had. The garbage collector stops visiting such a tuple."""
+"""Time, key, number of uses represented, whether it was a write, and the request's key count. It is
+a plain tuple so that the garbage collector stops tracking it.
+"""
 
 
 class HotKeys:
-    """The sample of one node; see the module."""
+    """The sampled key uses of one node."""
 
     __slots__ = ("_state", "_uses")
 
@@ -67,17 +67,17 @@ class HotKeys:
         self._state = 1
 
     def next_wait(self) -> int:
-        """Choose the next frame to note: 1 for the next one, 2 for the one after it ..."""
+        """Return the number of frames until the next sample, where 1 means the next frame."""
         self._state = (_FACTOR * self._state + _INCREMENT) % _MODULUS
         return 1 + (self._state >> _WEAK_BITS) % (2 * EVERY - 1)
 
     def note(self, keys: Sequence[bytes], now: float, owners: int, *, is_write: bool) -> None:
-        """Note a request of a noted frame.
+        """Record a request from a sampled frame.
 
         Args:
-            keys: its keys.
-            now: a monotonic clock, in seconds.
-            owners: how many nodes its client has sent it to.
+            keys: the request's keys.
+            now: monotonic time in seconds.
+            owners: the number of nodes that the client sent it to.
             is_write: whether it may change its keys.
         """
         step = -(-len(keys) // SAMPLED_KEYS_MAX) or 1  # rounded up
@@ -86,7 +86,7 @@ class HotKeys:
         self._uses.extend((now, key, uses, is_write, len(keys)) for key in noted)
 
     def top(self, now: float, limit: int) -> list[HotKey]:
-        """The keys that were used most, most used first; none that was noted only once."""
+        """Return the hottest keys in descending order, omitting those sampled only once."""
         recent = [use for use in self._uses if use[_TIME] > now - AGE_MAX_S]
         oldest_at = recent[0][_TIME] if recent else now
         seconds = max(SECONDS_MIN, now - oldest_at)

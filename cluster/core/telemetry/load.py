@@ -1,8 +1,8 @@
-"""How loaded a node has been, and how loaded the others would be without it.
+"""Computes a node's recent load, and estimates the load after a node failure.
 
-A node works in one thread, so it is saturated when that thread is busy all the time. `busy` is that
-share of the time, from 0 to 1. docs/alerts/HyperCacheNoHeadroom.md explains the estimate, and
-has the measurements behind it. The alert HyperCacheNoHeadroom computes the same estimate.
+A node is single-threaded, so it is saturated when that thread is always busy. `busy` is the busy
+fraction of time, from 0 to 1. The HyperCacheNoHeadroom alert computes the same estimate, and
+docs/alerts/HyperCacheNoHeadroom.md explains it and lists the measurements behind it.
 """
 
 from collections.abc import Collection, Sequence
@@ -14,24 +14,26 @@ import attrs
 from cluster.core.telemetry.history import Sample, percentile
 
 RECENT: Final = 12
-"""Samples that make up the present load of a node: the last minute."""
+"""Number of samples in a node's current load (one minute)."""
 BUSY_MAX: Final = 0.9
-"""How busy a node may be after the loss of another one."""
+"""The highest acceptable `busy` value after another node fails."""
 LOSS_COST: Final = 2.5
-"""The work that the loss of a node adds to all others together, in units of its own work.
-It is above 1, since calls for its keys leave the direct path, and writes leave hints."""
+"""Total extra work on the remaining nodes when a node fails, as a multiple of that node's work.
+
+It exceeds 1 because calls for the node's keys leave the direct path, and writes create hints.
+"""
 
 
 @attrs.frozen(kw_only=True)
 class AverageLoad:
-    """The load of one node over some time. None: the node does not measure that.
+    """A node's average load over a period. Fields that the node does not measure are None.
 
     Attributes:
-        seconds: the time that it covers.
-        busy: the share of that time in which the node could not have done more work.
-        cpu_cores: CPU seconds of its process in a second.
-        wait_p99_s: how long 99 of 100 requests waited for their turn at most.
-        shed_per_s: requests that it refused as overloaded, in a second.
+        seconds: the length of the period.
+        busy: the fraction of time in which the node could not have done more work.
+        cpu_cores: process CPU seconds per second.
+        wait_p99_s: the 99th percentile of request queueing time.
+        shed_per_s: requests refused as overloaded, per second.
     """
 
     seconds: float
@@ -42,7 +44,7 @@ class AverageLoad:
 
 
 def load_of(samples: Sequence[Sample]) -> AverageLoad:
-    """Return the average load in some samples of one node."""
+    """Return the average load over a node's samples."""
     busy_s = [
         (None if each.busy is None else each.busy * each.seconds, each.seconds) for each in samples
     ]
@@ -56,21 +58,21 @@ def load_of(samples: Sequence[Sample]) -> AverageLoad:
 
 
 def _per_second(amounts: Sequence[tuple[float | None, float]]) -> float | None:
-    """Return the rate of amounts that each come with their seconds, without the unknown ones."""
+    """Return the overall rate of (amount, seconds) pairs, ignoring unknown amounts."""
     known = [(amount, seconds) for amount, seconds in amounts if amount is not None]
     total_s = sum(seconds for _, seconds in known)
     return round(sum(amount for amount, _ in known) / total_s, 4) if total_s else None
 
 
 def busy_after_loss(busy: Collection[float], owners: int) -> float:
-    """Estimate how busy the busiest node would be after the loss of another one.
+    """Estimate how busy the busiest node would be after another node fails.
 
-    The load that is typical of all nodes spreads evenly over the remaining ones. Load beyond that
-    comes from a hot key or from clients that use few nodes, and may all go to one node.
+    The median load spreads evenly over the remaining nodes. Load above the median comes from a hot
+    key or from clients that use few nodes, and may all move to one node.
 
     Args:
-        busy: how busy the nodes are that measure it; at least one.
-        owners: how many running nodes own keys; at least two.
+        busy: the busy fraction of each node that measures it. Must not be empty.
+        owners: the number of running nodes that own keys, at least two.
     """
     assert owners > 1, "another node has to take the load"
     *others, busiest = sorted(busy)

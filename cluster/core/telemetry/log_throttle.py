@@ -1,10 +1,10 @@
-"""Log lines that repeat are written once, then more and more rarely, with the number of repeats.
+"""Throttles repeated log lines with exponential backoff, and counts the suppressed repeats.
 
-This is for lines that other programs cause: a client that dials ten times a second, a scanner, a
-limit that is reached, a peer that refuses this node or keeps connecting and disconnecting. The
-first line is written at once. Repeats within a minute are counted, then those within two minutes,
-and so on up to an hour. If the repeats stop, the last one that was counted is written a minute
-later (`held`), so that the last line in the log is true.
+This is for lines triggered by other programs: a client that dials ten times a second, a scanner, an
+exceeded limit, a peer that refuses this node or keeps reconnecting. The first line is written at
+once. Repeats are then suppressed for one minute, then for two, and so on up to an hour. If the
+repeats stop, the last suppressed one is written a minute later (see `held`), so that the log ends
+with the current state.
 """
 
 from typing import Final
@@ -14,26 +14,26 @@ import attrs
 from cluster.core.backoff import ExponentialBackoff
 
 PERIOD: Final = ExponentialBackoff(60.0, 3600.0)
-"""How long a subject is silent after each line."""
+"""How long repeats are suppressed after each line."""
 
 SUBJECTS_MAX: Final = 256
-"""Most subjects that are tracked separately at the same time."""
+"""Maximum number of subjects tracked separately."""
 
 
 @attrs.define
 class _SubjectState:
-    """When a subject was last written and last occurred, and how often."""
+    """The throttling state of one subject."""
 
     written_at: float
     occurred_at: float
     suppressed: int = 0
-    """Repeats since its last line."""
+    """Number of repeats since the last written line."""
     later_lines: int = 0
     """How many lines were written after the first."""
 
     @property
     def period_s(self) -> float:
-        """How long the subject is silent after its last line, in seconds."""
+        """How long repeats are suppressed after the last line, in seconds."""
         return PERIOD.pause_s(self.later_lines)
 
 
@@ -41,29 +41,29 @@ class LogThrottle:
     """Decides which repeated lines are written. Times are seconds on any clock."""
 
     def __init__(self, *, all_matter: bool = False) -> None:
-        """Start without subjects.
+        """Create a throttle.
 
         Args:
-            all_matter: what to do with new subjects beyond `SUBJECTS_MAX`. If true, each is
-                written, and the oldest subject is forgotten for it. Otherwise they count as one
-                subject, since unknown clients can make up any number of them.
+            all_matter: how to handle new subjects beyond `SUBJECTS_MAX`. If true, each is written
+                and evicts the oldest subject. Otherwise they share one subject, since unknown
+                clients can create any number of them.
         """
         self._all_matter: Final = all_matter
         self._subjects: dict[str, _SubjectState] = {}
 
     def suffix(self, subject: str, now: float) -> str | None:
-        """The end of the line if it is to be written now; None if it is not.
+        """Return the suffix to append to the line, or None if the line should be suppressed.
 
         Args:
-            subject: the topic of the line; lines with the same subject count as repeats.
-            now: the time.
+            subject: the topic of the line. Lines with the same subject count as repeats.
+            now: the current time.
         """
         if subject not in self._subjects and len(self._subjects) >= SUBJECTS_MAX:
             self._forget(now)
             if len(self._subjects) >= SUBJECTS_MAX and self._all_matter:
                 del self._subjects[next(iter(self._subjects))]
             elif len(self._subjects) >= SUBJECTS_MAX:
-                subject = ""  # the one subject that all further ones share
+                subject = ""  # shared by all overflow subjects
         state = self._subjects.get(subject)
         if state is None or now - state.occurred_at >= state.period_s:
             suppressed = 0 if state is None else state.suppressed
@@ -76,9 +76,9 @@ class LogThrottle:
         return self._note_written(state, now)
 
     def held(self, now: float) -> list[tuple[str, str]]:
-        """Subjects whose repeats stopped a while ago, each with its suffix.
+        """Return (subject, suffix) for each subject whose suppressed repeats have stopped.
 
-        They are in the order of their last repeats. Callers that log states (up, down, up) call
+        The result is ordered by last repeat. Callers that log state changes (up, down, up) call
         this every minute.
         """
         stopped = {
@@ -90,7 +90,7 @@ class LogThrottle:
         return [(subject, self._note_written(stopped[subject], now)) for subject in subjects]
 
     def _note_written(self, state: _SubjectState, now: float) -> str:
-        """Note that a line of a subject is written now, and return its suffix."""
+        """Record that a subject's line is being written, and return its suffix."""
         suffix = _suffix_for(state.suppressed)
         state.suppressed = 0
         state.written_at = now
@@ -98,7 +98,7 @@ class LogThrottle:
         return suffix
 
     def _forget(self, now: float) -> None:
-        """Forget subjects that have not been repeated during their silence."""
+        """Forget subjects that have not recurred for a whole suppression period."""
         for subject, state in list(self._subjects.items()):
             if now - state.occurred_at >= state.period_s:
                 del self._subjects[subject]

@@ -1,13 +1,13 @@
 """Counters, gauges and histograms that are cheap to update and easy to read.
 
 A `Registry` holds families, a family holds one series per combination of label values, and a series
-is a bare object whose numbers are attributes. Code that counts keeps the series, and does not look
-it up again: `series.value += 1` costs as much as any attribute, `observe` a bisection.
+is a plain object with numeric attributes. Callers keep a reference to the series, so `series.value
++= 1` costs one attribute update, and `observe` one binary search.
 
-Names follow one pattern, which is checked: `hypercache_dist_<what>[_<unit>]`, in base units only;
-counters end with `_total`, histograms with the unit that decides their bounds.
+Names must match `hypercache_dist_<what>[_<unit>]` and use base units. Counter names end with
+`_total`, and histogram names with the unit that determines their bucket bounds.
 
-This module knows no text format (`prometheus_text`), no clock and no scrape.
+Text formatting (`prometheus_text`), clocks and scraping are handled elsewhere.
 """
 
 import re
@@ -21,10 +21,10 @@ import attrs
 Kind: TypeAlias = Literal["counter", "gauge", "histogram"]
 
 SERIES_MAX: Final = 1000
-"""Most combinations of label values that one family counts separately."""
+"""Maximum number of label combinations that a family tracks separately."""
 
 OTHER: Final = "other"
-"""The label value of the one series for all combinations beyond `SERIES_MAX`."""
+"""The label value of the overflow series, shared by all combinations beyond `SERIES_MAX`."""
 
 SECONDS_BOUNDS: Final = (
     *(50e-6, 70e-6, 0.1e-3, 0.15e-3, 0.2e-3, 0.3e-3, 0.5e-3, 0.7e-3),
@@ -52,7 +52,7 @@ _NO_BASE_UNITS: Final = frozenset(
         *("kb", "mb", "kib", "mib", "percent"),
     )
 )
-_TAKEN_ENDINGS: Final = frozenset(("bucket", "count", "created", "info", "sum"))  # by the format
+_TAKEN_ENDINGS: Final = frozenset(("bucket", "count", "created", "info", "sum"))  # reserved
 
 
 @attrs.define
@@ -81,7 +81,7 @@ class _KeptElsewhere(Counter):
 
     @property
     def value(self) -> float:  # type: ignore[override]  # only that object adds to it
-        """The present number."""
+        """The current value."""
         return self._before + self._read()
 
 
@@ -94,20 +94,20 @@ class Gauge:
 
     @property
     def value(self) -> float:
-        """The present number."""
+        """The current value."""
         return self._value if self._read is None else self._read()
 
     def set(self, value: float) -> None:
-        """Set the number."""
+        """Set a fixed value, and stop following any function."""
         self._value = value
         self._read = None
 
     def add(self, amount: float) -> None:
-        """Increase the number, or decrease it by a negative amount."""
+        """Add `amount`, which may be negative."""
         self.set(self.value + amount)
 
     def follow(self, read: Callable[[], float]) -> None:
-        """Read the number from a function whenever it is needed; the function must be quick."""
+        """Read the value from `read` on demand. The function must be fast."""
         self._read = read
 
     def snapshot(self) -> dict[str, Any]:
@@ -171,8 +171,9 @@ OLD_NAMES: Final[Mapping[str, str]] = {
     "hypercache_dist_permissive_modes": "hypercache_dist_lenient",
     "hypercache_dist_registers_retired": "hypercache_dist_registers_given_up",
 }
-"""Families that had another name once, with that name. Both names stay, for dashboards and alerts
-that use the old one."""
+"""Maps renamed families to their old names. Both are exported, so that existing dashboards and
+alerts keep working.
+"""
 
 S = TypeVar("S", Counter, Gauge, Histogram)
 
@@ -187,16 +188,16 @@ class MetricFamily(Generic[S]):
     label_names: tuple[str, ...]
     _make: Callable[[], S]
     series: dict[tuple[str, ...], S] = attrs.field(factory=dict, init=False)
-    """By label values, in the order of the first request for each."""
+    """The series keyed by label values, in creation order."""
 
     overflowed: int = attrs.field(default=0, init=False)
     """How often a series beyond `SERIES_MAX` was requested."""
 
     def labels(self, *values: str) -> S:
-        """Return the series of these label values; callers keep it where speed matters.
+        """Return the series for these label values. On hot paths, keep the result.
 
         Raises:
-            ValueError: There are more or fewer values than label names.
+            ValueError: The number of values differs from the number of label names.
         """
         if (found := self.series.get(values)) is not None:
             return found
@@ -208,9 +209,9 @@ class MetricFamily(Generic[S]):
         return self.series.setdefault(values, self._make())
 
     def follow(self, read: Callable[[], float], *values: str) -> None:
-        """Read the number of a series from a function whenever it is needed; it must be quick.
+        """Read a series' value from `read` on demand. The function must be fast.
 
-        A counter continues from its present number, since the function may start from 0 after a
+        A counter continues from its current value, since the function may start from 0 after a
         restart.
         """
         series = self.labels(*values)
@@ -220,7 +221,7 @@ class MetricFamily(Generic[S]):
             self.series[values] = _KeptElsewhere(read, series.value)
 
     def under(self, name: str) -> "MetricFamily[S]":
-        """Return this family under its old name; both have the same series."""
+        """Return an alias of this family under its old name, sharing the same series."""
         help_ = f"Old name of {self.name}."
         alias = MetricFamily(name, help_, self.kind, self.label_names, self._make)
         alias.series = self.series
@@ -240,8 +241,9 @@ class MetricFamily(Generic[S]):
 
 
 CounterRow: TypeAlias = tuple[str, ...]
-"""A family of counters and one of its series: the part of its name between `hypercache_dist_` and
-`_total`, its help, then each label with its value."""
+"""Defines one counter series: the name between `hypercache_dist_` and `_total`, the help text, then
+alternating label names and values.
+"""
 
 _LABEL_VALUES: Final = slice(3, None, 2)
 """The positions of the label values in a `CounterRow`."""
@@ -286,7 +288,7 @@ class Registry:
         return {field: self._row(row).labels(*row[_LABEL_VALUES]) for field, row in rows.items()}
 
     def follow(self, counts: object, rows: Mapping[str, CounterRow]) -> None:
-        """Show the counts in an object's attributes; the keys of `rows` are their names."""
+        """Export attributes of `counts` as counters. `rows` is keyed by attribute name."""
         for field, row in rows.items():
             self._row(row).follow(partial(getattr, counts, field), *row[_LABEL_VALUES])
 
@@ -296,11 +298,11 @@ class Registry:
         return self.counter(f"hypercache_dist_{name}_total", help_text, label_names)
 
     def find(self, name: str) -> AnyFamily | None:
-        """Return the family of this name; None if nothing has asked for it yet."""
+        """Return the family with this name, or None if it is not registered."""
         return self._families.get(name)
 
     def families(self) -> list[AnyFamily]:
-        """List all families by name."""
+        """Return all families, sorted by name."""
         return [self._families[name] for name in sorted(self._families)]
 
     def snapshot(self) -> dict[str, Any]:
@@ -308,7 +310,7 @@ class Registry:
         return {family.name: family.snapshot() for family in self.families()}
 
     def _family(self, family: MetricFamily[S]) -> MetricFamily[S]:
-        """Register a family, also under its old name, or return the equal one that is known."""
+        """Register a family and its old name, or return the identical existing family."""
         known: Any = self._families.get(family.name)
         if known is None:
             _check(family)

@@ -30,7 +30,7 @@ class PluginFailures:
         self._latest.pop(kind, None)
 
     def recent(self, now: float) -> list[dict[str, Any]]:
-        """Return the field `plugin_failures` of `status`."""
+        """Return the `plugin_failures` field of `status`."""
         return [
             {"plugin": kind.value, "error": error, "age_s": round(now - failed_at, 3)}
             for kind, (error, failed_at) in self._latest.items()

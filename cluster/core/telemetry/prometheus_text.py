@@ -14,7 +14,7 @@ CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 
 def render_prometheus(registry: Registry, instead: Iterable[AnyFamily] = ()) -> str:
-    """Write all families, by name; those of `instead` replace the ones that have their names."""
+    """Render all families. Those in `instead` replace registered ones with the same name."""
     families = {each.name: each for each in (*registry.families(), *instead)}.values()
     return "".join(f"{line}\n" for family in families for line in _family_lines(family))
 

@@ -1,18 +1,18 @@
-"""Counts rare events of the last minutes, for each member of a cluster."""
+"""Counts rare events per cluster member over a sliding window."""
 
 from collections import deque
 from typing import Final
 
 CRASHES_S: Final = 900.0
-"""How long a crash of a member counts."""
+"""Window for counting a member's crashes."""
 LATE_PROBES_S: Final = 300.0
-"""How long a late answer to a probe counts."""
+"""Window for counting late probe answers."""
 QUEUED_PROBES_S: Final = 60.0
-"""How long a probe counts that has waited behind a large message."""
+"""Window for counting probes that were queued behind a large message."""
 ONE_WAY_PROBES_S: Final = 10.0
-"""How long a probe counts that came from a member which does not answer."""
+"""Window for counting probes received from a member that does not answer."""
 EVENTS_MAX: Final = 300
-"""Most events that count for one member."""
+"""Maximum number of events counted per member."""
 
 
 class RecentEvents:
@@ -23,7 +23,7 @@ class RecentEvents:
         self._times: Final[dict[str, deque[float]]] = {}
 
     def add(self, node: str, now: float) -> None:
-        """Note an event."""
+        """Record an event."""
         self._times.setdefault(node, deque(maxlen=EVENTS_MAX)).append(now)
 
     def forget(self, node: str) -> None:

@@ -1,8 +1,8 @@
 """The slowest requests that a node has coordinated in the last ten minutes.
 
-For each minute, the slowest few are kept. Nothing has to be configured, and a minute of trouble
-does not hide what is slow afterwards. A request that is faster than all kept ones of its minute
-costs two comparisons, which the caller makes itself.
+The slowest few are kept for each minute. This needs no configuration, and one bad minute does not
+hide later slow requests. A request that is too fast to be kept costs only two comparisons, which
+the caller makes inline.
 """
 
 from collections import deque
@@ -15,7 +15,7 @@ import attrs
 from cluster.core.telemetry.calls import WAITING_CALLS
 
 KEPT_MAX: Final = 20
-"""Requests kept of each minute."""
+"""Number of ordinary requests kept per minute."""
 WAITING_MAX: Final = 3
 """How many of each of the `WAITING_CALLS` are kept per minute, and listed in total."""
 _ORDINARY: Final = ""
@@ -23,25 +23,25 @@ _ORDINARY: Final = ""
 MINUTES: Final = 10
 MINUTE_MS: Final = 60_000
 KEPT_KEYS_MAX: Final = 3
-"""Keys kept of each request."""
+"""Number of keys kept per request."""
 
 
 @attrs.frozen(kw_only=True)
 class SlowRequest:
-    """One request of a client.
+    """One client request.
 
     Attributes:
-        took_s: from reading the request to answering it.
-        at_ms: wall clock when it was answered.
-        op: `get`, `set`, `incr` ...
-        level: name of its consistency level.
+        took_s: the time from reading the request to answering it.
+        at_ms: the wall-clock time of the answer.
+        op: the operation, such as `get`, `set` or `incr`.
+        level: the name of its consistency level.
         outcome: `ok`, or its first failure.
-        chain: its id in the traces.
+        chain: its trace ID.
         keys: its first keys.
-        key_count: how many keys it has.
-        database: of a Redis command; None for other requests.
-        client: the address of the client, if known; that of Redis has its name after a blank.
-        reason: why it has failed; see `Call`.
+        key_count: its total number of keys.
+        database: the Redis database, or None for other requests.
+        client: the client's address, if known. For Redis, a space and the client name follow.
+        reason: why it failed; see `Call`.
     """
 
     took_s: float
@@ -57,9 +57,9 @@ class SlowRequest:
     reason: str = ""
 
     def is_within(self, prefixes: tuple[bytes, ...]) -> bool:
-        """Whether an identity with these prefixes of keys may see it.
+        """Whether an identity restricted to these key prefixes may see the request.
 
-        An identity without prefixes sees all. A request without keys counts as of the empty key.
+        An identity without prefixes sees everything. A keyless request is checked as the empty key.
         """
         return all(key.startswith(prefixes or b"") for key in self.keys or [b""])
 
@@ -75,7 +75,7 @@ class TraceKeeper(Protocol):
 
 
 class _HeapEntry(NamedTuple):
-    """A request in the heap of its minute, which has the fastest one first."""
+    """An entry in one minute's min-heap, ordered by duration."""
 
     took_s: float
     number: int
@@ -83,11 +83,11 @@ class _HeapEntry(NamedTuple):
 
 
 class SlowRequests:
-    """The slowest requests of one node; see the module.
+    """The slowest requests of one node.
 
     Attributes:
-        floor_s: a request of this minute is kept if it took longer.
-        until_ms: wall clock at which the next minute begins: then every request is to be added.
+        floor_s: in the current minute, only requests slower than this need to be added.
+        until_ms: the wall-clock end of that minute. Any later request must be added.
     """
 
     __slots__ = ("_keeper", "_minutes", "_number", "floor_s", "until_ms")
@@ -110,7 +110,7 @@ class SlowRequests:
             self.floor_s = 0.0
         group = request.op if request.op in WAITING_CALLS else _ORDINARY
         heap = self._minutes[-1].setdefault(group, [])
-        self._number += 1  # requests that took equally long are not compared further
+        self._number += 1  # a tie-breaker, so that requests themselves are never compared
         entry = _HeapEntry(request.took_s, self._number, request)
         if len(heap) < (KEPT_MAX if group == _ORDINARY else WAITING_MAX):
             heappush(heap, entry)
@@ -126,7 +126,7 @@ class SlowRequests:
             self.floor_s = heap[0].took_s
 
     def slowest(self, now_ms: int) -> list[SlowRequest]:
-        """The kept requests of the last ten minutes, slowest first."""
+        """Return the retained requests from the last ten minutes, slowest first."""
         since_ms = now_ms - MINUTES * MINUTE_MS
         entries = []
         for group in (_ORDINARY, *WAITING_CALLS):

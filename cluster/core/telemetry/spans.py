@@ -1,8 +1,7 @@
-"""Spans: how long a request or a step of it took, and which span it was part of.
+"""Spans, which record the duration and the parent of a request or one of its steps.
 
-Spans are made for requests that belong to a sampled trace of the W3C's Trace Context, so that one
-trace leads from a user's program through all nodes. Requests without a trace cost nothing. This
-module does not know where spans are sent.
+Spans are created for requests in a sampled W3C Trace Context trace, so that one trace covers the
+user's program and all nodes. Untraced requests have no overhead. Spans are exported elsewhere.
 """
 
 import enum
@@ -15,7 +14,7 @@ import attrs
 TRACE_ID_BYTES: Final = 16
 SPAN_ID_BYTES: Final = 8
 CONTEXT_BYTES: Final = TRACE_ID_BYTES + SPAN_ID_BYTES
-"""Size of a context in messages: the id of a trace, and that of the span that sent the request."""
+"""Size of a context in messages: the trace ID followed by the sender's span ID."""
 
 _SAMPLED: Final = 0x01
 _TRACEPARENT: Final = re.compile(
@@ -26,7 +25,7 @@ Attribute: TypeAlias = str | int | float | bool | tuple[str, ...]
 
 
 class SpanKind(enum.Enum):
-    """Which side of a call a span stands for."""
+    """Which side of a call a span represents."""
 
     INTERNAL = "internal"
     SERVER = "server"
@@ -35,17 +34,17 @@ class SpanKind(enum.Enum):
 
 @attrs.frozen(kw_only=True)
 class EndedSpan:
-    """A request, or a step of one, that has ended.
+    """A finished request or request step.
 
     Attributes:
         name: the operation, such as `Set`.
-        context: the trace and this span, `CONTEXT_BYTES` long.
-        parent: id of the span that it is part of; empty if there is none.
-        kind: which side of a call it is.
-        started: seconds on the clock of the node.
-        ended: seconds on the clock of the node.
-        attributes: by name; never a key or a value of users.
-        error: the kind of its failure; empty if it succeeded.
+        context: the trace ID and span ID, `CONTEXT_BYTES` long.
+        parent: the parent span's ID; empty if there is none.
+        kind: which side of a call it represents.
+        started: seconds on the node's clock.
+        ended: seconds on the node's clock.
+        attributes: span attributes, which never contain user keys or values.
+        error: the kind of failure; empty on success.
     """
 
     name: str
@@ -59,10 +58,10 @@ class EndedSpan:
 
 
 def context_of(traceparent: str) -> bytes:
-    """The context in a `traceparent` header.
+    """Extract the context from a `traceparent` header.
 
-    Empty if its trace is not sampled, or if the header is malformed: the standard says to ignore
-    it.
+    Return b"" if the trace is not sampled or the header is malformed, which the standard says to
+    ignore.
     """
     traceparent = traceparent.strip()
     found = _TRACEPARENT.fullmatch(traceparent)
@@ -77,7 +76,7 @@ def context_of(traceparent: str) -> bytes:
 
 
 def checked(context: bytes) -> bytes:
-    """The context if it is valid, otherwise empty bytes."""
+    """Return the context if it is valid, otherwise b""."""
     if len(context) != CONTEXT_BYTES:
         return b""
     trace_id = context[:TRACE_ID_BYTES]

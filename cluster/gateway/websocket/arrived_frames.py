@@ -1,8 +1,8 @@
-"""The frames of a client that wait for their turn, and since when.
+"""Queues a client's unprocessed frames, with their arrival times.
 
-A frame tells how much time its requests have left, but not how long it has been in the socket. So a
-connection that waits in the line reads ahead before each turn. The frames that it finds have
-arrived since it last looked, and their time runs from then.
+A frame says how much time its requests have left, but not how long it sat in the socket. A queued
+connection therefore reads ahead before each turn. Any frames it finds arrived after the previous
+read, so their timeouts are measured from then.
 """
 
 from collections import deque
@@ -13,24 +13,24 @@ from cluster.gateway.scheduling.buffer_limit import Held, KeptBytes
 from cluster.net.interface import Connection
 
 USUAL_BYTES: Final = 64 * 1024
-"""Bytes of frames that each connection may hold: as much as one read brings."""
+"""Normal buffer limit per connection: the size of one read."""
 AHEAD_BYTES: Final = 4 << 20
-"""The same while half of the node's budget for clients is free; they then count in `KeptBytes`."""
+"""The limit while at least half of the client memory budget (`KeptBytes`) is free."""
 READS_AT_ONCE: Final = 4
-"""Most reads before one turn."""
+"""Maximum number of reads before each turn."""
 
 
 class ArrivedFrames:
-    """The frames of one connection.
+    """The queued frames of one connection.
 
     Args:
-        connection: has the frames that were read, and decompresses them.
-        read_ahead: reads more, see `AcceptedConnection.read_ahead`.
-        kept: counts the bytes.
-        tenant: for which they count.
+        connection: buffers and decompresses received frames.
+        read_ahead: reads more data; see `AcceptedConnection.read_ahead`.
+        kept: the client memory budget.
+        tenant: the tenant to charge.
 
     Attributes:
-        frames: each with the time of its arrival, the oldest first.
+        frames: (arrival time, frame) pairs, oldest first.
     """
 
     def __init__(
@@ -42,10 +42,10 @@ class ArrivedFrames:
         self._read_ahead: Final = read_ahead
         self._kept: Final = kept
         self._reservation: Final = kept.reservation(Held.PIPELINE, lambda: tenant, lambda: None)
-        self._reservation.is_pinned = True  # without them, requests would have no answer
+        self._reservation.is_pinned = True  # dropping them would leave requests unanswered
 
     def add(self, first: bytes, arrived_at: float, bytes_max: int = USUAL_BYTES) -> None:
-        """Add a frame, and those that were read with it, until all reach a size."""
+        """Queue a frame and those received with it, until the queue reaches `bytes_max`."""
         data: bytes | None = first
         while data is not None:
             self.frames.append((arrived_at, data))
@@ -61,14 +61,14 @@ class ArrivedFrames:
         return oldest
 
     def read_ahead(self, arrived_at: float) -> None:
-        """Add the frames that have arrived since the last look, as far as the node has room."""
+        """Queue the frames that arrived since the last read, as far as memory allows."""
         reads_left = self._read_up_to(USUAL_BYTES, arrived_at, READS_AT_ONCE)
-        # Only now: to know its free bytes, the node may have to measure the memory of its machine.
+        # Check `free_bytes` last, because it may have to measure the machine's memory.
         if self._size_bytes >= USUAL_BYTES and self._kept.size <= self._kept.free_bytes:
             self._read_up_to(AHEAD_BYTES, arrived_at, reads_left)
 
     def _read_up_to(self, bytes_max: int, arrived_at: float, reads_left: int) -> int:
-        """Add frames until all reach a size; returns how many of the reads are left."""
+        """Queue frames up to `bytes_max`, and return the number of reads left."""
         while self._size_bytes < bytes_max:
             data = self._take_arrived()
             if data is not None:
@@ -80,7 +80,7 @@ class ArrivedFrames:
         return reads_left
 
     def count_as_kept(self, decoded_bytes: int) -> None:
-        """Count the frames in `KeptBytes` while they wait, and the rest of a decoded one."""
+        """Charge the queued frames and `decoded_bytes` to the budget if above `USUAL_BYTES`."""
         self._reservation.clear()
         if self._size_bytes + decoded_bytes > USUAL_BYTES:
             self._reservation.add(self._size_bytes + decoded_bytes)

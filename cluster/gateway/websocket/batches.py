@@ -13,11 +13,11 @@ from cluster.wire.client_messages import FrameHeader
 
 @attrs.define
 class ArrivedBatch:
-    """Messages that one connection has received in a row, and that were sent under the same ring.
+    """Consecutive messages from one connection that were sent under the same ring.
 
     Attributes:
-        header: that ring, and the highest clock reading of their frames.
-        messages: in the order of their arrival.
+        header: that ring, and the highest clock value of their frames.
+        messages: the messages in arrival order.
         size_bytes: their encoded size.
     """
 
@@ -26,7 +26,7 @@ class ArrivedBatch:
     size_bytes: int
 
     def accepts(self, header: FrameHeader) -> bool:
-        """Whether messages with this header may join: each is judged by the ring of its sender."""
+        """Whether the header has the same ring. Messages are checked against the sender's ring."""
         return header.digest == self.header.digest and header.epoch == self.header.epoch
 
     def add(self, header: FrameHeader, messages: list[Any], size_bytes: int) -> None:

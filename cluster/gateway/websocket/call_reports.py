@@ -1,4 +1,4 @@
-"""Records the calls that clients report, up to a limit for the whole node, and their addresses."""
+"""Records client call reports, subject to a node-wide rate limit, and client addresses."""
 
 from collections import deque
 from collections.abc import Iterable
@@ -20,13 +20,13 @@ KEY_MAX: Final = 1024
 SECONDS_MAX: Final = 1e8
 LEFT_OUT_MAX: Final = 1_000_000_000
 LEFT_MAX: Final = 1_000
-"""Clients that have left, and whose addresses are still known."""
+"""Number of disconnected clients whose addresses are remembered."""
 _KINDS: Final = ("attempt", "answer", "wait")
 _NOTES: Final = ("Stall", "Size", "RoundTrip")
 
 
 class CallReports:
-    """The reports of all clients of one node. `sums` counts the failed calls that get no record."""
+    """Records the call reports sent to one node. `sums` counts unrecorded failed calls."""
 
     def __init__(self, node: NodeContext, sums: DecisionSums) -> None:
         self._node: Final = node
@@ -41,9 +41,9 @@ class CallReports:
     def take(
         self, ctx: Context[SumsDue], session_id: int, report: CallReport, arrived_at: float
     ) -> None:
-        """Record a call; raises `ProtocolError` if it makes no sense.
+        """Record a call. Raises `ProtocolError` if the report contains an implausible time.
 
-        Its times count back from `arrived_at`, since a report may wait long for its turn.
+        Its times are relative to `arrived_at`, since the report may have been queued for long.
         """
         now = self._node.environment.now()
         self._sums.add(ctx, LEAVES_OUT, "", min(report.left_out, LEFT_OUT_MAX))
@@ -72,18 +72,18 @@ class CallReports:
 
 
 class ClientAddresses:
-    """The addresses of clients, for the list of slow requests; a chain begins with its session."""
+    """Client addresses for the slow request list, found by the session prefix of a trace ID."""
 
     def __init__(self) -> None:
         self._connected: Final[dict[int, tuple[int, str]]] = {}
         self._left: Final = deque[tuple[int, str]](maxlen=LEFT_MAX)
 
     def connected(self, connection: int, session_id: int, address: str) -> None:
-        """Note a new connection."""
+        """Record a new connection."""
         self._connected[connection] = client_of(chain_of(session_id, request_id=0)), address
 
     def left(self, connection: int, *, has_asked: bool) -> None:
-        """Note the end of a connection, and whether it has carried requests for keys."""
+        """Remove a connection, but remember its address if it carried data requests."""
         client = self._connected.pop(connection)
         if has_asked:
             self._left.append(client)

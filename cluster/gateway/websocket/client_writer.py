@@ -1,10 +1,10 @@
-"""The session actor of one client: the only writer of its connection.
+"""A client's session actor, which is the only writer of its connection.
 
-Waiting replies are sent together, and at once if the connection is idle. A large reply is encoded
-once the client has taken those before it and there is room for it (`buffer_limit`); usually that is
-at once, too. While it waits, no further requests of the client are read. The session also answers
-control requests, a limited number at a time, without blocking replies about data. The front door's
-reader reads the connection, and tells the session when it has ended.
+Pending replies are sent together, immediately if the connection is idle. A large reply is encoded
+only once earlier ones are written and memory is available (`buffer_limit`), which is usually at
+once. While it waits, no further requests are read from the client. The session also answers a
+limited number of concurrent control requests, without blocking data replies. The front door's
+reader reads the connection, and notifies the session when it ends.
 """
 
 from collections import deque
@@ -66,11 +66,10 @@ from cluster.wire.control import ControlReply, ControlRequest
 _NO_HEADER: Final = FrameHeader(0, 0, 0)
 
 FAILURE_BYTES: Final = 200
-"""Assumed size of a failure of one key, most of it text."""
+"""Estimated size of one key's failure, which is mostly text."""
 
 NO_REQUEST: Final = 0
-"""Request id of a refusal that applies to all requests without an answer. Ids of clients begin at
-1."""
+"""Request id of a refusal that applies to all unanswered requests. Client ids start at 1."""
 
 CUT_OFF: Final = "too many replies are queued for this client, which reads too slowly"
 
@@ -79,16 +78,16 @@ SLICE_BYTES: Final = 256 * 1024
 """Replies that hold more than `LARGE_BYTES` together are encoded in slices of this size."""
 
 AT_ONCE_BYTES: Final = 2 << 20
-"""Most bytes of a single reply that is encoded on arrival; several must fit into a slice."""
+"""Maximum size of a single reply encoded on arrival. Multiple replies must fit in a slice."""
 
 REPLIES_BYTES: Final = 64 << 20
-"""Most bytes of replies that wait for one client, however much room the node has."""
+"""Maximum bytes of queued replies per client, regardless of free memory."""
 
 ANNOUNCED_BYTES: Final = 1 << 20
-"""Replies of this size follow a receipt: encoding them may take so long that the client hedges."""
+"""Replies this large are preceded by a receipt, or the client might hedge during encoding."""
 
 CONTROL_MAX: Final = 16
-"""Most control requests of one client that are handled at a time."""
+"""Maximum number of concurrent control requests per client."""
 
 Answer: TypeAlias = Callable[[str, Mapping[str, Any], float], Awaitable[Any]]
 """Answers a control request, given its topic, arguments and timeout in seconds."""
@@ -101,9 +100,9 @@ class HangUp:
 
 @attrs.frozen
 class WriteAndClose(Request[None]):
-    """Asks the session to write all waiting replies, then `reason` as the last message if any.
+    """Asks the session to flush its replies, then send `reason`, if any, as the last message.
 
-    The answer comes when everything is sent; then the session stops.
+    The session answers once everything is sent, and stops.
     """
 
     reason: str
@@ -151,12 +150,12 @@ def weigh(message: object) -> int:
 
 
 class UnreadReplies:
-    """Counts the large replies for one client, from its session's mailbox until they are written.
+    """Accounts for a client's large replies from when they enter the mailbox until written.
 
     Attributes:
-        reservation: their bytes.
-        is_dropped: whether others have got their room, so that the client has to be cut off.
-        is_closed: whether they count no longer.
+        reservation: the memory reserved for them.
+        is_dropped: whether the reservation was revoked, so that the client must be disconnected.
+        is_closed: whether accounting has stopped.
     """
 
     def __init__(self, kept: KeptBytes, tenant: str) -> None:
@@ -166,16 +165,16 @@ class UnreadReplies:
         self.is_closed = False
 
     def weigh(self, message: object) -> int:
-        """Return a message's weight in the mailbox: 0 if it is added to `reservation` instead.
+        """Return a message's mailbox weight, or 0 if it is charged to `reservation` instead.
 
-        Without room, refusals take the place of their large values, and the client asks for these
-        again. Replies that it cannot ask for again are taken, or it is cut off if too many wait.
+        If memory is short, large values are replaced by refusals, which the client retries. Replies
+        that cannot be retried are kept, but the client is disconnected if too many are queued.
         """
         size_bytes = weigh(message)
         if size_bytes <= LARGE_BYTES or self.is_closed or not isinstance(message, Replies):
             return size_bytes
         reservation = self.reservation
-        if not self._kept.size:  # the only reply of a node is taken, whatever the budget
+        if not self._kept.size:  # with nothing else buffered, accept it regardless of the budget
             reservation.add(size_bytes)
             return 0
         if not self._is_too_much(size_bytes) and reservation.grow(size_bytes):
@@ -192,9 +191,9 @@ class UnreadReplies:
         return 0
 
     def has_room_to_encode(self, size_bytes: int) -> bool:
-        """Whether replies that count here may be encoded without asking for room.
+        """Whether already charged replies may be encoded without reserving more memory.
 
-        They may if the node keeps nothing else, or has room for a copy of all that it keeps.
+        They may if the node buffers nothing else, or has room for a copy of everything it buffers.
         """
         kept_bytes = self._kept.size
         if self.is_closed:
@@ -208,7 +207,7 @@ class UnreadReplies:
         return waiting_bytes > 0 and waiting_bytes + size_bytes > REPLIES_BYTES
 
     def close(self) -> None:
-        """Count no replies any more."""
+        """Release the reservation and stop accounting."""
         self.is_closed = True
         self.reservation.clear()
 
@@ -225,7 +224,7 @@ _Context: TypeAlias = Context[ClientWriterMessage]
 
 
 class ClientWriter(Behaviour[ClientWriterMessage]):
-    """The actor that writes to the connection of one client; see the module."""
+    """The actor that writes to one client's connection."""
 
     never_waits = True
 
@@ -244,30 +243,30 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
         keep: Keep | None = None,
         unread: UnreadReplies | None = None,
     ) -> None:
-        """Creates the session.
+        """Create the session.
 
         Args:
-            connection: written by this actor alone.
-            codec: of the connection.
-            environment: clock for deadlines.
-            traffic: metrics of frames and messages.
+            connection: written only by this actor.
+            codec: the connection's codec.
+            environment: provides the clock for deadlines.
+            traffic: frame and message metrics.
             answer: answers control requests.
-            on_cut_off: called with the address of a client that is cut off, and the reason.
+            on_cut_off: called with the address and the reason when the client is cut off.
             may_follow: whether the client may still get invalidations: its permissions may have
                 changed.
-            health_flags: returns those of the node, for each frame.
+            health_flags: returns the node's health flags for each frame.
             flight: counts the requests in flight.
-            keep: limits the large replies of many clients together; None does not.
-            unread: has counted the large replies that this actor gets; None: they are not counted.
+            keep: reserves memory for large replies from the shared budget. None means no limit.
+            unread: accounts for the large replies sent to this actor. None disables accounting.
         """
         self._unread: Final = unread
         self._counted_bytes = 0
-        """The bytes that `unread` counts for `_large`."""
+        """Bytes charged to `unread` for the replies in `_large`."""
         self._encoded_bytes = 0
-        """The same for large replies that were encoded on arrival, until they are written."""
+        """Bytes charged for large replies that were encoded on arrival but not yet written."""
         self._keep: Final = keep
         self._large: Final[deque[tuple[FrameHeader, Any]]] = deque()
-        """Replies that are not encoded yet, and all replies behind them."""
+        """Large replies that are not encoded yet, and all replies queued behind them."""
         self._flight: Final = flight
         self._may_follow: Final = may_follow
         self._on_cut_off: Final = on_cut_off
@@ -318,7 +317,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
         if self._encoded_bytes and self._outbox.write_now(connection, gathers=False):
             self._note_encoded_written()
             if not self._large:
-                if self._flight is not None and self._flight.is_behind:  # since a first attempt
+                if self._flight is not None and self._flight.is_behind:  # set by an earlier try
                     self._flight.caught_up()
                 return None
         if self._large or self._encoded_bytes:
@@ -333,7 +332,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
         return self._outbox.write(connection)
 
     def _take_large(self, message: Replies, now: float) -> None:
-        """Encode large replies if nothing stands before them and the node has room; else queue."""
+        """Encode large replies now if they are next and memory allows. Otherwise queue them."""
         size_bytes = message.size_bytes
         if size_bytes >= ANNOUNCED_BYTES:
             self._connection.send_receipt()
@@ -346,7 +345,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
             self._queue_replies(message)
 
     def _queue_replies(self, message: Replies) -> None:
-        """Queue replies until the client has taken those before them."""
+        """Queue replies until the earlier ones have been written."""
         if self._flight is not None:
             self._flight.is_behind = True
         if message.size_bytes > LARGE_BYTES:
@@ -354,7 +353,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
         self._large.extend((message.header, reply) for reply in message.replies)
 
     async def _write_large(self, ctx: _Context) -> None:
-        """Encode and write large replies as the client takes them."""
+        """Encode and write large replies as fast as the client reads them."""
         outbox, connection = self._outbox, self._connection
         async with self._room(self._encoded_bytes) as kept:
             await outbox.write(connection)
@@ -393,7 +392,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
             self._unread.reservation.shrink(size_bytes)
 
     def _next_replies(self) -> tuple[list[tuple[FrameHeader, Any]], int]:
-        """Take the next replies that are sent together, and how many bytes they hold."""
+        """Pop the next slice of replies, and return it with its size in bytes."""
         replies = list[tuple[FrameHeader, Any]]()
         size_bytes = 0
         while self._large:
@@ -407,7 +406,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
 
     @asynccontextmanager
     async def _room(self, size_bytes: int) -> AsyncIterator[trio.CancelScope]:
-        """Wait for room for a large reply, and hold it; the scope is cancelled if others get it."""
+        """Reserve memory for a large reply. The scope is cancelled if that memory is reclaimed."""
         if self._keep is None or size_bytes <= LARGE_BYTES:
             yield trio.CancelScope()
             return
@@ -415,7 +414,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
             yield kept
 
     async def _cut_off(self, ctx: _Context) -> None:
-        """Disconnect a client that has lost an answer for lack of room: it must not wait for it."""
+        """Disconnect a client whose reply was dropped, so that it does not wait for the reply."""
         self._is_cut_off = True
         if self._flight is not None:
             self._flight.end()
@@ -426,7 +425,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
         await self._connection.aclose(CUT_OFF, CLOSE_REFUSED)
 
     async def _write_and_close(self, ctx: _Context, message: WriteAndClose) -> None:
-        """Write every answer and then, as the very last message, that no other answers follow."""
+        """Flush all replies. Given a reason, end with a refusal of all unanswered requests."""
         if self._large or self._encoded_bytes:
             await self._write_large(ctx)
         refused = [
@@ -464,12 +463,12 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
 
 
 def _record_bytes(message: Any) -> int:
-    """The bytes of the records in a message."""
+    """Return the total size of a message's records."""
     return sum(map(len, filter(None, getattr(message, "records", ()))))
 
 
 def _too_large(message: ClientReply | ReplicaReply | ControlReply, error: ValueError) -> Refused:
-    """The refusal that replaces a reply too large for any frame."""
+    """Return the refusal that replaces a reply too large for any frame."""
     if isinstance(message, ReplicaReply):
         return Refused(message.round_id, FailureCode.OVERLOADED, str(error))
     code = FailureCode.OVERLOADED if isinstance(message, ReadReply) else FailureCode.INTERNAL

@@ -1,8 +1,7 @@
-"""The principals of all connections at the websocket port.
+"""Tracks the principal of each connection to the websocket port.
 
-When the rules change, the identities of some connected principals may no longer be valid. Then this
-module ends their connections. No client can take over the session of another one, see
-`session_owners`.
+When the access rules change, connections whose identity is no longer valid are closed. A client
+cannot take over another client's session; see `session_owners`.
 """
 
 from collections.abc import Callable
@@ -20,8 +19,9 @@ from cluster.net.interface import Connection
 from cluster.wire.handshake import ROLE_CLIENT, Hello, Reject
 
 PEER_DISCONNECT_PAUSE_S: Final = 1.0
-"""Pause between ending two connections of nodes whose secret is no longer valid. Each node
-reconnects at once, and the others stay connected meanwhile."""
+"""Pause between disconnecting peers whose secret is no longer valid. Each peer reconnects at once,
+while the others stay connected.
+"""
 
 
 SESSION_TAKEN: Final = (
@@ -32,12 +32,12 @@ _NODES: Final = (Shown.SECRET, Shown.MEMBERSHIP)
 
 
 class ConnectedPrincipals:
-    """The principals by the number of their connection.
+    """Maps connection numbers to principals.
 
     Args:
-        access_control: authenticates them.
+        access_control: authenticates connections.
         on_refused: called with the `Hello` of a refused client or node.
-        part: disconnects a client, given its number and the reason; returns False if its connection
+        part: disconnects a client, given its number and the reason. Returns False if its connection
             is not being read.
     """
 
@@ -55,11 +55,11 @@ class ConnectedPrincipals:
         self._sessions: Final[dict[int, int]] = {}
 
     def __getitem__(self, number: int) -> Principal:
-        """The principal of an accepted connection."""
+        """Return the principal of an accepted connection."""
         return self._known[number][0]
 
     def admitting(self, connection: Connection, number: int) -> Admit:
-        """A function that authenticates the dialler of a connection; see `accept_handshake`."""
+        """Return a function that authenticates the connecting side; see `accept_handshake`."""
 
         async def admit(hello: Hello, ask: Ask) -> Seal | Reject:
             names = connection.certificate_names
@@ -88,7 +88,7 @@ class ConnectedPrincipals:
         return True
 
     def may_get_older_answers(self, number: int) -> bool:
-        """Whether it may get answers to requests from an earlier connection of its session."""
+        """Whether a connection may receive replies to requests sent on an earlier connection."""
         session_id = self._sessions.get(number)
         return session_id is None or self._owners.was_resumed(session_id)
 
@@ -118,7 +118,7 @@ class ConnectedPrincipals:
             await self._apply_rules()
 
     async def _apply_rules(self) -> None:
-        """End clients first, all at once, so that none delays another; then nodes, one by one."""
+        """Disconnect invalid clients concurrently, then invalid peers one at a time."""
         async with trio.open_nursery() as nursery:
             for is_node in (False, True):
                 for number, (principal, connection) in list(self._known.items()):

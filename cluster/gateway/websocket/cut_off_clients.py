@@ -1,8 +1,8 @@
-"""Records in the story and the metrics of a node which clients cannot reach its peers.
+"""Records in a node's story and metrics which clients cannot reach its peers.
 
-A client names the members that do not answer it in its requests for the ring. That is news only if
-this node reaches them: otherwise its story already says that they are away. The clients of one host
-count as one, since the network mostly treats them alike.
+A client lists unresponsive members in its ring requests. They are recorded only if this node can
+reach them, since otherwise its story already shows them as down. Clients on the same host count as
+one, because network faults usually affect them all.
 """
 
 from collections import Counter
@@ -18,7 +18,7 @@ from cluster.services.decisions import DecisionSums, SumsDue, record_decision
 from cluster.services.node_context import NodeContext
 
 PER_SECOND_MAX: Final = 20
-"""Records that name a host. Further changes are only counted."""
+"""Rate limit for records that name a host. Further changes are only counted."""
 FURTHER: Final = "hears of further clients that lose or regain"
 
 
@@ -35,15 +35,15 @@ class CutOffClients:
         self._node: Final = node
         self._sums: Final = sums
         self._clients: Final[dict[int, _CutOffClient]] = {}
-        """By connection."""
+        """Keyed by connection number."""
         self._counts: Final = Counter[tuple[str, str]]()
-        """How many of them there are, by host and peer."""
+        """Number of affected clients per (host, peer)."""
         self._hosts: Final = node.registry.gauge(
             "hypercache_dist_member_cut_off_hosts",
             "Hosts whose Python clients are connected to this node, and cannot reach a member.",
             ("node",),
         )
-        for (peer,) in self._hosts.series:  # those of the actor's last start
+        for (peer,) in self._hosts.series:  # series left from before the actor restarted
             self._publish_gauge(peer)
         self._records_left = 0
         self._second_ends_at = -inf
@@ -56,7 +56,7 @@ class CutOffClients:
         unreached: Iterable[str],
         reachable: Container[str],
     ) -> None:
-        """Note the members that a client cannot reach now; `reachable` has those of this node."""
+        """Record the members that a client cannot reach. `reachable` is what this node can."""
         host = address.rpartition(":")[0] or address
         before = self._clients.get(connection, _CutOffClient(host)).peers
         peers = frozenset(each for each in unreached if each in reachable or each in before)

@@ -1,14 +1,13 @@
 """The front door: the websocket port for peers and clients.
 
-One actor listens. Each accepted connection passes the handshake and is then read by its own task
-(`readers`). A client's requests go to the replicator as one batch per turn, a peer's messages to
-the actors they are for. A reader never waits for a mailbox: if the replicator is full, the reader
-refuses the requests at once. A frame that breaks the protocol ends its connection. The other side
-and the log get the reason, and nothing else is affected.
+One actor listens. After the handshake, each connection is read by its own task (`readers`). A
+client's requests go to the replicator as one batch per turn, and a peer's messages are routed to
+their target actors. A reader never waits for a mailbox: if the replicator's is full, it refuses the
+requests at once. A protocol violation closes only the offending connection, and the reason is
+logged and sent to the other side.
 
-A session actor for each client (`client_writer`) sends its replies. No message is sent to a peer
-on the connection that the peer dialled: this node sends on its own connection,
-`services.peers.link`.
+Each client has a session actor (`client_writer`) that sends its replies. Incoming peer connections
+are receive-only: this node sends on its own outgoing connection (`services.peers.link`).
 """
 
 import math
@@ -100,7 +99,7 @@ from cluster.wire.handshake import (
 )
 
 REPLIES_MAX: Final = 4096
-"""Most replies that may wait for one client. A client with more is cut off."""
+"""Maximum number of queued replies per client. A client that exceeds it is disconnected."""
 
 SESSION_MAILBOX: Final = MailboxSpec(
     capacity=REPLIES_MAX, overflow=Overflow.REJECT, weigh=weigh, weight_max=REPLIES_BYTES
@@ -109,13 +108,13 @@ SESSION_MAILBOX: Final = MailboxSpec(
 CLIENTS_MAX: Final = 10_000
 
 PENDING_HANDSHAKES_MAX: Final = 256
-"""Most connections that may be open without having shown who they are."""
+"""Maximum number of open connections that have not authenticated yet."""
 
 RING_LATE_S: Final = 0.25
-"""How much longer than expected clients wait for the first ring of a node."""
+"""Extra time that clients wait for a node's first ring, beyond `ring_within_s`."""
 
 CONNECTION_BITS: Final = 40
-"""Bits of a connection's number; those above them hold the front door's incarnation."""
+"""Width of a connection number. The higher bits hold the front door's incarnation."""
 
 
 AnswerTo: TypeAlias = Callable[[Principal, str, Mapping[str, Any], float], Awaitable[Any]]
@@ -130,15 +129,15 @@ five round trips, and the new node waits only so long for its `Welcome`."""
 async def still_runs(
     known: PeerConnection, environment: Environment, options: "FrontDoorOptions", token: str | None
 ) -> bool:
-    """Whether a node still answers at its address in the boot that was connected.
+    """Whether the same boot of a node still answers at its address.
 
     An open connection proves nothing: if the machine vanished, it was never closed.
 
     Args:
-        known: the connection of that boot to this node.
-        environment: the network.
+        known: that boot's connection to this node.
+        environment: provides the network.
         options: the frame limits and the probe timeout.
-        token: that nodes use to authenticate as clients.
+        token: the token that nodes use to authenticate as clients.
     """
     dial = environment.transport.dial
     timeout_s = min(max(CHECK_MIN_S, 2 * options.probe_timeout_s), CHECK_MAX_S)
@@ -164,22 +163,20 @@ class FrontDoorOptions:
     """Options of the front door.
 
     Attributes:
-        bind: returns the address to listen on, `host:port`; after the first start with the port
-            that was bound.
+        bind: returns the `host:port` to listen on. After a restart, this is the port bound before.
         local: describes this node in handshakes, given the bound address.
-        limits: of frames, for decoding.
+        limits: frame limits for decoding.
         access_control: authenticates connections and checks permissions.
         gate: passes client requests to the replicator.
         answer: answers control requests.
         on_bound: called with the bound address.
-        known_boots: its own replica, which outlives a crash; to refuse nodes with an old journal.
-        tickets: those of the clients' sessions; they outlive a crash, as the reply cache does.
-        has_saved_ring: whether the node has started with a ring from its disk.
-        clients_max: most clients that may be connected. Further ones are refused in the handshake,
-            so that peers always find room.
-        ring_within_s: seconds after which a starting node has a ring, if that is known. Clients
-            that connect earlier wait for it. With 0 they are accepted at once, and learn that there
-            is no ring.
+        known_boots: used to refuse nodes with an outdated journal. Survives an actor crash.
+        tickets: the client session tickets. They survive an actor crash, as the reply cache does.
+        has_saved_ring: whether the node started with a ring loaded from disk.
+        clients_max: maximum number of connected clients. Further ones are refused in the handshake,
+            so that peers can always connect.
+        ring_within_s: the expected time until a starting node has a ring. Clients that connect
+            earlier wait for it. If 0, they are accepted at once and told that there is no ring.
         probe_timeout_s: the failure detector's timeout, which operators raise on slow networks.
     """
 
@@ -213,7 +210,7 @@ _Context: TypeAlias = Context[FrontDoorMessage]
 
 
 class FrontDoor(Behaviour[FrontDoorMessage]):
-    """The actor that accepts peers and clients at the websocket port; see the module."""
+    """The actor that accepts peers and clients on the websocket port."""
 
     def __init__(self, node: NodeContext, options: FrontDoorOptions) -> None:
         self._node: Final = node
@@ -237,13 +234,13 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             tickets=options.tickets,
         )
         self._connected: Final[dict[int, tuple[Principal, InFlight, float]]] = {}
-        """By number: the clients, their requests in flight, and when they connected."""
+        """Each client's principal, requests in flight and connect time, by connection number."""
         self._addresses: Final = ClientAddresses()
         self._bound: Final = trio.Event()
         self._failure: OSError | None = None
         self._has_ring: Final = trio.Event()
         self._ring_by = -math.inf
-        """Until when clients wait for the first ring."""
+        """The deadline for clients that wait for the first ring."""
         self._peer_sessions: dict[int, PeerConnection] = {}
         self._peer_hellos: Final[dict[int, Hello]] = {}
         self._peer_scopes: dict[int, trio.CancelScope] = {}
@@ -276,7 +273,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             raise self._failure
 
     def receive(self, ctx: _Context, message: FrontDoorMessage) -> None:
-        """Handle changes of the ring and the peers, and requests of the node's shutdown."""
+        """Handle ring and peer changes, status queries and shutdown requests."""
         reader_context = self._reader_context
         match message:
             case RingChanged():
@@ -350,7 +347,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         self._options.on_bound(address)
 
     def _tell_again(self, to: Ref[Bound]) -> None:
-        """Tell an actor the address again; `peers` also gets cluster ids and connections."""
+        """Resend the bound address to an actor. `peers` also gets cluster ids and connections."""
         if self._local is None:
             return
         to.tell_control(Bound(self._local.address))
@@ -369,8 +366,8 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
 
     async def _handle(self, ctx: _Context, accepted: AcceptedConnection) -> None:
         """Serve one accepted connection until it ends."""
-        # Numbered before the handshake, so that the newest connection of a client has the highest
-        # number: a client dials again only after it has given up the connection before.
+        # Assign the number before the handshake, so that a client's newest connection has the
+        # highest one: a client redials only after abandoning its previous connection.
         self._accepted += 1
         number = self._accepted
         try:
@@ -397,7 +394,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
     async def _shake_hands(
         self, connection: AcceptedConnection, number: int
     ) -> tuple[Hello, Welcome, Codec]:
-        """Authenticate a connection and answer its `Hello`, unless newer ones need its place."""
+        """Authenticate a connection and answer its `Hello`. Newer connections may evict it."""
         pending = self._pending_handshakes.enter(connection.remote)
         admit = self._principals.admitting(connection, number)
 
@@ -430,7 +427,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         )
 
     def _answer(self, hello: Hello, number: int) -> Welcome | Reject:
-        """Welcome or reject a client or peer. A client that is welcomed takes a place."""
+        """Accept or reject a client or peer. An accepted client occupies a slot."""
         if self._local is None:
             return Reject("the node is starting: try again")
         if hello.role == ROLE_CLIENT and self._clients.is_closed:
@@ -487,7 +484,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
                 self._peer_scopes[number].cancel("its journal is outdated")
 
     def _other_boot(self, hello: Hello) -> PeerConnection | None:
-        """The connection of a node with the same id in another boot; None if there is none."""
+        """Return the connection from a different boot of the same node id, if any."""
         for up in self._peer_sessions.values():
             if up.node_id == hello.id and up.boot != hello.boot:
                 return up
@@ -521,7 +518,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         return await still_runs(other, node.environment, self._options, node.token())
 
     def _note_boot(self, node_id: str, boot: int) -> None:
-        """Remember the highest boot in which a peer was connected, for the most recent peers."""
+        """Remember a peer's highest boot. Only the most recently seen peers are kept."""
         self._boots[node_id] = max(boot, self._boots.pop(node_id, 0))
         if len(self._boots) > MEMBERS_MAX:
             del self._boots[next(iter(self._boots))]
@@ -539,7 +536,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
     ) -> Iterator[tuple[Ref[ToClientWriter], ClientReader]]:
         """Provide the session and the reader of a client while its connection is served."""
         principal, flight = self._principals[number], self._client_slots[number]
-        keep = self._keep(number)  # the writer may begin only after the connection has ended
+        keep = self._keep(number)  # look up now: the writer may start after the connection ends
         unread = UnreadReplies(self._options.access_control.kept, principal.tenant)
         session: Ref[ToClientWriter] = ctx.start_child(
             ChildSpec(
@@ -601,7 +598,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         ]
 
     def _keep(self, number: int) -> Keep:
-        """Return the function by which this client waits for room in the budget for clients."""
+        """Return the function that reserves memory for this client from the shared budget."""
         return partial(self._options.access_control.kept.keeping, self._principals[number].tenant)
 
     async def _disconnect_clients(self, reply: Reply[None], idle: bool) -> None:
@@ -612,10 +609,11 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
     def _peer(
         self, connection: Connection, codec: Codec, hello: Hello, number: int
     ) -> Iterator[PeerReader]:
-        """Provide the reader of a peer while its connection is served.
+        """Provide a peer's reader while its connection is served.
 
-        First tell the other actors of the peer's boot, cluster ids and connection, and end the
-        connections of its older boots. At the end, report it down unless it is still connected.
+        On entry, announce the peer's boot, cluster ids and connection to the other actors, and
+        close connections from its older boots. On exit, report it down unless it is still
+        connected.
         """
         reader_context = self._reader_context
         self._note_boot(hello.id, hello.boot)
@@ -624,7 +622,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             reader_context.cluster_ids = cluster_ids
             self._tell_cluster_ids()
         if _claim_of(hello).is_whole:
-            # Without a journal, the node shows that no earlier journal of it is current any more.
+            # A node that starts without a journal proves that all its earlier journals are stale.
             proven = max(hello.journal_boots, default=hello.boot)
             is_empty = not hello.journal_boots
             self._options.known_boots.note_proven(hello.id, proven, began_empty=is_empty)

@@ -1,15 +1,15 @@
-"""Clean shutdown of client connections, so that clients notice nothing when a node stops.
+"""Closes client connections gracefully, so that stopping a node causes no client errors.
 
-A client keeps sending until it has heard that the node drains. If the connection closed at once,
-the outcome of requests on their way would be unknown. So the node first waits until every active
-client was refused a request, and has had the time to read that. Then it stops reading and writes
-all answers. Its very last message is a refusal of request 0, which no client ever sends: all
-requests without an answer by then were never read, and can safely go to other nodes. Finally it
-closes the websocket, and keeps reading until the client has closed it, too.
+A client keeps sending until it learns that the node is draining. Closing at once would leave the
+outcome of its requests in flight unknown. So the node first waits until every active client has had
+a request refused, and has had time to read the refusal. Then it stops reading and writes all
+replies. Its last message refuses request 0, an id that clients never use. This means that any
+unanswered request was never read, and can safely be sent to another node. Finally the node closes
+the websocket, and keeps reading until the client has closed it too.
 
-A client whose credentials are no longer valid is disconnected in the same way, except that nothing
-more is read from that moment on. So it gets the answers to its earlier requests, and knows that all
-others were not read. If it has a new token, it shows that on its next connection.
+A client whose credentials are no longer valid is disconnected in the same way, except that reading
+stops immediately. It gets the replies to its earlier requests, and knows that the rest were not
+read. If it has a new token, it presents it on its next connection.
 """
 
 import math
@@ -27,19 +27,19 @@ from cluster.net.interface import Connection
 from cluster.services.running_time import move_on_after_running
 
 REFUSAL_READ_S: Final = 0.1
-"""Time after which a refused client has read the refusal, and sends to other nodes."""
+"""Time allowed for a client to read a refusal and switch to other nodes."""
 
 ACTIVE_S: Final = 0.5
 """A client that has sent a request within this time counts as active."""
 
 ACTIVE_WAIT_MAX_S: Final = 1.0
-"""Longest wait for active clients: those that know no other node keep sending."""
+"""Maximum wait for active clients, since those that know no other node keep sending."""
 
 CLOSE_MAX_S: Final = 2.0
-"""A client that has not read its answers by then is cut off."""
+"""A client that has not read its replies within this time is disconnected."""
 
 ANSWERED_MAX_S: Final = 1.0
-"""Longest wait for the answers to a client whose credentials are no longer valid."""
+"""Maximum wait for pending replies to a client whose credentials are no longer valid."""
 
 
 class GracefulClose:
@@ -48,9 +48,9 @@ class GracefulClose:
     def __init__(self) -> None:
         self._readers: Final[dict[int, tuple[ClientReader, trio.CancelScope]]] = {}
         self._reason: str | None = None
-        """The last message to clients when the node stops; None while it does not.
+        """The last message to send to clients, or None until shutdown.
 
-        Empty if admitted requests are still unanswered: then there is no such message.
+        It is empty, and no message is sent, if admitted requests are still unanswered.
         """
         self._client_left = trio.Event()
 
@@ -59,7 +59,7 @@ class GracefulClose:
 
     @property
     def is_closed(self) -> bool:
-        """Whether all clients were disconnected. A new one might get no last message any more."""
+        """Whether clients are being disconnected, so that a new one might miss the last message."""
         return self._reason is not None
 
     @contextmanager
@@ -93,18 +93,18 @@ class GracefulClose:
         *,
         is_exact: bool,
     ) -> None:
-        """Write the remaining answers to a client and close its connection.
+        """Write the remaining replies to a client and close its connection.
 
         Args:
             session: the actor that writes the connection.
             connection: the connection to close.
             reader: the reader of that connection.
-            is_exact: whether all its answers belong to its own requests. If not, counting them does
-                not tell which requests are still pending.
+            is_exact: whether all replies are for requests sent on this connection. If not, the
+                reply count does not show whether requests are still pending.
         """
         reason = last_words = reader.invalid_reason or self._reason or ""
         if reader.invalid_reason and not (await reader.wait_answered(ANSWERED_MAX_S) and is_exact):
-            last_words = ""  # they would claim that all unanswered requests were never read
+            last_words = ""  # it would wrongly claim that unanswered requests were never read
         async with move_on_after_running(CLOSE_MAX_S):
             with suppress(AskError):  # it was cut off already
                 await session.ask(WriteAndClose(last_words), timeout_s=math.inf)
@@ -117,11 +117,11 @@ class GracefulClose:
         self._client_left.set()
 
     async def close_all(self, context: ReaderContext, *, idle: bool) -> None:
-        """Disconnect all clients; returns once they have left, or their time has passed.
+        """Disconnect all clients, and wait until they have closed or timed out.
 
         Args:
-            context: the shared state of the readers.
-            idle: whether no admitted request is unanswered; see `DisconnectClients`.
+            context: the readers' shared state.
+            idle: whether all admitted requests are answered; see `DisconnectClients`.
         """
         now = context.node.environment.now
         latest = now() + ACTIVE_WAIT_MAX_S
@@ -136,7 +136,7 @@ class GracefulClose:
                 await self._client_left.wait()
 
     def _informed_by(self) -> float:
-        """When all clients will have read that the node drains, or will no longer be active."""
+        """Return the time by which every client will have read a refusal or become inactive."""
         return max(
             (
                 reader.heard_at + ACTIVE_S

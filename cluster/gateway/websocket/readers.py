@@ -97,26 +97,26 @@ from cluster.wire.control import ControlRequest
 from cluster.wire.messages import MembersUpdate, ToPeer
 
 PORT: Final = "websocket"
-"""The name of this port in metrics of turns."""
+"""This port's label in scheduling metrics."""
 
 SLICE_KEYS: Final = 500
-"""Most keys of a peer that the replicator gets at once: a few milliseconds of work."""
+"""Target number of keys per peer batch: a few milliseconds of work for the replicator."""
 
 PEER_TURN_FRAMES: Final = 500
 PEER_TURN_BYTES: Final = 256 * 1024
-"""The turn of a peer ends with the frame that reaches one of these limits."""
+"""A peer's turn ends with the frame that reaches one of these limits."""
 
 ANSWERED_S: Final = 65.0
-"""Every request of a client is answered by then, since no deadline is later."""
+"""Every client request is answered within this time, since no timeout is longer."""
 
 RETRY_AFTER_MAX_MS: Final = 1000
-"""The longest pause that a refusal asks for."""
+"""The maximum retry delay in a refusal."""
 
 SLICED_FRAME_BYTES_MIN: Final = 16 * 1024
 """Smallest frame that is checked for slicing: smaller ones cannot name enough keys."""
 
 BUGGIFY_REFUSE_RATE: Final = 0.03
-"""Share of batches that buggify refuses as overload, in simulation."""
+"""Fraction of batches that buggify refuses as overloaded, in simulation."""
 
 _REQUESTS: Final = frozenset(
     (*get_args(ClientRequest), *get_args(AboutRequests), *get_args(DirectRequest))
@@ -144,7 +144,7 @@ class ReaderContext:
 
     @property
     def cluster_ids_told(self) -> list[int]:
-        """The boots by which others recognise this node: its cluster ids, and its own."""
+        """The ids that this node advertises: its cluster ids and its own boot."""
         return [*self.cluster_ids, self.node.boot]
 
 
@@ -154,7 +154,7 @@ def _has_tiny_turns(context: ReaderContext) -> bool:
 
 
 def _work_of(request: Any) -> int:
-    """Return the work of a request that begins, without that of its bytes."""
+    """Return the cost of starting a request, excluding the per-byte cost."""
     return REQUEST_WORK + len(getattr(request, "keys", ()))
 
 
@@ -165,11 +165,11 @@ def may_follow(principal: Principal) -> bool:
 
 @attrs.define
 class _OpenFrame:
-    """A decoded frame of a client.
+    """A decoded client frame.
 
     Attributes:
-        requests: those that have had no turn yet.
-        request_bytes: the average size of one.
+        requests: the requests not yet processed.
+        request_bytes: the average request size.
     """
 
     arrived_at: float
@@ -185,15 +185,15 @@ class _OpenFrame:
 
 @attrs.define
 class _Turn:
-    """One turn of a client.
+    """One scheduling turn of a client.
 
     Attributes:
-        work_max: the work that ends it.
-        waited_until: when it has begun, if the connection has waited in the line for it.
-        work: done so far.
+        work_max: the turn's work budget.
+        waited_until: the turn's start time, or None if the connection did not have to queue.
+        work: the work done so far.
         arrived_at: when its oldest request arrived.
-        batch: the requests that begin, until the replicator gets them.
-        overdue: the requests that are refused.
+        batch: accepted requests that are not yet submitted to the replicator.
+        overdue: requests to refuse because they waited too long.
     """
 
     work_max: int
@@ -205,7 +205,7 @@ class _Turn:
 
 
 class ClientReader:
-    """Reads the connection of one client, and begins its requests in turns (`scheduling.turns`)."""
+    """Reads one client's connection, and starts its requests in turns (`scheduling.turns`)."""
 
     def __init__(
         self,
@@ -233,27 +233,26 @@ class ClientReader:
             connection, read_ahead, context.access_control.kept, principal.tenant
         )
         self._open: _OpenFrame | None = None
-        """The oldest frame, if a turn has ended within it."""
+        """The decoded frame whose requests are only partly processed, if any."""
         self._room: trio.Event | None = None
-        """Event that lets the reader continue; None while it need not wait."""
+        """Set when reading may resume. None unless reading is paused."""
         self.heard_at = -math.inf
-        """When the replicator last got messages from this connection."""
+        """When this connection last had a batch for the replicator, even if it was refused."""
         self.invalid_reason = ""
-        """Why the credentials of the client are no longer valid, so that its connection is not
-        read; empty while they are valid."""
+        """Why the client's credentials became invalid, which stops reading. Empty while valid."""
         self._principal: Final = principal
         self._flight: Final = flight
         self._session_id: Final = session_id
         self._ticket = ticket
-        """The last ticket on this connection; at first that of the `Welcome`."""
+        """The last ticket on this connection, initially the one from the `Welcome`."""
         self._ctx: Final = ctx
         self._number: Final = number
         self._session: Final = session
         self._sent_ring_digest = 0
         self._queued_work = 0
-        """The work of its batches that wait for the replicator."""
+        """The total work of this client's batches in the replicator's mailbox."""
         self.refused_at = -math.inf
-        """When it last refused a request because this node drains."""
+        """When a request was last refused because this node is draining."""
 
     async def run(self) -> None:
         """Read until the connection ends, or the credentials of the client are no longer valid.
@@ -283,7 +282,7 @@ class ClientReader:
             arrived.release()
 
     async def _catch_up(self) -> None:
-        """Take turns in the line until no request waits."""
+        """Queue for turns until all received requests are processed."""
         now = self._context.node.environment.now
         is_again = False
         while self._arrived.frames or self._open is not None:
@@ -299,7 +298,7 @@ class ClientReader:
         self._arrived.release()
 
     def _take_turn(self, turn: _Turn) -> None:
-        """Begin the oldest requests as one batch, and refuse those that are overdue."""
+        """Submit the oldest requests as one batch, and refuse those that are overdue."""
         try:
             while turn.work < turn.work_max:
                 if self._open is not None:
@@ -308,7 +307,7 @@ class ClientReader:
                     self._open_frame(turn)
                 else:
                     break
-        finally:  # the frames before a bad one count
+        finally:  # frames before a malformed one are still processed
             self._turns.use(self._place, READ_WORK + turn.work)
             self._submit(turn)
             if turn.overdue:
@@ -317,7 +316,7 @@ class ClientReader:
     def _shed(self, overdue: list[Any], arrived_at: float) -> None:
         """Refuse requests that have waited too long, and tell the client when to retry."""
         self._turns.note_refused(PORT, self._principal, len(overdue), arrived_at)
-        # A retry after a shorter pause would meet the same line, with less time left.
+        # An earlier retry would find the same backlog, with less time left.
         waited_ms = round(1000 * (self._context.node.environment.now() - arrived_at))
         pause_ms = min(max(RETRY_AFTER_MS, waited_ms), RETRY_AFTER_MAX_MS)
         self._refuse(overdue, FailureCode.OVERLOADED, str(self._turns.refusal()), pause_ms)
@@ -331,9 +330,9 @@ class ClientReader:
         self._take_ticket(frame.trailer)
         requests = self._sort(frame, arrived_at)
         turn.work += DECODING_WORK * (1 + len(frame.messages))
-        if len(requests) == 1 and turn.waited_until is None:  # neither to split, nor overdue
+        if len(requests) == 1 and turn.waited_until is None:  # fast path: it cannot be overdue
             turn.work += len(data) // BYTES_PER_WORK + _work_of(requests[0])
-            turn.arrived_at = arrived_at  # as for all frames of such a turn
+            turn.arrived_at = arrived_at  # the same for all frames in this turn
             self._add_to_batch(turn, frame.header, requests, len(data))
         elif requests:
             each_bytes = len(data) // len(requests)
@@ -342,7 +341,7 @@ class ClientReader:
             turn.work += len(data) // BYTES_PER_WORK
 
     def _take_requests(self, turn: _Turn, frame: _OpenFrame) -> None:
-        """Add the requests of a frame to a turn, until one of the two ends."""
+        """Move requests from a frame to the turn until the frame is empty or the budget is used."""
         requests = frame.requests
         now = turn.waited_until
         begun = []
@@ -389,7 +388,7 @@ class ClientReader:
             if not flight.requests:
                 none_left.set()
 
-        self._room = None  # or `_go_on` would remove the callback
+        self._room = None  # otherwise `_go_on` would remove the callback
         flight.on_room = look
         look()
         with trio.move_on_after(timeout_s):
@@ -397,7 +396,7 @@ class ClientReader:
         return none_left.is_set()
 
     def _take_ticket(self, ticket: int) -> None:
-        """Keep the ticket of a frame, or end a connection whose session another one has taken."""
+        """Store a frame's ticket. Raise `ConnectionLost` if another connection has the session."""
         if ticket == NO_TICKET:  # a client up to release 0.3.0
             return
         if not self._context.tickets.replace(self._session_id, self._ticket, ticket):
@@ -405,9 +404,9 @@ class ClientReader:
         self._ticket = ticket
 
     def _sort(self, frame: Frame, arrived_at: float) -> list[Any]:
-        """Dispatch messages for other actors; returns the permitted requests for the replicator.
+        """Dispatch messages for other actors, and return permitted requests for the replicator.
 
-        This also refuses the forbidden ones, and sends the ring to a client that has another.
+        Also refuse forbidden requests, and send this node's ring if the client's differs.
         """
         requests = frame.messages
         if not _REQUESTS.issuperset(map(type, requests)):
@@ -417,7 +416,7 @@ class ClientReader:
             requests = [each for each in requests if type(each) in _REQUESTS]
         view, digest = self._context.ring.view, frame.header.digest
         if view is not None and view.digest not in (digest, self._sent_ring_digest):
-            # The client has another ring or none: send it each ring of this node once.
+            # The client's ring is different or missing. Send each ring version only once.
             self._sent_ring_digest = view.digest
             state = RingState(list(view.as_wire()), roots=self._context.cluster_ids_told)
             self._tell_session(SendRing(self._context.ring.header, state))
@@ -441,7 +440,7 @@ class ClientReader:
             raise ProtocolError(f"a client must not send {type(message).__name__}")
 
     def _take_report(self, report: CallReport, arrived_at: float) -> None:
-        """Record a call. A key that the client may not use is left out: its users would see it."""
+        """Record a call, without its key if the client may not use it: others would see it."""
         if not self._principal.may(REQUESTS[CallReport]):
             return
         if not self._principal.may(REQUESTS[CallReport], (report.key,)):
@@ -449,13 +448,13 @@ class ClientReader:
         self._context.reports.take(self._ctx, self._session_id, report, arrived_at)
 
     def _follow(self, message: Follow) -> None:
-        """Subscribe a client to changes; to none if it may not read all keys."""
+        """Subscribe a client to changes. Without access to all keys, the subscription is empty."""
         partitions = message.partitions if may_follow(self._principal) else b""
         if not self._context.replicator.tell(Followed(self._session, partitions)):
             self._session.tell_control(OVER)
 
     def _permitted(self, requests: list[Any]) -> list[Any]:
-        """Refuse requests without permission; returns the others."""
+        """Refuse forbidden requests, and return the rest."""
         principal, permitted = self._principal, []
         for request in requests:
             if type(request) is Poll and (prefixes := principal.identity.key_prefixes):
@@ -473,10 +472,10 @@ class ClientReader:
         return permitted
 
     def _submit(self, turn: _Turn) -> None:
-        """Send the batch of a turn, if any, to the replicator.
+        """Send the turn's batch, if any, to the replicator.
 
-        It is refused if the node drains or is stuck, or the replicator is full. Reading then
-        pauses while too much of this client is pending.
+        The batch is refused if the node is draining or stuck, or the replicator's mailbox is full.
+        Reading pauses afterwards if this client has too much pending work.
         """
         arrived = turn.batch
         if arrived is None:
@@ -522,7 +521,7 @@ class ClientReader:
             read_from_client(hops, self._session_id, messages, waited_s, now - began_at)
         if feigns_overload or not context.gate.submit(batch):
             flight.answered(replies_due)
-            if context.gate.stuck:  # after `OVERLOADED`, clients would wait instead of moving on
+            if context.gate.stuck:  # `OVERLOADED` would make clients wait, not fail over
                 text = f"actor {context.gate.stuck} of {context.node.node_id} is stuck"
                 self._refuse(messages, FailureCode.UNAVAILABLE, text, 0)
             else:
@@ -540,7 +539,7 @@ class ClientReader:
             flight.on_room = self._go_on
 
     async def _wait_room(self) -> None:
-        """Wait until fewer requests of this connection are pending."""
+        """If reading is paused for backpressure, wait until it may resume."""
         if self._room is None:
             return
         with trio.move_on_after(ANSWERED_S) as waiting:
@@ -579,10 +578,10 @@ class ClientReader:
 
 
 class PeerReader:
-    """Reads the connection of one peer. It never waits for room: peers limit their clients.
+    """Reads one peer's connection, without backpressure: peers throttle their own clients.
 
-    In its turn it passes on all frames that have arrived. They carry probes, and the begun work of
-    many clients: with one frame in a turn, the node would begin requests faster than it ends them.
+    Each turn forwards all received frames, up to a limit. They carry probes and work in progress
+    for many clients. At one frame per turn, the node would start requests faster than it ends them.
     """
 
     def __init__(
@@ -605,9 +604,9 @@ class PeerReader:
         self._clock = 0
         self._trace: Final = context.node.trace
         self._began_at = 0.0
-        """When this turn has begun."""
+        """The start time of the current turn."""
         self._batch: ArrivedBatch | None = None
-        """The messages of this turn that the replicator has yet to get."""
+        """This turn's messages that are not yet submitted to the replicator."""
 
     async def run(self) -> None:
         """Read until the connection ends.
@@ -621,11 +620,11 @@ class PeerReader:
                 await self._take_turn(await self._connection.receive())
         except ProtocolError:
             self._traffic.protocol_errors.value += 1
-            await self._submit_batch()  # the frames before the bad one count
+            await self._submit_batch()  # frames before the malformed one are still processed
             raise
 
     async def _take_turn(self, first: bytes) -> None:
-        """Pass on a frame, and those that have arrived behind it."""
+        """Forward a frame and those already received after it."""
         environment = self._context.node.environment
         data: bytes | None = first
         turn_frames = 0
@@ -641,7 +640,7 @@ class PeerReader:
             if turn_frames == 1:
                 self._began_at = now
             frame = self._codec.decode(data, now, environment.wall_ms)
-            if size_bytes >= PEER_TURN_BYTES:  # decoding took a while: others first
+            if size_bytes >= PEER_TURN_BYTES:  # decoding was slow, so let other tasks run
                 await trio.lowlevel.checkpoint()
             await self._gather(frame, size_bytes)
             if turn_frames >= PEER_TURN_FRAMES or turn_bytes >= PEER_TURN_BYTES:
@@ -652,7 +651,7 @@ class PeerReader:
             await trio.lowlevel.checkpoint()
 
     async def _gather(self, frame: Frame, size_bytes: int) -> None:
-        """Add a frame to the batch. Its messages for other actors leave after earlier frames."""
+        """Add a frame to the batch. Flush first if it has another ring or other recipients."""
         header = frame.header
         is_mixed = not _FOR_REPLICATOR.issuperset(map(type, frame.messages))
         if self._batch is not None and (is_mixed or not self._batch.accepts(header)):
@@ -713,7 +712,7 @@ class PeerReader:
         return data
 
     async def _submit_batch(self) -> None:
-        """Submit the batch, if any; a large one in slices, between which other tasks run."""
+        """Submit the batch, if any. Split a large one into slices, yielding between them."""
         batch = self._batch
         if batch is None:
             return
@@ -739,15 +738,15 @@ class PeerReader:
             self._refuse(messages)
 
     def _trace_reading(self, messages: Sequence[ToPeer]) -> None:
-        """Tell a full trace what the next message to an actor brings."""
+        """If full tracing is on, record the peer messages about to be passed to an actor."""
         if hops := self._trace.hops:
             took_s = self._context.node.environment.now() - self._began_at
             read_from_peer(hops, self._sender, messages, took_s)
 
     def _refuse(self, messages: list[PeerMessage]) -> None:
-        """Refuse messages for the replicator, which is full.
+        """Refuse messages because the replicator's mailbox is full.
 
-        Answers of the peer in the same batch are lost: this node asks for them again.
+        Replies from the peer in the same batch are dropped, and this node will request them again.
         """
         boot, code = self._context.node.boot, FailureCode.OVERLOADED
         answers: list[ToPeer] = []

@@ -1,7 +1,7 @@
-"""Takes samples of the requests that clients send to this node.
+"""Samples the requests that clients send to this node.
 
-They show which keys are used most (`core.telemetry.hot_keys`), and how long requests on the direct
-path take. Coordinated requests are all timed by the replicator.
+The samples identify hot keys (`core.telemetry.hot_keys`) and measure direct path latency.
+Coordinated requests are all timed by the replicator.
 """
 
 from typing import Final
@@ -27,12 +27,12 @@ _READS: Final = frozenset((DirectRead, Read))
 
 
 class RequestSamples:
-    """The samples of one node.
+    """The request samples of one node.
 
     Attributes:
-        wait: batches until the next one is noted. The reader counts it down itself, since a call
-            for each batch would cost more than the rest.
-        keys: which keys were used.
+        wait: the number of batches until the next sample. The reader decrements it directly, since
+            a method call per batch would cost more than the sampling itself.
+        keys: the sampled key uses.
     """
 
     __slots__ = ("_by_op", "_now", "_seconds", "keys", "wait")
@@ -52,12 +52,12 @@ class RequestSamples:
         )
 
     def note(self, batch: ClientBatch, began: float, view: RingView | None) -> None:
-        """Note a batch that the replicator has accepted, and choose the next one.
+        """Sample a submitted batch, and choose when to take the next sample.
 
         Args:
-            batch: the requests of a client.
-            began: when the replicator was given it, in seconds on the node's clock.
-            view: the ring of this node.
+            batch: a client's requests.
+            began: when the batch was submitted, in seconds on the node's clock.
+            view: this node's ring.
         """
         self.wait = self.keys.next_wait()
         now, replicas = self._now(), 1 if view is None else view.replication_factor

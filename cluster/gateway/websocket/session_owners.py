@@ -1,13 +1,13 @@
-"""Protects sessions: no client with fewer permissions can resume the session of another one.
+"""Prevents a client from resuming the session of another client with more permissions.
 
-A client that has lost its connection returns with the id of its session, and learns the outcomes of
-its writes. But anyone who can read a connection without TLS knows that id, too.
+A client reconnects with its session id to learn the outcomes of its writes. But anyone who can
+eavesdrop on a connection without TLS knows that id too.
 
-The client itself may return with another identity, because its token was replaced. It may resume
-the session because it has the session's secret, which it sent in encrypted form when the session
-began. Clients with a certificate, and those of older releases, have no such secret. They may resume
-a session in two cases: if they may read and write at least as much as its former identity, so that
-they learn nothing that they could not see anyway; or if the former identity is no longer valid.
+The same client may reconnect with another identity because its token was replaced. It may resume
+the session because it has the session secret, which it sent encrypted when the session began.
+Clients that use a certificate or an older release have no such secret. They may resume a session in
+two cases: if they may read and write at least as much as its former identity, so that they learn
+nothing new, or if the former identity is no longer valid.
 """
 
 from typing import Final
@@ -22,28 +22,27 @@ from cluster.gateway.access.access_control import Principal
 REMEMBERED_S: Final = 2 * IDLE_S
 """How long a closed session is remembered: longer than the reply cache keeps its outcomes."""
 GONE_MAX: Final = 20_000
-"""Most closed sessions that are remembered; the one that closed first is forgotten first."""
+"""Maximum number of closed sessions remembered. The oldest is forgotten first."""
 
 
 @attrs.define
 class _Session:
     owner: Principal | None
-    """The principal whose secret counts; None if the session belongs to no identity."""
+    """The principal whose secret allows resuming, or None for an anonymous session."""
     latest: Principal | None
-    """The principal that came last: the owner, or the same client with a token that has fewer
-    permissions."""
+    """The most recent principal: the owner, or the same client with a less privileged token."""
     connections: int = 0
     was_resumed: bool = False
-    """Whether a client has come back to this session."""
+    """Whether a client has reconnected to this session."""
     gone_at: float = 0.0
 
 
 class SessionOwners:
-    """The sessions of one node that has identities. Times are seconds on any clock."""
+    """Session ownership on a node with access control. Times are seconds on any clock."""
 
     def __init__(self) -> None:
         self._open: Final[dict[int, _Session]] = {}
-        self._gone: Final[dict[int, _Session]] = {}  # the session that closed first comes first
+        self._gone: Final[dict[int, _Session]] = {}  # in order of closing
 
     def come(self, session_id: int, who: Principal | None, now: float) -> bool:
         """Begin or resume a session; returns False if it belongs to another client.
@@ -74,7 +73,7 @@ class SessionOwners:
         return self._open[session_id].was_resumed
 
     def leave(self, session_id: int, now: float) -> None:
-        """Note that one of its connections has ended."""
+        """Record that one of the session's connections has ended."""
         session = self._open[session_id]
         session.connections -= 1
         if not session.connections:
@@ -101,7 +100,7 @@ def _has_secret(owner: Principal | None, who: Principal | None) -> bool:
 
 
 def _may_resume(owner: Principal | None, who: Principal | None) -> bool:
-    """Whether `who` may take over the session of `owner` without its secret; see the module."""
+    """Whether `who` may take over the session of `owner` without its secret."""
     if owner is None or owner is who:
         return True
     try:

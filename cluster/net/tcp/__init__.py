@@ -1,1 +1,1 @@
-"""TCP sockets: streams, listening ports, and looking up host names."""
+"""TCP streams, listening sockets and host name resolution."""

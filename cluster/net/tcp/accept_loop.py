@@ -1,8 +1,8 @@
 """Accepts connections for as long as a port is open, whatever errors the system reports.
 
-`trio.serve_listeners` ends on errors that it does not know, and ends the server with it. While the
-process lacks descriptors, it writes a traceback ten times a second. Here every failure causes a
-pause, is counted, and is logged once a minute.
+`trio.serve_listeners` stops the server on unknown errors, and logs a traceback ten times a second
+while the process is out of file descriptors. Here every failure is counted and followed by a pause,
+and logging is throttled.
 """
 
 import contextlib
@@ -20,7 +20,7 @@ from cluster.net.tcp.stream import TcpStream, take_over
 from cluster.net.throttled_log import ThrottledLog
 
 PAUSE_S: Final = 0.1
-"""Pause of a port after a failure. Its cause, mostly a lack of descriptors, needs time to pass."""
+"""Pause after a failed accept. The usual cause, a lack of file descriptors, takes time to clear."""
 
 _MENDS: Final = {
     errno.EMFILE: "; close connections or raise the limit on open files (ulimit -n)",
@@ -29,20 +29,20 @@ _MENDS: Final = {
 
 
 TURNED_AWAY: Final = ("accept", "full", "silent", "stranger")
-"""Why connections fail to open, as labels of a metric.
+"""Metric labels for the reasons why a connection fails to open.
 
-"accept": the system returned an error. "full": there is no room. "silent": no complete request came
-in time. "stranger": anything else, mostly clients that speak no websocket.
+"accept": the system returned an error. "full": no capacity. "silent": no complete request arrived
+in time. "stranger": anything else, mostly clients that do not speak websocket.
 """
 
 
 def turned_away() -> Mapping[str, Counter]:
-    """A counter for each reason of `TURNED_AWAY`."""
+    """Return a new counter for each reason in `TURNED_AWAY`."""
     return {reason: Counter() for reason in TURNED_AWAY}
 
 
 class _Port:
-    """A listener that a forked process gives up; see `forking`."""
+    """A listener that is closed in forked children; see `forking`."""
 
     def __init__(self, listener: trio.SocketListener, untaken_s: float | None) -> None:
         self._listener: Final = listener
@@ -64,11 +64,11 @@ class _Port:
 
 
 class Listeners:
-    """Accepts connections at any number of listeners.
+    """Accepts connections on any number of listeners.
 
     Args:
-        failures: counts the attempts that failed.
-        untaken_s: a connection ends if the other side takes no bytes for this long (`TcpStream`).
+        failures: counts failed accepts.
+        untaken_s: the send timeout of accepted connections; see `TcpStream`.
     """
 
     def __init__(self, failures: Counter, untaken_s: float | None = None) -> None:
@@ -84,7 +84,7 @@ class Listeners:
     ) -> NoReturn:
         """Start `handle` in the nursery for each connection, until cancelled.
 
-        `handle` owns the stream and raises no `Exception`. The listener is closed at the end.
+        `handle` owns the stream and must not raise an `Exception`. The listener is closed on exit.
         """
 
         async def start(stream: TcpStream) -> None:
@@ -108,15 +108,15 @@ class Listeners:
                     await take(stream)
 
     def accept_now(self, listener: socket.socket) -> TcpStream | None:
-        """Accept a connection that waits at a non-blocking socket, if there is one.
+        """Accept a pending connection on a non-blocking socket, if there is one.
 
-        An error is left to `pass_on`, which meets it next.
+        Errors are ignored here, because `pass_on` will encounter and report them.
         """
         try:
             accepted, _ = listener.accept()
         except OSError:
             return None
-        with contextlib.suppress(OSError):  # some systems refuse if the other side has closed
+        with contextlib.suppress(OSError):  # fails on some systems if the peer has closed
             accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         stream = TcpStream(accepted, self._untaken_s)
         notify_after_fork(stream)

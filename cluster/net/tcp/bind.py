@@ -1,7 +1,7 @@
-"""Opens the sockets that a node listens on, for each of its ports.
+"""Opens a node's listening sockets.
 
-`[::]` accepts IPv4 as well, on every platform. A name with several addresses is bound at all of
-those that this machine has, on one port.
+`[::]` also accepts IPv4, on every platform. If a name has several addresses, all local ones are
+bound, on the same port.
 """
 
 import errno
@@ -17,7 +17,7 @@ from cluster.net.addresses import format_address, parse_address
 from cluster.net.tcp.error_texts import system_text
 
 ATTEMPTS_MAX: Final = 16
-"""Most free ports to try until one is free at every address of a name."""
+"""Maximum number of attempts to find a port that is free on every address of a name."""
 
 _NOT_HERE: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 """Errors for an address that this machine does not have, such as `::1` without IPv6."""
@@ -37,7 +37,7 @@ async def open_listeners(address: str, backlog: int) -> list[socket.socket]:
 
     Raises:
         OSError: the port is taken, the name is unknown, or the address belongs to another machine.
-        ValueError: `address` is no address.
+        ValueError: `address` is malformed.
     """
     host, port = parse_address(address)
     found = await trio.socket.getaddrinfo(
@@ -58,11 +58,11 @@ async def open_listeners(address: str, backlog: int) -> list[socket.socket]:
 
 
 async def open_port(address: str, backlog: int, serves: str, option: str) -> list[socket.socket]:
-    """Open listening sockets for one of the ports of a node; see `open_listeners`.
+    """Open listening sockets for one of a node's ports; see `open_listeners`.
 
     Raises:
-        OSError: the port cannot be opened; `strerror` is a message for users, with what the port
-            serves and the option that names it.
+        OSError: the port cannot be opened. `strerror` is a user-facing message that names the
+            service and, if there is a known fix, the option to change.
     """
     try:
         return await open_listeners(address, backlog)
@@ -72,7 +72,7 @@ async def open_port(address: str, backlog: int, serves: str, option: str) -> lis
 
 
 def _listen(places: Sequence[_Place], backlog: int) -> list[socket.socket]:
-    """Listen at those of the addresses that this machine has, all on the port of the first."""
+    """Listen on each address that is local, reusing the port of the first socket."""
     opened: list[socket.socket] = []
     missing: OSError | None = None
     with ExitStack() as stack:
@@ -96,7 +96,7 @@ def _listen(places: Sequence[_Place], backlog: int) -> list[socket.socket]:
 def _bound(family: int, where: tuple[Any, ...]) -> socket.socket:
     listener = socket.socket(family, socket.SOCK_STREAM)
     try:
-        if os.name == "posix":  # elsewhere it would let two programs have one port
+        if os.name == "posix":  # on Windows it would let two programs share a port
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if family == socket.AF_INET6:
             both = where[0] == "::" and socket.has_dualstack_ipv6()
@@ -109,7 +109,7 @@ def _bound(family: int, where: tuple[Any, ...]) -> socket.socket:
 
 
 def is_taken(address: str) -> bool:
-    """Whether another program listens at `host:port`. It blocks while a name is looked up."""
+    """Whether `host:port` is already in use. Blocks during name resolution."""
     host, port = parse_address(address)
     try:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
@@ -125,11 +125,11 @@ def is_taken(address: str) -> bool:
 
 
 def fix_of(error: OSError, option: str) -> str:
-    """How to fix the error, as the end of a sentence; empty if that is not known."""
+    """Return advice to append to the error message, or "" if there is none."""
     return _MENDS.get(error.errno or 0, "").format(option)
 
 
 def bound_address(listener: socket.socket) -> str:
-    """The address of a listener, as `host:port`."""
+    """Return a listener's address as `host:port`."""
     host, port = listener.getsockname()[:2]
     return format_address(host, port)

@@ -32,7 +32,7 @@ def counters_of(connection: object) -> TcpCounters:
 
 
 def unread_s(stream: object) -> float:
-    """Return how long the data that was just read had at least waited in the socket."""
+    """Return a lower bound on how long the data just read had waited in the socket."""
     quiet_s = counters_of(stream).quiet_s
     return quiet_s if quiet_s >= UNREAD_MIN_S else 0.0
 

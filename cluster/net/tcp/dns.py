@@ -1,8 +1,8 @@
-"""Resolves host names on trio: those of seeds, and those that are dialled.
+"""Resolves the host names of seeds and outgoing connections under trio.
 
-trio resolves names in threads, and a program has 40 of them for all blocking calls. A client that
-dials again every other second would soon occupy all of them while no name server answers. So the
-names that are dialled are looked up by `dns_threads`, whose threads do not count towards the 40.
+trio resolves names in a pool of 40 threads shared by all blocking calls. During a DNS outage, a
+client that redials every two seconds would soon exhaust it. Names of outgoing connections are
+therefore resolved by `dns_threads`, outside that pool.
 """
 
 import contextlib
@@ -16,15 +16,15 @@ from cluster.net.addresses import format_address, parse_address
 from cluster.net.tcp.dns_threads import LookupResult, SocketAddress, find
 
 HEAD_START_S: Final = 0.25
-"""How long one address of a name is tried alone, before the next one is tried, too."""
+"""Delay before the next address of a name is tried in parallel."""
 
 
 async def connect_to(address: str) -> trio.SocketStream:
-    """Connect to `host:port`, with one lookup of its name at most.
+    """Connect to `host:port`, resolving the name at most once.
 
     Raises:
-        OSError: the name has no address, no name server answers, or no address takes the call.
-        ValueError: it is no address.
+        OSError: name resolution failed, or no address accepted the connection.
+        ValueError: `address` is malformed.
     """
     host, port = parse_address(address)
     if not is_name(address) or _has_own_resolver():
@@ -91,14 +91,14 @@ async def _first_to_answer(places: list[SocketAddress]) -> trio.socket.SocketTyp
 
 
 def _has_own_resolver() -> bool:
-    """Whether this run has a custom resolver. Only setting a resolver returns the previous one."""
+    """Whether this trio run has a custom resolver. trio has no getter, so swap and restore it."""
     resolver = trio.socket.set_custom_hostname_resolver(None)
     trio.socket.set_custom_hostname_resolver(resolver)
     return resolver is not None
 
 
 def is_name(address: str) -> bool:
-    """Whether the host of a valid `host:port` is a name, and may stand for several addresses."""
+    """Whether the host in a valid `host:port` is a name rather than an IP address."""
     try:
         ipaddress.ip_address(parse_address(address)[0])
     except ValueError:
@@ -107,12 +107,12 @@ def is_name(address: str) -> bool:
 
 
 async def addresses_of(address: str) -> list[str]:
-    """The sorted addresses of the machines behind `name:port`.
+    """Return the sorted addresses of the machines behind `name:port`.
 
-    One machine often has an address of each family, so only the family with more addresses counts.
+    A machine often has both IPv4 and IPv6 addresses, so only the family with more of them is used.
 
     Returns:
-        Only `address` itself if there is one machine; an empty list if the name is unknown.
+        `[address]` if there is only one machine, or an empty list if the name is unknown.
     """
     host, port = parse_address(address)
     try:

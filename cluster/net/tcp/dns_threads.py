@@ -1,8 +1,8 @@
-"""Looks up the addresses of hosts in threads of its own.
+"""Resolves host names in dedicated threads.
 
-A lookup cannot be cancelled, and takes up to a minute while no name server answers. So each lookup
-has a thread, which all callers in the process that need the same name share. This blocks neither
-callers nor the thread pool of an event loop.
+A lookup cannot be cancelled, and can take a minute during a DNS outage. Each lookup therefore has
+its own thread, shared by all callers in the process that need the same host and port. This blocks
+neither the callers nor an event loop's thread pool.
 """
 
 import errno
@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
 LOOKUPS_MAX: Final = 64
-"""Most names that are looked up at a time; further lookups fail."""
+"""Maximum number of concurrent lookups. Further lookups fail."""
 
 SocketAddress: TypeAlias = "tuple[socket.AddressFamily, Any]"
 """An address family, and an address in the form that its sockets take."""
@@ -22,13 +22,13 @@ LookupResult: TypeAlias = "list[SocketAddress] | OSError"
 
 
 class _Lookups:
-    """The lookups under way in this process."""
+    """The lookups in progress in this process."""
 
     def __init__(self) -> None:
         self.begin()
 
     def begin(self) -> None:
-        """Reset to no lookups."""
+        """Discard all lookups and replace the lock."""
         self.lock = threading.Lock()
         self.asked: dict[tuple[str, int], list[Callable[[LookupResult], None]]] = {}
         """The functions to call with the result, by host and port."""

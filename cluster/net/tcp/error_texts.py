@@ -1,4 +1,4 @@
-"""The system's texts for errors of sockets."""
+"""System error messages for socket errors."""
 
 import errno
 import os
@@ -6,7 +6,7 @@ import socket
 
 
 def system_text(error: OSError) -> str:
-    """The system's text for an error; those of trio and asyncio repeat the address."""
+    """Return the system's message for an error, without the address that trio and asyncio add."""
     has_own_number = isinstance(error, socket.gaierror) or getattr(error, "winerror", None)
     if has_own_number or not error.errno:
         return error.strerror or str(error)
@@ -14,6 +14,6 @@ def system_text(error: OSError) -> str:
 
 
 def text_of(number: int) -> str:
-    """The text for the number of an error; its name if it is one of Winsock, which have none."""
+    """Return the message for an errno. Winsock errors have none, so return their name."""
     name = errno.errorcode.get(number, "")
     return name if name.startswith("WSA") else os.strerror(number)

@@ -13,12 +13,13 @@ UNREACHABLE_AFTER_S: Final = 60
 
 PROBED_AFTER_S: Final = 20
 PROBED_EVERY_S: Final = 10
-"""Idle time before the first probe, and time between probes. It is short enough for firewalls to
-remember the connection."""
+"""Idle time before the first probe, and time between probes. Both are short enough to keep firewall
+state from expiring.
+"""
 
 _KEEP_ALIVE: Final = {
     "TCP_KEEPIDLE": PROBED_AFTER_S,
-    "TCP_KEEPALIVE": PROBED_AFTER_S,  # the same on macOS
+    "TCP_KEEPALIVE": PROBED_AFTER_S,  # the macOS name of TCP_KEEPIDLE
     "TCP_KEEPINTVL": PROBED_EVERY_S,
     "TCP_KEEPCNT": (UNREACHABLE_AFTER_S - PROBED_AFTER_S) // PROBED_EVERY_S,
     "TCP_USER_TIMEOUT": UNREACHABLE_AFTER_S * 1000,  # for sent data that is not acknowledged
@@ -27,10 +28,10 @@ _KEEP_ALIVE: Final = {
 
 
 def keep_alive(sock: socket.socket) -> None:
-    """Let the kernel probe whether the other side is still there."""
+    """Enable TCP keepalive on a socket."""
     if sock.family not in (socket.AF_INET, socket.AF_INET6):
         return
-    with contextlib.suppress(OSError):  # some systems refuse if the other side has closed already
+    with contextlib.suppress(OSError):  # fails on some systems if the peer has already closed
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for name, value in _KEEP_ALIVE.items():
             option = getattr(socket, name, None)

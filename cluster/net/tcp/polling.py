@@ -1,4 +1,4 @@
-"""Waits for several sockets: by `poll`, or by `select` on Windows, which has no `poll`."""
+"""Waits for several sockets with `poll`, or with `select` on Windows, which has no `poll`."""
 
 import errno
 import select
@@ -10,17 +10,17 @@ FAILED: Final[int] = getattr(select, "POLLERR", 8)
 
 
 class SelectPoll:
-    """The part of `select.poll` that clients use."""
+    """Emulates the subset of `select.poll` that clients use."""
 
     def __init__(self) -> None:
         self._wanted: Final[dict[int, int]] = {}
 
     def register(self, descriptor: int, events: int, /) -> None:
-        """Wait for these events of a socket."""
+        """Set the events to wait for on a socket."""
         self._wanted[descriptor] = events
 
     def poll(self, timeout_ms: int, /) -> list[tuple[int, int]]:
-        """Return the sockets with their events; at once if there is none, or one is closed."""
+        """Return (descriptor, events) pairs, or [] at once if no socket is set or one closed."""
         if not self._wanted:  # Windows refuses three empty lists
             return []
         reading = [each for each, events in self._wanted.items() if events & READABLE]
@@ -31,7 +31,7 @@ class SelectPoll:
         except OSError as error:
             if error.errno not in (errno.EBADF, errno.ENOTSOCK):
                 raise
-            return []  # another thread has closed it, so the next wait is without it
+            return []  # another thread closed a socket; the next poll will omit it
         found: dict[int, int] = {}
         for event, descriptors in zip((READABLE, WRITABLE, FAILED), ready, strict=True):
             for each in descriptors:

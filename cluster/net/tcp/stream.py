@@ -1,13 +1,13 @@
-"""A TCP stream that calls the kernel first, and trio's scheduler only if it has to wait.
+"""A TCP stream that tries the system call first, and yields to trio only if it has to wait.
 
-`trio.SocketStream` passes through the scheduler on every call, even if the kernel answers at once.
-It also asks for more data right after each piece, only to learn that there is none. For each frame
-of a request that wastes two turns of the event loop and one system call: about a third of the cost
-of a frame. Here a call that need not wait returns without a checkpoint. After a read that did not
-fill its buffer, the next read waits for data before it calls the kernel.
+`trio.SocketStream` yields to the scheduler on every call, even if the socket is ready. It also
+tries to read again right after each chunk, only to find no data. That wastes two event loop
+iterations and one system call per frame, about a third of the frame's cost. Here a call that need
+not wait returns without a checkpoint, and after a short read, the next read waits for the socket to
+become readable first.
 
-A task that calls this in a loop has to reach a checkpoint elsewhere, as trio-websocket does with
-every message and an actor with every batch. One task may send and one may receive at a time.
+A task that uses the stream in a loop must reach a checkpoint elsewhere, as trio-websocket does for
+every message and an actor for every batch. One task may send and one may receive at a time.
 """
 
 import contextlib
@@ -36,13 +36,13 @@ class UntakenError(trio.BrokenResourceError):
 
 
 class TcpStream:
-    """One TCP connection; see the module. Made by `take_over`.
+    """One TCP connection, usually created by `take_over`.
 
     Args:
         sock: the connected socket.
-        untaken_s: the connection ends if the other side accepts no bytes for this long; None stands
-            for `SEND_TIMEOUT_S`.
-        remote: the other end, if the socket only leads to a relay.
+        untaken_s: sending fails if the other side accepts no bytes for this long. Defaults to
+            `SEND_TIMEOUT_S`.
+        remote: the real remote address, if the socket is connected to a relay.
     """
 
     def __init__(
@@ -53,7 +53,7 @@ class TcpStream:
         self._socket: Final = sock
         self._untaken_s: Final = untaken_s
         self._drained = True
-        """Whether the last read has emptied the kernel's buffer, so that the next waits first."""
+        """Whether the last read emptied the kernel's buffer, so the next one should wait first."""
         self._put_back = b""
         self._sending = False
         self._rest: memoryview | None = None
@@ -63,7 +63,7 @@ class TcpStream:
         self.certificate_names: Final[tuple[str, ...]] = ()
         """Empty: without TLS there is no certificate."""
         self.trouble = ""
-        """Why the relay behind the socket has ended the connection; empty if none has."""
+        """Why the relay ended the connection; empty if there is no relay or it has not."""
 
     @property
     def has_unsent(self) -> bool:
@@ -82,20 +82,20 @@ class TcpStream:
 
     @property
     def is_closed(self) -> bool:
-        """Whether this side has closed it."""
+        """Whether the stream was closed locally."""
         return self._closed
 
     def take(self, data: bytes) -> None:
-        """Sends data without waiting; call it only if `is_free`. Some may stay (`has_unsent`)."""
+        """Send without waiting. Requires `is_free`. Some data may stay buffered (`has_unsent`)."""
         sent = self._send(data)
         if sent < len(data):
             self._rest = memoryview(data)[sent:]
 
     def send_now(self, data: bytes | bytearray | memoryview) -> bool:
-        """Accepts all data if the kernel accepts some of it at once.
+        """Send without waiting. If the kernel accepts only part of the data, buffer the rest.
 
-        The next `send_all`, even of no data, first sends the bytes that the kernel did not accept;
-        see `has_unsent`. Raises as `send_all`.
+        The next `send_all`, even with no data, flushes that buffer first; see `has_unsent`. Raises
+        the same errors as `send_all`.
 
         Returns:
             Whether the data was accepted. If not, nothing was sent.
@@ -108,7 +108,7 @@ class TcpStream:
         return sent > 0
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
-        """Sends everything; a checkpoint only if the kernel's buffer is full.
+        """Send all data. This is a checkpoint only if it has to wait for the kernel's buffer.
 
         Raises:
             trio.BrokenResourceError: the connection broke.
@@ -139,10 +139,10 @@ class TcpStream:
             self._rest = self._rest[self._send(self._rest) :] or None
 
     async def _wait_room(self) -> None:
-        """Wait until the kernel accepts more.
+        """Wait until the socket is writable.
 
-        It does so once a third of its buffer, perhaps 1 MB, is acknowledged. A slow reader may need
-        minutes for that, so the timeout starts again if any byte was acknowledged.
+        That requires a third of the send buffer, perhaps 1 MB, to be acknowledged. A slow reader
+        may need minutes for that, so any acknowledged byte restarts the timeout.
         """
         limit_s = SEND_TIMEOUT_S if self._untaken_s is None else self._untaken_s
         untaken = _untaken_bytes(self._socket)
@@ -168,7 +168,7 @@ class TcpStream:
             raise trio.BrokenResourceError(f"the connection broke: {error}") from error
 
     async def send_eof(self) -> None:
-        """Tells the other side that no more data follows. Raises as `send_all`."""
+        """Shut down the sending side. Raises the same errors as `send_all`."""
         await trio.lowlevel.checkpoint()
         if self._closed:
             raise trio.ClosedResourceError("the stream was closed")
@@ -203,7 +203,7 @@ class TcpStream:
                 return data
 
     def receive_now(self, max_bytes: int) -> bytes | None:
-        """Reads as `receive_some` does, but returns None instead of waiting."""
+        """Like `receive_some`, but return None instead of waiting."""
         if self._put_back:
             data, self._put_back = self._put_back[:max_bytes], self._put_back[max_bytes:]
             return data
@@ -221,11 +221,11 @@ class TcpStream:
 
     @property
     def has_buffered(self) -> bool:
-        """Whether there is something to receive that the socket does not report."""
+        """Whether `put_back` data is waiting, which polling the socket would not reveal."""
         return bool(self._put_back)
 
     def fileno(self) -> int:
-        """The descriptor of the socket, to wait for several of them at once."""
+        """Return the socket's file descriptor, for polling."""
         return self._socket.fileno()
 
     def tcp_counters(self) -> TcpCounters:
@@ -233,28 +233,28 @@ class TcpStream:
         return read_counters(self._socket)
 
     def wake_receiver(self) -> None:
-        """Interrupt the task that receives, with `ClosedResourceError`; the stream stays open.
+        """Interrupt the receiving task with `ClosedResourceError`, but leave the stream open.
 
         No other task may be sending.
         """
         trio.lowlevel.notify_closing(self._socket)
 
     async def linger(self) -> None:
-        """Closes the sending side, and discards all further data of the other side.
+        """Shut down the sending side, and discard incoming data until the other side closes.
 
-        A close with unread data would reset the connection, and the last sent data would be lost.
-        Raises as `send_all` and `receive_some`.
+        Closing with unread data would reset the connection and lose the last data sent. Raises the
+        same errors as `send_all` and `receive_some`.
         """
         await self.send_eof()
         while await self.receive_some(LINGER_BYTES):
             await trio.lowlevel.checkpoint()
 
     def put_back(self, data: bytes) -> None:
-        """Returns data to the stream, to be received before everything else."""
+        """Push data back, so that the next read returns it first."""
         self._put_back = data + self._put_back
 
     def close(self) -> None:
-        """Closes at once; tasks that wait in other calls get `ClosedResourceError`."""
+        """Close immediately. Tasks waiting on the stream get `ClosedResourceError`."""
         if not self._closed:
             self._closed = True
             if self._rest is not None:  # freed now, since a cycle may keep this stream alive
@@ -264,7 +264,7 @@ class TcpStream:
             self._socket.close()
 
     def forked(self, in_trio: bool) -> None:
-        """Closes the socket in a forked process without telling the other side; see `forking`."""
+        """Close the socket in a forked child without ending the connection; see `forking`."""
         if in_trio:
             self.close()
         else:
@@ -272,7 +272,7 @@ class TcpStream:
             self._socket.close()
 
     async def aclose(self) -> None:
-        """Closes at once; a checkpoint."""
+        """Close immediately, then run a checkpoint."""
         self.close()
         await trio.lowlevel.checkpoint()
 
@@ -280,10 +280,10 @@ class TcpStream:
 async def take_over(
     opening: Awaitable[trio.SocketStream], untaken_s: float | None = None
 ) -> TcpStream:
-    """Waits for a trio stream to open and makes a `TcpStream` of its socket.
+    """Wait for a trio stream to open, and move its socket into a `TcpStream`.
 
     Raises:
-        trio.ClosedResourceError: this process was forked meanwhile; its parent has the stream.
+        trio.ClosedResourceError: the process forked meanwhile, and the parent owns the stream.
     """
     process = os.getpid()
     plain = (await opening).socket
@@ -298,7 +298,7 @@ async def take_over(
 
 
 def _untaken_bytes(sock: socket.socket) -> int:
-    """Sent bytes that the other side has not acknowledged; 0 on systems that do not tell."""
+    """Return the number of unacknowledged bytes in the send queue. Always 0 except on Linux."""
     if sys.platform != "linux":
         return 0
     import fcntl  # noqa: PLC0415 - few connections are ever so slow, and other systems have none
@@ -313,4 +313,4 @@ def _remote_of(sock: socket.socket) -> str:
         host, port, *_ = sock.getpeername()
     except OSError:
         return "unknown:0"
-    return format_address(host.removeprefix("::ffff:"), port)  # IPv4 at an IPv6 port
+    return format_address(host.removeprefix("::ffff:"), port)  # unwrap IPv4-mapped addresses

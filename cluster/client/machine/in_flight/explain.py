@@ -1,8 +1,7 @@
-"""The errors for requests without an answer: what happened, at which level, and what to do.
+"""Builds the errors for unanswered requests: what happened, at which level, and what to do.
 
-Programs write these errors into their logs, and a key may contain the id of a user's session, which
-is enough to log in. So no message contains a key. The caller knows it, and a `BatchError` has the
-errors by key.
+Messages never contain keys, because programs log these errors and a key may contain a secret such
+as a user's session ID. The caller already knows the key, and a `BatchError` maps keys to errors.
 """
 
 from collections.abc import Collection, Sequence
@@ -26,14 +25,14 @@ _VERBS: Final = {"read": "get", "write": "set"}
 _UNKNOWN: Final = "whether it took effect is unknown: read it back before you retry"
 
 _SILENCE: Final = ("connection refused", "no answer", "timed out")
-"""Parts of the reasons for which no node may run at an address. Other reasons name their cause."""
+"""Substrings of failure reasons that suggest that no node is running at an address."""
 
 
 def no_answer(part: NodePart, why: str, failures: str, owners: Collection[str] = ()) -> Timeout:
-    """The error if a request was sent, and the node gave no answer. It may not have arrived.
+    """Return the error for a request that was sent but not answered. It may not have arrived.
 
-    The node may not accept this client any more; then the text says so. `owners` are those that
-    do not answer this client either: the node may have waited for them.
+    The message says so if the node no longer accepts this client. `owners` are the replicas that
+    are not answering this client either, which the node may have been waiting for.
     """
     operation = part.operation
     unknown = "" if operation.moves_freely else f"; {_UNKNOWN}"
@@ -45,32 +44,32 @@ def no_answer(part: NodePart, why: str, failures: str, owners: Collection[str] =
 
 
 def lost_with_boot(part: NodePart) -> Timeout:
-    """The error if a node has restarted, or may have forgotten the request since."""
+    """Return the error for a node that restarted or may have forgotten the request."""
     what = _shown(part.operation, part.all_indices())
     why = "restarted while handling it, or was unreachable for too long"
     return Timeout(f"{what}: node {part.link.node_id} {why} ({part.link.reason}); {_UNKNOWN}")
 
 
 def refused_repeat(part: NodePart, said: str) -> Timeout:
-    """The error if a node may have executed a request, and refuses the retry."""
+    """Return the error for a node that may have executed a request and refuses the retry."""
     what = _shown(part.operation, part.all_indices())
     silence = f"node {part.link.node_id} gave no answer and refused the retry"
     return Timeout(_with_advice(f"{what}: {silence} ({said})"))
 
 
 def may_be_done(operation: BatchOperation, indices: Sequence[int], why: str) -> Timeout:
-    """The error if owners got a write directly, and no coordinator can tell its outcome."""
+    """Return the error for a direct write whose outcome no coordinator can determine."""
     asked = f"owners were asked{_silent(operation)}"
     return Timeout(_with_advice(f"{_shown(operation, indices)}: {asked}, then {why}"))
 
 
 def _with_advice(text: str) -> str:
-    """Append the advice for an unknown outcome, unless a quoted node has given it already."""
+    """Append the advice for an unknown outcome, unless the text already contains it."""
     return text if "read it back" in text else f"{text}; {_UNKNOWN}"
 
 
 def error_of(operation: BatchOperation, refusal: RefusedKey) -> ClusterError:
-    """The error for a key that was refused and will not be retried."""
+    """Return the error for a key that was refused and will not be retried."""
     if refusal.index in operation.tried:
         return may_be_done(operation, (refusal.index,), refusal.message)
     if refusal.code is not FailureCode.UNAVAILABLE or refusal.index not in operation.at_quorum:
@@ -88,9 +87,9 @@ def nowhere_to_ask(
     failures: str,
     missing: Collection[str] = (),
 ) -> ClusterError:
-    """The error for keys that no node has, and that no node can have executed before.
+    """Return the error for keys that are not currently in flight to any node.
 
-    `missing` are the nodes that are late or away: a write may have been held for one of them.
+    `missing` lists late or unreachable nodes, for which a write may have been held back.
     """
     if indices[0] in operation.tried:
         return may_be_done(operation, indices, why)
@@ -110,7 +109,7 @@ def nowhere_to_ask(
 
 
 def all_away(operation: BatchOperation, indices: Sequence[int], failures: str) -> ClusterError:
-    """The error if no node can be reached at any address, and no node has the keys."""
+    """Return the error for unsent keys when no node is reachable at any address."""
     if indices[0] in operation.tried:
         return may_be_done(operation, indices, f"no node could be reached: {failures}")
     what = _shown(operation, indices)
@@ -122,7 +121,7 @@ def all_away(operation: BatchOperation, indices: Sequence[int], failures: str) -
 def known_absent(
     operation: BatchOperation, indices: Sequence[int], nodes: Sequence[str]
 ) -> ClusterError:
-    """The error if the node that this client runs in cannot reach the nodes that could answer."""
+    """Return the error for an embedded client whose node cannot reach the required nodes."""
     why = f"this node cannot reach {', '.join(nodes)}"
     if indices[0] in operation.tried:
         return may_be_done(operation, indices, why)
@@ -132,7 +131,7 @@ def known_absent(
 def too_silent(
     operation: BatchOperation, indices: Sequence[int], silent_s: float, nodes: Sequence[str] = ()
 ) -> ClusterError:
-    """The error if the nodes that are needed have not answered earlier calls, either."""
+    """Return the error for required nodes that have not answered earlier calls either."""
     why = f"too few nodes have responded for {silent_s:.1f} s"
     if nodes:
         why += f" ({', '.join(nodes)} did not)"
@@ -144,7 +143,7 @@ def too_silent(
 def all_outdated(
     operation: BatchOperation, indices: Sequence[int], nodes: Sequence[str]
 ) -> ClusterError:
-    """The error if all connected nodes run a release without this operation."""
+    """Return the error for an operation that every connected node is too old to support."""
     what, names = _shown(operation, indices), ", ".join(nodes)
     if indices[0] in operation.tried:
         return may_be_done(operation, indices, f"{names} could not continue: an older release")
@@ -152,7 +151,7 @@ def all_outdated(
 
 
 def too_many(in_flight: int) -> Overloaded:
-    """The error if this client has reached its limit of operations in flight."""
+    """Return the error for exceeding the client's limit on operations in flight."""
     return Overloaded(
         f"{in_flight} operations are in flight, the maximum for this client: make fewer "
         "concurrent calls, or use get_many and set_many"
@@ -160,12 +159,12 @@ def too_many(in_flight: int) -> Overloaded:
 
 
 def no_budget() -> Overloaded:
-    """The error of a retry for which this client has no budget."""
+    """Return the error for an exhausted retry budget."""
     return Overloaded("this client has retried too often recently: nothing was sent")
 
 
 def _silent(operation: BatchOperation, owners: Collection[str] = (), but: str = "") -> str:
-    """The part of an error text that names these owners, and the nodes that owe an answer."""
+    """Format a message suffix naming `owners` and the nodes that owe an answer, except `but`."""
     awaited = set()
     for _, kind, name, node, request, _ in chain.from_iterable(operation.steps):
         if kind == "attempt":
@@ -186,14 +185,14 @@ def _shown(operation: BatchOperation, indices: Sequence[int]) -> str:
 
 
 def no_node(failures: str, waited_s: float | None) -> ClusterError:
-    """The error if a client cannot connect; `waited_s` is None if all nodes have refused it."""
+    """Return the error for failing to connect. `waited_s` is None if all nodes refused."""
     within = "" if waited_s is None else f" within {waited_s:g} s"
     check = "; check that a node is running there" if is_silence(failures) else ""
     return _unreachable(f"no node accepted this client{within}; {failures}{check}", failures)
 
 
 def is_silence(failures: str) -> bool:
-    """Whether there may be no node at one of the addresses that failed."""
+    """Whether the failures suggest that no node is running at one of the addresses."""
     return any(reason in failures.lower() for reason in _SILENCE)
 
 
