@@ -76,7 +76,7 @@ def begin(operation: BatchOperation, name: str, now: float) -> None:
 
 @contextmanager
 def waiting_for(what: str) -> Iterator[None]:
-    """Record the block as a wait of the current call, without the calls made inside it."""
+    """Record the block as one wait step of the current call, hiding any nested calls."""
     whole = None if (current := _WHOLE.get()) is None else current()
     if whole is None or whole.call.outcome:
         yield
@@ -204,7 +204,7 @@ class CallLog:
             _, self._setup_at, *_ = operation.origin
 
     def _add_link_steps(self, call: Call) -> None:
-        """Add a call's wait for the client's setup, and the round trips of its distant nodes."""
+        """Add steps for the client's setup time and for the round trips to distant nodes."""
         attempts = [step for step in call.kept_steps() if step[STEP_KIND] == "attempt"]
         for node in dict.fromkeys(step[STEP_NODE] for step in attempts):
             link, up_at = self._links.get(node, (None, -inf))
@@ -296,7 +296,7 @@ class CallLog:
         return (is_slow or self._others <= OTHERS_MAX) and len(self.pending) < 2 * OTHERS_MAX
 
     def take_reports(self, now: float, *, started_before: float) -> list[CallReport]:
-        """Pop reports for the leading calls that began before `started_before`; defer the rest."""
+        """Pop reports until a call started at or after `started_before`, and defer the rest."""
         reports = []
         while self.pending and self.pending[0].started < started_before:
             left_out = self._left_out

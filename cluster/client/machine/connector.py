@@ -72,7 +72,7 @@ class Connector:
                 self.close(link, reason)
 
     def close_strays(self) -> list[ClientLink]:
-        """Close unused links to strays (nodes outside the ring). Return the other nodes' links."""
+        """Close unused links to nodes outside the ring. Return the links to its members."""
         strays = self._links.outside_ring()
         for link in strays:
             is_used = link.outstanding or link.outbox or link.node_id in self._links.outsiders
@@ -81,7 +81,7 @@ class Connector:
         return [link for link in self._links.up.values() if link not in strays]
 
     def _refuse(self, link: ClientLink, reason: str) -> None:
-        """End a connection before it is used, so that it counts as a failed attempt."""
+        """Close a connection before it is used, so that it counts as a failed attempt."""
         link.offer = None
         self._hang_up(link, reason)
 

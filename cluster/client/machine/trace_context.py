@@ -15,11 +15,11 @@ CONTEXT: Final = "opentelemetry.context"
 TRACE: Final = "opentelemetry.trace"
 
 ASKED_IN: Final[ContextVar[bytes]] = ContextVar("hypercache_asked_in", default=b"")
-"""The context of a request that the program received and forwards for another caller."""
+"""The trace context of an incoming request that this program forwards on its caller's behalf."""
 
 
 def current_context() -> bytes:
-    """Return the caller's context in wire format, or b"" if it is not traced or sampled."""
+    """Return the sampled span's context in wire format, or else `ASKED_IN` (b"" by default)."""
     # The context is empty if a library imported OpenTelemetry without using it. Its modules may
     # also be incomplete while the import is in progress.
     get_current = getattr(sys.modules.get(CONTEXT), "get_current", None)

@@ -2,8 +2,8 @@
 
 The log is bounded and keeps the newest events. A reader resumes by asking for the events after a
 given number, and gaps in the numbers show whether it missed any. Numbers keep increasing across
-restarts, so this also works with a number from an earlier boot. Unlike metrics and log lines,
-events report each change exactly once, in order.
+restarts unless the clock is set back, so this also works with a number from an earlier boot. Unlike
+metrics and log lines, events record each change once, in order.
 """
 
 from collections import deque

@@ -89,7 +89,7 @@ class Sample:
 
 
 def row_of_sample(sample: Sample) -> dict[str, Any]:
-    """Serialize a sample. With no coordinated calls, `latency` is that of direct requests."""
+    """Serialize a sample. Without coordinated calls, `latency` falls back to direct requests."""
     latency = sample.latency or sample.replica_latency
     return attrs.asdict(sample) | {"latency": latency, "call_latency": sample.latency}
 

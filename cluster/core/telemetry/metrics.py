@@ -1,8 +1,8 @@
 """Counters, gauges and histograms that are cheap to update and easy to read.
 
 A `Registry` holds families, a family holds one series per combination of label values, and a series
-is a plain object with numeric attributes. Callers keep a reference to the series, so `series.value
-+= 1` costs one attribute update, and `observe` one binary search.
+is a plain object with numeric attributes. Callers keep a reference to the series, so an increment
+costs one attribute update, and `observe` one binary search.
 
 Names must match `hypercache_dist_<what>[_<unit>]` and use base units. Counter names end with
 `_total`, and histogram names with the unit that determines their bucket bounds.
@@ -71,7 +71,7 @@ class Counter:
 
 
 class _KeptElsewhere(Counter):
-    """A counter whose number is read from another object."""
+    """A counter whose value is read from another object."""
 
     __slots__ = ("_before", "_read")
 
@@ -120,8 +120,7 @@ class Histogram:
     """How many values fell into each bucket."""
 
     bounds: Sequence[float]
-    """Upper bounds of all buckets but the last, ascending. A bound belongs to the bucket below
-    it."""
+    """Inclusive upper bounds of all buckets but the last, in ascending order."""
 
     counts: list[int] = attrs.field(init=False)
     """Values per bucket; the last bucket holds the values above all bounds."""
@@ -180,7 +179,7 @@ S = TypeVar("S", Counter, Gauge, Histogram)
 
 @attrs.define
 class MetricFamily(Generic[S]):
-    """All series of one name. Made by a `Registry`."""
+    """All series of one metric name. Created by a `Registry`."""
 
     name: str
     help: str

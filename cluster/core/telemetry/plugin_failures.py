@@ -4,7 +4,7 @@ import enum
 from typing import Any, Final
 
 REPORTED_S: Final = 300.0
-"""How long a failure is reported. One successful connection or login says little about the next."""
+"""How long a failure stays listed. One later success does not prove that the plug-in works."""
 
 
 class PluginKind(enum.StrEnum):

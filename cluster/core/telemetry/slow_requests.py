@@ -17,9 +17,9 @@ from cluster.core.telemetry.calls import WAITING_CALLS
 KEPT_MAX: Final = 20
 """Number of ordinary requests kept per minute."""
 WAITING_MAX: Final = 3
-"""How many of each of the `WAITING_CALLS` are kept per minute, and listed in total."""
+"""Maximum number of requests of each `WAITING_CALLS` type, per minute and in the final list."""
 _ORDINARY: Final = ""
-"""The group of all other requests."""
+"""The group for requests that are not in `WAITING_CALLS`."""
 MINUTES: Final = 10
 MINUTE_MS: Final = 60_000
 KEPT_KEYS_MAX: Final = 3

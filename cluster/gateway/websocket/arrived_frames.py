@@ -1,8 +1,8 @@
 """Queues a client's unprocessed frames, with their arrival times.
 
 A frame says how much time its requests have left, but not how long it sat in the socket. A queued
-connection therefore reads ahead before each turn. Any frames it finds arrived after the previous
-read, so their timeouts are measured from then.
+connection therefore reads ahead before each turn. New frames must have arrived since the previous
+read, so their timeouts are measured from that read.
 """
 
 from collections import deque
@@ -80,7 +80,7 @@ class ArrivedFrames:
         return reads_left
 
     def count_as_kept(self, decoded_bytes: int) -> None:
-        """Charge the queued frames and `decoded_bytes` to the budget if above `USUAL_BYTES`."""
+        """Charge the queued frames plus `decoded_bytes`, if together they exceed `USUAL_BYTES`."""
         self._reservation.clear()
         if self._size_bytes + decoded_bytes > USUAL_BYTES:
             self._reservation.add(self._size_bytes + decoded_bytes)

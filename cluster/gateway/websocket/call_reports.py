@@ -1,4 +1,4 @@
-"""Records client call reports, subject to a node-wide rate limit, and client addresses."""
+"""Records the call reports of clients, up to a node-wide rate limit, and tracks their addresses."""
 
 from collections import deque
 from collections.abc import Iterable

@@ -75,7 +75,7 @@ CUT_OFF: Final = "too many replies are queued for this client, which reads too s
 
 LARGE_BYTES: Final = 16 * 1024
 SLICE_BYTES: Final = 256 * 1024
-"""Replies that hold more than `LARGE_BYTES` together are encoded in slices of this size."""
+"""Replies that total more than `LARGE_BYTES` are encoded in slices of `SLICE_BYTES`."""
 
 AT_ONCE_BYTES: Final = 2 << 20
 """Maximum size of a single reply encoded on arrival. Multiple replies must fit in a slice."""
@@ -84,7 +84,7 @@ REPLIES_BYTES: Final = 64 << 20
 """Maximum bytes of queued replies per client, regardless of free memory."""
 
 ANNOUNCED_BYTES: Final = 1 << 20
-"""Replies this large are preceded by a receipt, or the client might hedge during encoding."""
+"""Replies this large are preceded by a receipt, so that clients do not hedge during encoding."""
 
 CONTROL_MAX: Final = 16
 """Maximum number of concurrent control requests per client."""
@@ -406,7 +406,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
 
     @asynccontextmanager
     async def _room(self, size_bytes: int) -> AsyncIterator[trio.CancelScope]:
-        """Reserve memory for a large reply. The scope is cancelled if that memory is reclaimed."""
+        """Wait for memory for a large reply and hold it. Reclaiming it cancels the scope."""
         if self._keep is None or size_bytes <= LARGE_BYTES:
             yield trio.CancelScope()
             return

@@ -118,7 +118,7 @@ class ConnectedPrincipals:
             await self._apply_rules()
 
     async def _apply_rules(self) -> None:
-        """Disconnect invalid clients concurrently, then invalid peers one at a time."""
+        """Disconnect invalid clients concurrently, so none delays another, then peers in turn."""
         async with trio.open_nursery() as nursery:
             for is_node in (False, True):
                 for number, (principal, connection) in list(self._known.items()):

@@ -56,7 +56,7 @@ class CutOffClients:
         unreached: Iterable[str],
         reachable: Container[str],
     ) -> None:
-        """Record the members that a client cannot reach. `reachable` is what this node can."""
+        """Record the members that a client cannot reach. This node reaches those in `reachable`."""
         host = address.rpartition(":")[0] or address
         before = self._clients.get(connection, _CutOffClient(host)).peers
         peers = frozenset(each for each in unreached if each in reachable or each in before)

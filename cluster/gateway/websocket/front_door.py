@@ -473,7 +473,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
                 return 0
 
     def _on_journals_known(self, news: BootsKnown) -> None:
-        """Record positions, and disconnect peers that were accepted before a floor was known."""
+        """Record journal positions, and disconnect peers whose journals now prove outdated."""
         self._options.known_boots.restore(news.boots)
         self._options.known_boots.journals.merge(
             news.reached, news.floors, news.legacy, news.compared

@@ -1,8 +1,8 @@
-"""Reads connections: dispatches the messages in the frames of clients and peers.
+"""Reads client and peer connections, and dispatches their messages.
 
-Each reader serves one connection in the task of that connection. It decodes frames, sorts their
-messages by the actor they are for, and sends them on without waiting. An unexpected message is a
-protocol error, which ends the connection.
+Each reader runs in its connection's task. It decodes frames, groups their messages by target actor,
+and forwards them without waiting. An unexpected message is a protocol error, which ends the
+connection.
 """
 
 import math
@@ -113,7 +113,7 @@ RETRY_AFTER_MAX_MS: Final = 1000
 """The maximum retry delay in a refusal."""
 
 SLICED_FRAME_BYTES_MIN: Final = 16 * 1024
-"""Smallest frame that is checked for slicing: smaller ones cannot name enough keys."""
+"""Smaller batches need no slicing, since they cannot contain enough keys."""
 
 BUGGIFY_REFUSE_RATE: Final = 0.03
 """Fraction of batches that buggify refuses as overloaded, in simulation."""
@@ -159,7 +159,7 @@ def _work_of(request: Any) -> int:
 
 
 def may_follow(principal: Principal) -> bool:
-    """Whether a principal may subscribe to changes, which concern all keys."""
+    """Whether a principal may subscribe to changes, which requires access to all keys."""
     return principal.may(REQUESTS[Follow], (b"",))
 
 
@@ -440,7 +440,7 @@ class ClientReader:
             raise ProtocolError(f"a client must not send {type(message).__name__}")
 
     def _take_report(self, report: CallReport, arrived_at: float) -> None:
-        """Record a call, without its key if the client may not use it: others would see it."""
+        """Record a call. Omit a forbidden key, or users of that key would see the call."""
         if not self._principal.may(REQUESTS[CallReport]):
             return
         if not self._principal.may(REQUESTS[CallReport], (report.key,)):
@@ -651,7 +651,7 @@ class PeerReader:
             await trio.lowlevel.checkpoint()
 
     async def _gather(self, frame: Frame, size_bytes: int) -> None:
-        """Add a frame to the batch. Flush first if it has another ring or other recipients."""
+        """Add a frame to the batch. Flush first on a ring change or messages for other actors."""
         header = frame.header
         is_mixed = not _FOR_REPLICATOR.issuperset(map(type, frame.messages))
         if self._batch is not None and (is_mixed or not self._batch.accepts(header)):

@@ -110,7 +110,7 @@ class Listeners:
     def accept_now(self, listener: socket.socket) -> TcpStream | None:
         """Accept a pending connection on a non-blocking socket, if there is one.
 
-        Errors are ignored here, because `pass_on` will encounter and report them.
+        Errors are ignored here. If one persists, `pass_on` reports it.
         """
         try:
             accepted, _ = listener.accept()

@@ -20,7 +20,7 @@ class SelectPoll:
         self._wanted[descriptor] = events
 
     def poll(self, timeout_ms: int, /) -> list[tuple[int, int]]:
-        """Return (descriptor, events) pairs, or [] at once if no socket is set or one closed."""
+        """Return (descriptor, events) pairs. With no sockets or a closed one, return [] at once."""
         if not self._wanted:  # Windows refuses three empty lists
             return []
         reading = [each for each, events in self._wanted.items() if events & READABLE]

@@ -168,7 +168,7 @@ class TcpStream:
             raise trio.BrokenResourceError(f"the connection broke: {error}") from error
 
     async def send_eof(self) -> None:
-        """Shut down the sending side. Raises the same errors as `send_all`."""
+        """Shut down the sending side. Raises like `send_all` if the stream is broken or closed."""
         await trio.lowlevel.checkpoint()
         if self._closed:
             raise trio.ClosedResourceError("the stream was closed")
@@ -188,7 +188,7 @@ class TcpStream:
             return False
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
-        """Reads the available data, up to `max_bytes`; empty at the end of the stream.
+        """Read the available data, up to `max_bytes`. Return b"" at the end of the stream.
 
         Raises:
             trio.BrokenResourceError: the other side broke the connection.

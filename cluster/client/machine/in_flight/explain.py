@@ -20,7 +20,7 @@ from cluster.core.messages.operations import FailureCode
 from cluster.errors import ClusterError, Overloaded, Timeout, Unauthorized, Unavailable
 
 _VERBS: Final = {"read": "get", "write": "set"}
-"""Method names of the client that differ from the message names."""
+"""Maps message names to client method names, where they differ."""
 
 _UNKNOWN: Final = "whether it took effect is unknown: read it back before you retry"
 
@@ -31,8 +31,8 @@ _SILENCE: Final = ("connection refused", "no answer", "timed out")
 def no_answer(part: NodePart, why: str, failures: str, owners: Collection[str] = ()) -> Timeout:
     """Return the error for a request that was sent but not answered. It may not have arrived.
 
-    The message says so if the node no longer accepts this client. `owners` are the replicas that
-    are not answering this client either, which the node may have been waiting for.
+    If the node no longer accepts this client, the message includes the reason. `owners` are the
+    replicas that are not answering this client either: the node may have been waiting for them.
     """
     operation = part.operation
     unknown = "" if operation.moves_freely else f"; {_UNKNOWN}"
@@ -109,7 +109,7 @@ def nowhere_to_ask(
 
 
 def all_away(operation: BatchOperation, indices: Sequence[int], failures: str) -> ClusterError:
-    """Return the error for unsent keys when no node is reachable at any address."""
+    """Return the error for keys that are not in flight when no node is reachable."""
     if indices[0] in operation.tried:
         return may_be_done(operation, indices, f"no node could be reached: {failures}")
     what = _shown(operation, indices)
