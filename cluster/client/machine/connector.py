@@ -72,7 +72,7 @@ class Connector:
                 self.close(link, reason)
 
     def close_strays(self) -> list[ClientLink]:
-        """Close unused links to nodes outside the ring. Return the links to its members."""
+        """Close the unused links in `Links.outside_ring`. Return the live links not in it."""
         strays = self._links.outside_ring()
         for link in strays:
             is_used = link.outstanding or link.outbox or link.node_id in self._links.outsiders
