@@ -16,7 +16,7 @@ class ThrottledLog:
     def say(
         self, subject: str, text: str, error: Exception | None = None, *, peer: str = ""
     ) -> None:
-        """Log a line, unless one with the same subject was logged within the last minute.
+        """Log a line, unless one with the same subject was logged recently.
 
         Args:
             subject: lines with the same subject count as repeats.

@@ -27,5 +27,5 @@ def partitions_without_quorum(
 
 
 def is_cut_off(without_quorum: int, partitions: int) -> bool:
-    """Return whether most partitions lack a quorum, so that clients should use another node."""
+    """Return whether this node cannot reach a quorum for most partitions."""
     return 2 * without_quorum > partitions

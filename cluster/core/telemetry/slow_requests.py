@@ -31,7 +31,8 @@ class SlowRequest:
     """One client request.
 
     Attributes:
-        took_s: the time from reading the request to answering it.
+        took_s: the time from reading the request to answering it, excluding any time for which a
+            blocking Redis command waited for an element.
         at_ms: the wall-clock time of the answer.
         op: the operation, such as `get`, `set` or `incr`.
         level: the name of its consistency level.

@@ -26,7 +26,7 @@ class ArrivedBatch:
     size_bytes: int
 
     def accepts(self, header: FrameHeader) -> bool:
-        """Whether the header has the same ring. Messages are checked against the sender's ring."""
+        """Whether a frame can join the batch. All frames of a batch must name the same ring."""
         return header.digest == self.header.digest and header.epoch == self.header.epoch
 
     def add(self, header: FrameHeader, messages: list[Any], size_bytes: int) -> None:

@@ -47,7 +47,7 @@ _MESSAGE_NAMES: Final = frozenset(each.__name__ for each in MESSAGE_TYPES.values
 
 @attrs.define(eq=False)
 class FaultTally:
-    """A hit counter shared by all rules of one fault, which may be used by several threads.
+    """A thread-safe hit counter, shared by all rules of one fault.
 
     Attributes:
         text: a description of the fault. If it is empty, hits are not traced.

@@ -97,7 +97,7 @@ _HALF_REQUEST: Final = Refusal(
 )
 WITH_TLS: Final = Refusal(
     "it uses TLS, but this port does not: connect without TLS, or give this node --tls-cert",
-    "400 Bad Request",  # a TLS client detects that the response is not TLS
+    "400 Bad Request",  # any plaintext reply shows a TLS client that the port lacks TLS
     "This port does not use TLS.",
 )
 WITHOUT_TLS: Final = Refusal(

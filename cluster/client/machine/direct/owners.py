@@ -122,7 +122,7 @@ class OwnerChoice:
         return DirectReads(need, owners, way, asked, traits, keys_max, need)
 
     def widen(self, round_: DirectRound, way: Way) -> Sequence[ClientLink]:
-        """Extend a round to enough owners of another way, and return the added owners."""
+        """Add the owners that a round must also ask for another key (`way`), and return them."""
         assert round_.request_id == NOT_SENT, "the owners of a round are fixed once it is sent"
         round_.is_mixed = True
         near = nearest(way, round_.asked_per_key) if self._router.has_distant else way
