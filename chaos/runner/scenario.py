@@ -115,7 +115,7 @@ def load(path: str | Path) -> Scenario:
     call = getattr(play, "__call__", None)  # noqa: B004 - is it an async method?
     if not (inspect.iscoroutinefunction(play) or inspect.iscoroutinefunction(call)):
         raise BadScenario(f"{file}: `scenario` is not async; write `async def scenario(world)`")
-    for warning in misspelt_settings(file, vars(module)):
+    for warning in misspelt_settings(file, vars(module)) if file.suffix == ".py" else ():
         sys.stderr.write(f"chaos: warning: {warning}\n")
     nodes = getattr(module, "NODES", NODES_DEFAULT)
     options = getattr(module, "OPTIONS", {})

@@ -70,7 +70,6 @@ class Claim:
     since_s: float
     until_s: float
     text: str = ""
-    is_root: bool = True
 
 
 @attrs.frozen
@@ -125,7 +124,7 @@ class Judge:
                 code, root = row["check"], row["caused_by"]
                 if code in self._cause.codes and root and root not in self._cause.codes:
                     code = f"{code}, caused by {root}"
-                claims.append(Claim(code, row.get("nodes", ()), *period, row["seen"], not root))
+                claims.append(Claim(code, row.get("nodes", ()), *period, row["seen"]))
         return self._judged(claims, any(map(self._names_cause, claims)))
 
     def _story(self, rows):

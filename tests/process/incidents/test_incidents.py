@@ -1,0 +1,45 @@
+"""`doctor`, the story and the traces name the true cause of incidents on real nodes.
+
+To read the answers of a failed row, pass the parent of its folder to `python -m
+tests.process.incidents show NAME --keep`.
+"""
+
+import pytest
+
+from tests.process.incidents import machine
+from tests.process.incidents.stage import SLOWEST
+from tests.process.incidents.table import INCIDENTS
+from tests.process.incidents.verdicts import TOOLS, UNKNOWN, Judge, Verdict
+
+QUICK = ("crashed_replicator", "wrong_clock")
+"""Rows whose cause is a recorded fact, so that they need neither statistics nor an idle machine."""
+UNKNOWN_SHARE_MAX = 0.15
+
+
+@pytest.mark.process
+@pytest.mark.skipif(not machine.IS_SUPPORTED, reason="needs the scheduler statistics of Linux")
+@pytest.mark.parametrize(
+    "name", [x if x in QUICK else pytest.param(x, marks=pytest.mark.nightly) for x in INCIDENTS]
+)
+async def test_the_tools_name_the_cause_and_nothing_else(name, tmp_path):
+    incident = INCIDENTS[name]
+    evidence = await incident.play(tmp_path / name)
+    judge = Judge(incident.cause, evidence)
+    judgements = judge.judgements()
+
+    assert sum(not each.error for each in evidence.truth.calls) > 20, "there was load"
+    assert {tool: each.wrong for tool, each in judgements.items() if each.wrong} == {}
+    silent = {tool for tool, each in judgements.items() if each.verdict is Verdict.SILENT}
+    assert silent <= set(incident.silent)
+    assert judge.unlisted_failures() == []
+    if incident.cause.is_link:
+        causes = [each.code for each in judge.slowest_calls()]
+        assert len(causes) == SLOWEST
+        assert causes.count(UNKNOWN) <= UNKNOWN_SHARE_MAX * SLOWEST
+
+
+def test_the_table_demands_a_true_story_in_ten_incidents_and_some_true_answer_in_all():
+    silent = [set(each.silent) for each in INCIDENTS.values() if each.cause.codes]
+    assert len(silent) == 12
+    assert sum(not each & {"story", "story-files"} for each in silent) >= 10
+    assert all(each < set(TOOLS) for each in silent)
