@@ -188,6 +188,9 @@ class Stage:
         reader = ("-m", "actors", str(self.folder / "traces"))
         period = ("--since", _utc(self.truth.since_s), "--until", _utc(self.truth.until_s))
         await self.ask("story-files", *reader, "--story", "1000")
+        # Only the table shows where nodes stopped.
+        table = await _run(*reader, "--story", "1000", "--until", _utc(self.truth.stopping_s))
+        self.evidence.answers["story-table"] = table.stdout.decode().splitlines()
         await self.ask("slow", *reader, "--slow", str(SLOWEST), *period)
         await self.ask("failed", *reader, "--failed", "1000", *period)
         if self.truth.key:

@@ -20,6 +20,7 @@ def verdict(name, tool, *rows, waiting_share=0.0):
         "doctor": [{"findings": rows if tool == "doctor" else []}],
         "story": [{"rows": rows if tool == "story" else []}],
         "story-files": [],
+        "story-table": rows if tool == "story-files" else [],
         "slow": rows if tool == "traces" else [],
         "failed": [],
     }
@@ -60,7 +61,7 @@ CPU = "nodes are not overloaded"
         ("crashed_replicator", "story", [line("actor_crashed", "n3", actor="peers")], "misleading"),
         ("crashed_replicator", "story", [line("cannot_reach", "n1", "n3")], "silent"),
         ("crashed_replicator", "story", [line("cannot_reach", "n1", "n2")], "misleading"),
-        ("crashed_replicator", "story", [line("stops", "n3")], "misleading"),
+        ("crashed_replicator", "story-files", ["00:17:00.000  n3  -  stops"], "misleading"),
         ("wrong_clock", "story", [line("starts", "n3", at_s=400.0)], "misleading"),
         ("paused_node", "traces", [call("stall", "n3")], "true"),
         ("paused_node", "traces", [call("stall", "n3"), call("unknown")], "silent"),

@@ -22,14 +22,17 @@ ROUTINE = frozenset({
     "reaches", "leads_database", "stops_leading_database", "keeps_hints_for", "replays_hints_to",
     "marks_partitions_to_compare_with", "finds_partitions_equal_to_those_of", "adopts_ring",
     "begins_to_pull_partitions", "pulls_records_from", "accepts_pulled_partitions_as_complete",
-    "has_all_its_partitions", UNKNOWN, "wait", "connecting", "error",
+    "has_all_its_partitions", "redirects_clients", "stops_redirecting_clients",
+    "pushes_newer_records_to", "pulls_newer_records_from", "fails_to_deliver_batches_of_hints_to",
+    "hears_that_clients_reach", UNKNOWN, "wait", "connecting", "error",
 })  # fmt: skip
 """Codes that blame nobody."""
 FAILED_CALLS = frozenset({"requests succeed", "requests_fail"})
 """Codes for nodes that saw calls fail, which need not be their fault."""
 SHORT_OF_CPU = frozenset({"nodes are not overloaded", "short_of_cpu", "nodes answer quickly"})
 STARVED = frozenset({
-    "stands_still", "suspects", "declares_alive", "cannot_reach", "late_probes", "members answer",
+    "stands_still", "suspects", "declares_alive", "cannot_reach", "needs_other_nodes_to_reach",
+    "hears_that_clients_cannot_reach", "late_probes", "members answer",
     "targets answer", "probes are answered in time", "the others can take the load of a node",
     *FAILED_CALLS,
 })  # fmt: skip
@@ -95,7 +98,7 @@ class Judge:
         return {
             "doctor": self._doctor(),
             "story": self._story(live["rows"]),
-            "story-files": self._story(self._answers["story-files"]),
+            "story-files": self._story(self._answers["story-files"], self._clean_stops()),
             "traces": self._traces(),
         }
 
@@ -127,9 +130,15 @@ class Judge:
                 claims.append(Claim(code, row.get("nodes", ()), *period, row["seen"]))
         return self._judged(claims, any(map(self._names_cause, claims)))
 
-    def _story(self, rows):
+    def _clean_stops(self):
+        """Return a claim for each clean stop before the end. No incident includes one."""
+        period = self._truth.since_s, self._truth.until_s
+        lines = self._answers["story-table"]
+        return [Claim("stops", _nodes_in(x), *period, x) for x in lines if x.endswith(" stops")]
+
+    def _story(self, rows, more_claims=()):
         truth = self._truth
-        claims = []
+        claims = [*more_claims]
         for row in rows:
             code = row.get("kind", row["what"])
             if code.startswith("actor_"):
@@ -140,7 +149,9 @@ class Judge:
                 continue
             text = f"{','.join(row['nodes'])} {row['what']} {','.join(row['peers'])}"
             places = [*row["nodes"], *row["peers"]]
-            if code in self._cause.codes and row["peers"] and not self._cause.is_link:
+            if code == "hears_that_clients_cannot_reach":  # its peers are the clients
+                places = _nodes_in(row["what"])
+            elif code in self._cause.codes and row["peers"] and not self._cause.is_link:
                 places = row["peers"]
             claims.append(Claim(code, places, row["since_s"], row["until_s"], text))
         in_time = (
@@ -172,8 +183,7 @@ class Judge:
                 yield Claim("evicted", row["outcomes"], at_s, at_s, str(row))
         for line in self._warnings.get("key", ()):
             if "clock" in line:
-                nodes = [each for each in NODES if each in line]
-                yield Claim("clock", nodes, truth.since_s, truth.until_s, line)
+                yield Claim("clock", _nodes_in(line), truth.since_s, truth.until_s, line)
 
     def _judged(self, claims, is_named):
         if wrong := tuple(each for each in claims if not self._is_true(each)):
@@ -212,6 +222,10 @@ class Judge:
         if claim.code in STARVED:
             return any(cpu.longest_wait_s(x, *period, 0.5) >= 0.4 for x in (*places, CLIENT))
         return False
+
+
+def _nodes_in(text):
+    return [each for each in NODES if each in text]
 
 
 def _call_claim(row):
