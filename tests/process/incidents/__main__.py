@@ -38,12 +38,20 @@ def print_row(name, *cells):
     print(f"{name:<21}" + "".join(f"{each:<13}" for each in cells).rstrip(), flush=True)
 
 
+def unknown_in(calls):
+    return f"{sum(each.code == UNKNOWN for each in calls)} of {len(calls)}"
+
+
 def print_verdicts(incident, evidence):
     judge = Judge(incident.cause, evidence)
     judgements = judge.judgements()
-    codes = [each.code for each in judge.slowest_calls()]
     verdicts = (each.verdict for each in judgements.values())
-    print_row(incident.name, *verdicts, f"{codes.count(UNKNOWN)} of {len(codes)}")
+    print_row(
+        incident.name,
+        *verdicts,
+        unknown_in(judge.slowest_calls()),
+        unknown_in(judge.delayed_calls()),
+    )
     for tool, judgement in judgements.items():
         for claim in judgement.wrong[:WRONG_MAX]:
             print(f"    {tool} says {claim.code!r} of {sorted(claim.places)}: {claim.text}")
@@ -73,7 +81,7 @@ def main():
         if arguments.view == "show":
             print_answers(folder, evidence.truth)
         if arguments.view == "show" or not number:
-            print_row("incident", *TOOLS, "unknown cause")
+            print_row("incident", *TOOLS, "unknown", "if delayed")
         print_verdicts(INCIDENTS[name], evidence)
 
 

@@ -33,9 +33,9 @@ async def test_the_tools_name_the_cause_and_nothing_else(name, tmp_path):
     assert silent <= set(incident.silent)
     assert judge.unlisted_failures() == []
     if incident.cause.is_link:
-        causes = [each.code for each in judge.slowest_calls()]
-        assert len(causes) == SLOWEST
-        assert causes.count(UNKNOWN) <= UNKNOWN_SHARE_MAX * SLOWEST
+        assert len(judge.slowest_calls()) == SLOWEST
+        causes = [each.code for each in judge.delayed_calls()]
+        assert causes.count(UNKNOWN) <= UNKNOWN_SHARE_MAX * len(causes)
 
 
 def test_the_table_demands_a_true_story_in_ten_incidents_and_some_true_answer_in_all():

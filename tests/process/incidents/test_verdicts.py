@@ -39,7 +39,7 @@ def line(kind, node, *peers, actor="", at_s=AT_S):
 
 def call(cause, *places):
     fields = {"slow": "call", "kind": "call", "type": "set", "chain_id": "1", "why": ""}
-    times = {"wall_s": AT_S, "waited": 0.0, "seconds": 3.0}
+    times = {"wall_s": AT_S, "waited": 0.0, "seconds": 3.0, "cause_s": 2.5}
     return {"cause": cause, "cause_at": places, **fields, **times}
 
 

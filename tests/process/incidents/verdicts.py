@@ -66,13 +66,14 @@ class Cause:
 
 @attrs.frozen
 class Claim:
-    """One finding, line or call. `text` is only for reports."""
+    """One finding, line or call. `blamed_s` is the part of a call that its cause explains."""
 
     code: str
     places: frozenset[str] = attrs.field(converter=frozenset)
     since_s: float
     until_s: float
     text: str = ""
+    blamed_s: float = 0.0
 
 
 @attrs.frozen
@@ -105,6 +106,14 @@ class Judge:
     def slowest_calls(self):
         """Return the claims of `--slow`."""
         return [_call_claim(row) for row in self._answers["slow"] if row["slow"] == "call"]
+
+    def delayed_calls(self):
+        """Return those of them that the incident delayed, unless their error is the explanation."""
+        return [
+            each
+            for each in self.slowest_calls()
+            if each.until_s - each.since_s >= self._cause.slow_s and each.code != "error"
+        ]
 
     def unlisted_failures(self):
         """Return the calls that a port answered with an error, but `--failed` does not list."""
@@ -145,7 +154,7 @@ class Judge:
                 code += f" {row['actor']}"
             if not truth.started_s - SLACK_S < row["since_s"] < truth.ended_s + SLACK_S:
                 code += " at an impossible time"
-            elif code not in self._cause.codes and not self._is_while_serving(row):
+            elif not self._is_while_serving(row, is_cause=code in self._cause.codes):
                 continue
             text = f"{','.join(row['nodes'])} {row['what']} {','.join(row['peers'])}"
             places = [*row["nodes"], *row["peers"]]
@@ -161,12 +170,14 @@ class Judge:
         )
         return self._judged(claims, any(map(self._names_cause, in_time)))
 
-    def _is_while_serving(self, row):
-        return self._truth.ready_s < row["since_s"] < self._truth.stopping_s
+    def _is_while_serving(self, row, *, is_cause):
+        """Whether a line is about neither the start nor the shutdown. A cause may precede both."""
+        after_s = row["until_s"] if is_cause else row["since_s"]
+        return self._truth.ready_s < after_s and row["since_s"] < self._truth.stopping_s
 
     def _traces(self):
         slowest = self.slowest_calls()
-        delayed = [each for each in slowest if each.until_s - each.since_s >= self._cause.slow_s]
+        delayed = self.delayed_calls()
         failed = [_call_claim(row) for row in self._answers["failed"]]
         others = [*self._key_claims(), *(each for each in failed if each.code == "crash")]
         is_named = 2 * sum(map(self._names_cause, delayed)) > len(delayed)
@@ -215,7 +226,7 @@ class Judge:
             if claim.code in {"network", "no_answer"}:  # the relays are the network
                 places = {CLIENT} if claim.code == "network" else {CLIENT, *places}
             held_s = sum(sum(cpu.between(each, claim.since_s, claim.until_s)) for each in places)
-            return held_s >= (claim.until_s - claim.since_s) / 3
+            return held_s >= claim.blamed_s / 2
         period = claim.since_s - NOTICED_WITHIN_S, claim.until_s
         if claim.code in SHORT_OF_CPU:
             return any(cpu.longest_wait_s(each, *period, 0.1) >= 0.05 for each in places)
@@ -234,4 +245,5 @@ def _call_claim(row):
         return Claim("crash", [row["node"]], until_s, until_s, row["actor"])
     text = f"{row['chain_id']} {row['type']}: {row.get('why')}"
     since_s = until_s - row.get("seconds", 0.0)
-    return Claim(row.get("cause", UNKNOWN), row.get("cause_at", ()), since_s, until_s, text)
+    code, places = row.get("cause", UNKNOWN), row.get("cause_at", ())
+    return Claim(code, places, since_s, until_s, text, row.get("cause_s", 0.0))
