@@ -57,6 +57,8 @@ def print_verdicts(incident, evidence):
             print(f"    {tool} says {claim.code!r} of {sorted(claim.places)}: {claim.text}")
     for call in judge.unlisted_failures()[:WRONG_MAX]:
         print(f"    --failed lacks {call}")
+    for call in judge.shortened_calls()[:WRONG_MAX]:
+        print(f"    --slow lacks or shortens {call}")
 
 
 def main():

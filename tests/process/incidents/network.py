@@ -8,6 +8,7 @@ import trio
 import wsproto
 from wsproto.events import AcceptConnection, BytesMessage, Request
 
+from cluster.net.addresses import parse_address
 from tests.process.kit.raw import CODEC
 
 CLIENT = "client"
@@ -23,9 +24,9 @@ class Network:
         self._delay_s = _no_delay
         self._healed = trio.Event()
 
-    async def relay(self, node, port):
-        """Start a relay for a node's port, and return the address that the node must advertise."""
-        serve = partial(self._serve, node, port)
+    async def relay(self, node, address):
+        """Start a relay to a node's bound address, and return the address that the node must advertise."""
+        serve = partial(self._serve, node, address)
         (listener,) = await self._nursery.start(partial(trio.serve_tcp, serve, 0, host="127.0.0.1"))
         return f"127.0.0.1:{listener.socket.getsockname()[1]}"
 
@@ -40,9 +41,9 @@ class Network:
             self._healed.set()
             self._healed = trio.Event()
 
-    async def _serve(self, node, port, outer):
+    async def _serve(self, node, address, outer):
         try:
-            inner = await trio.open_tcp_stream("127.0.0.1", port)
+            inner = await trio.open_tcp_stream(*parse_address(address))
         except OSError:  # the node is down, so the dialler's connection closes
             return
         dialler = _Dialler()

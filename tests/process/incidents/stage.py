@@ -135,11 +135,11 @@ class Stage:
         return [word for each in self._addresses for word in ("--target", each)]
 
     @asynccontextmanager
-    async def running(self, options, own_options):
+    async def running(self, options, own_options, *, relayed):
         """Run the nodes and the load. After the block, ask for the story and read the traces."""
         (self.folder / "traces").mkdir(parents=True)
         async with trio.open_nursery() as background:
-            self.network = Network(background)
+            self.network = Network(background) if relayed else None
             async with self._nodes(options, own_options) as self.cluster:
                 background.start_soon(self.truth.cpu.watch, self.cluster.nodes)
                 self.truth.ready_s = time.time()
@@ -158,8 +158,7 @@ class Stage:
 
     @asynccontextmanager
     async def _nodes(self, options, own_options):
-        ports = free_ports(len(NODES))
-        binds = [(f"127.0.0.1:{port}", "127.0.0.1:0") for port in ports]
+        binds = [(f"127.0.0.1:{port}", "127.0.0.1:0") for port in free_ports(len(NODES))]
         common = (
             "--resp", "127.0.0.1:0", "--resp-ordered", "127.0.0.1:0",
             "--trace", f"{self.folder}/traces/{{node}}.trace",
@@ -170,8 +169,10 @@ class Stage:
             for bind, _ in binds:
                 kept.enter_context(kept_port(bind))
             own = []
-            for node, port in zip(NODES, ports, strict=True):
-                self._addresses.append(await self.network.relay(node, port))
+            for node, (bind, _) in zip(NODES, binds, strict=True):
+                self._addresses.append(
+                    await self.network.relay(node, bind) if self.network else bind
+                )
                 own.append(("--advertise", self._addresses[-1], *own_options.get(node, ())))
             async with launch_cluster(
                 options=common,

@@ -41,7 +41,7 @@ class Incident:
     async def play(self, folder, *, with_text=False):
         """Stage the incident in an empty folder, and return the `Evidence`."""
         stage = Stage(folder, with_text=with_text)
-        async with stage.running(self.options, self.own_options):
+        async with stage.running(self.options, self.own_options, relayed=self.cause.is_link):
             await trio.sleep(BEFORE_S)
             await self.script(stage)
             await trio.sleep(self.after_s)

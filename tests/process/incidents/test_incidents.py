@@ -32,6 +32,7 @@ async def test_the_tools_name_the_cause_and_nothing_else(name, tmp_path):
     silent = {tool for tool, each in judgements.items() if each.verdict is Verdict.SILENT}
     assert silent <= set(incident.silent)
     assert judge.unlisted_failures() == []
+    assert judge.shortened_calls() == []
     if incident.cause.is_link:
         assert len(judge.slowest_calls()) == SLOWEST
         causes = [each.code for each in judge.delayed_calls()]

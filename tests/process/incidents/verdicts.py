@@ -17,6 +17,7 @@ UNKNOWN = "unknown"
 SLACK_S = 1.0
 """How far a time that a tool shows may be from the truth."""
 NOTICED_WITHIN_S = 10.0
+VERY_SLOW_S = 8.0
 
 ROUTINE = frozenset({
     "reaches", "leads_database", "stops_leading_database", "keeps_hints_for", "replays_hints_to",
@@ -24,7 +25,7 @@ ROUTINE = frozenset({
     "begins_to_pull_partitions", "pulls_records_from", "accepts_pulled_partitions_as_complete",
     "has_all_its_partitions", "redirects_clients", "stops_redirecting_clients",
     "pushes_newer_records_to", "pulls_newer_records_from", "fails_to_deliver_batches_of_hints_to",
-    "hears_that_clients_reach", UNKNOWN, "wait", "connecting", "error",
+    "hears_that_clients_reach", "leaves_out_failed_calls", UNKNOWN, "wait", "connecting", "error",
 })  # fmt: skip
 """Codes that blame nobody."""
 FAILED_CALLS = frozenset({"requests succeed", "requests_fail"})
@@ -54,7 +55,7 @@ class Cause:
     Attributes:
         codes: checks of `doctor`, kinds of the story and causes of calls that name it.
         effects: codes that are true consequences, if they involve the culprit.
-        is_link: whether the other end of a link may be named together with the culprit.
+        is_link: whether it is in the network, so that both ends of a link may be named.
         slow_s: calls that took this long were delayed by it.
     """
 
@@ -115,16 +116,24 @@ class Judge:
             if each.until_s - each.since_s >= self._cause.slow_s and each.code != "error"
         ]
 
-    def unlisted_failures(self):
-        """Return the calls that a port answered with an error, but `--failed` does not list."""
-        listed = {row.get("key", "").removeprefix("redis-db16:") for row in self._answers["failed"]}
+    def shortened_calls(self):
+        """Return the very slow calls that `--slow` lacks, or shows as much shorter."""
+        shown = [(_key_of(row), row["seconds"]) for row in self._answers["slow"] if "key" in row]
         return [
             each
-            for each in self._truth.calls
-            if each.was_refused
-            and self._truth.since_s < each.since_s < self._truth.until_s - each.seconds
-            and each.key not in listed
+            for each in self._calls_in_period()
+            if each.seconds >= VERY_SLOW_S
+            and not any(key == each.key and took_s > 0.8 * each.seconds for key, took_s in shown)
         ]
+
+    def unlisted_failures(self):
+        """Return the calls that a port answered with an error, but `--failed` does not list."""
+        listed = {_key_of(row) for row in self._answers["failed"] if "key" in row}
+        return [x for x in self._calls_in_period() if x.was_refused and x.key not in listed]
+
+    def _calls_in_period(self):
+        truth = self._truth
+        return [x for x in truth.calls if truth.since_s < x.since_s < truth.until_s - x.seconds]
 
     def _doctor(self):
         period = self._truth.ready_s, self._truth.until_s
@@ -222,8 +231,10 @@ class Judge:
         """Whether this machine was really so busy that the claim is true."""
         cpu = self._truth.cpu
         places = {each if each in NODES else CLIENT for each in claim.places} or {*NODES}
-        if claim.code in CALL_DELAYS or claim.code == "network":
-            if claim.code in {"network", "no_answer"}:  # the relays are the network
+        # Only link incidents have relays. Their delays are those of the process `CLIENT`.
+        is_relayed = self._cause.is_link and claim.code in {"network", "no_answer"}
+        if claim.code in CALL_DELAYS or is_relayed:
+            if is_relayed:
                 places = {CLIENT} if claim.code == "network" else {CLIENT, *places}
             held_s = sum(sum(cpu.between(each, claim.since_s, claim.until_s)) for each in places)
             return held_s >= claim.blamed_s / 2
@@ -233,6 +244,10 @@ class Judge:
         if claim.code in STARVED:
             return any(cpu.longest_wait_s(x, *period, 0.5) >= 0.4 for x in (*places, CLIENT))
         return False
+
+
+def _key_of(row):
+    return row["key"].removeprefix("redis-db16:")
 
 
 def _nodes_in(text):
