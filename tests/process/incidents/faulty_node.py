@@ -3,10 +3,12 @@
     python faulty_node.py [--defect NAME]... [--behind SECONDS] --switches PREFIX NODE_OPTIONS...
 
 A defect is active while the file `PREFIX.NAME` exists. Unlike `--chaos`, it leaves no fault record.
+`PREFIX.syncs` gets the wall-clock start and the duration of each sync.
 """
 
 import argparse
 import errno
+import fcntl
 import os
 import runpy
 import sys
@@ -57,8 +59,6 @@ def failing_disk(is_active):
 
 
 def _before_each_sync(is_active, disturb):
-    import fcntl  # noqa: PLC0415 - Unix only
-
     fsync = os.fsync
 
     def disturbed_fsync(descriptor):
@@ -67,6 +67,18 @@ def _before_each_sync(is_active, disturb):
         fsync(descriptor)
 
     os.fsync = disturbed_fsync
+
+
+def log_syncs(path):
+    log = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND)
+    fsync = os.fsync
+
+    def logged_fsync(descriptor):
+        since_s = time.time()
+        fsync(descriptor)
+        os.write(log, f"{since_s} {time.time() - since_s}\n".encode())
+
+    os.fsync = logged_fsync
     vars(fcntl).pop("F_FULLFSYNC", None)
 
 
@@ -91,6 +103,7 @@ def main():
         set_clock_back(arguments.behind)
     for name in arguments.defect:
         DEFECTS[name](Path(f"{arguments.switches}.{name}").exists)
+    log_syncs(f"{arguments.switches}.syncs")
     runpy.run_module("cluster.node", run_name="__main__", alter_sys=True)
 
 

@@ -25,7 +25,7 @@ class Network:
         self._healed = trio.Event()
 
     async def relay(self, node, address):
-        """Start a relay to a node's bound address, and return the address that the node must advertise."""
+        """Relay to a node's bound address, and return the address that it must advertise."""
         serve = partial(self._serve, node, address)
         (listener,) = await self._nursery.start(partial(trio.serve_tcp, serve, 0, host="127.0.0.1"))
         return f"127.0.0.1:{listener.socket.getsockname()[1]}"

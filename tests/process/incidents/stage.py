@@ -41,6 +41,8 @@ class Truth:
     key: str = ""
     """The key that a user complains about, if there is one."""
     calls: list[MadeCall] = attrs.field(factory=list)
+    syncs: dict[str, list] = attrs.field(factory=dict)
+    """By node: the start and the duration of each sync."""
     cpu: CpuAccount = attrs.field(factory=CpuAccount)
 
 
@@ -153,6 +155,7 @@ class Stage:
                 self.truth.stopping_s = time.time()
             background.cancel_scope.cancel()
         self.truth.ended_s = time.time()
+        self.truth.syncs = {node: self._syncs_of(node) for node in NODES}
         await self._read_traces()
         self.evidence.save(self.folder)
 
@@ -184,6 +187,10 @@ class Stage:
                 for node in cluster.nodes:  # after a restart, it must not bypass the relays
                     node.seeds = tuple(self._addresses)
                 yield cluster
+
+    def _syncs_of(self, node):
+        lines = (self.folder / "logs" / f"{node}.syncs").read_text().splitlines()
+        return [[*map(float, each.split())] for each in lines]
 
     async def _read_traces(self):
         reader = ("-m", "actors", str(self.folder / "traces"))

@@ -228,22 +228,32 @@ class Judge:
         return self._is_due_to_machine(claim)
 
     def _is_due_to_machine(self, claim):
-        """Whether this machine was really so busy that the claim is true."""
+        """Whether this machine was really so busy or slow that the claim is true."""
         cpu = self._truth.cpu
         places = {each if each in NODES else CLIENT for each in claim.places} or {*NODES}
         # Only link incidents have relays. Their delays are those of the process `CLIENT`.
         is_relayed = self._cause.is_link and claim.code in {"network", "no_answer"}
-        if claim.code in CALL_DELAYS or is_relayed:
+        syncs = self._syncs_during(claim) if claim.code == "disk" else []
+        if claim.code in CALL_DELAYS or is_relayed or syncs:
             if is_relayed:
                 places = {CLIENT} if claim.code == "network" else {CLIENT, *places}
             held_s = sum(sum(cpu.between(each, claim.since_s, claim.until_s)) for each in places)
-            return held_s >= claim.blamed_s / 2
+            return held_s + sum(syncs) >= claim.blamed_s / 2
         period = claim.since_s - NOTICED_WITHIN_S, claim.until_s
         if claim.code in SHORT_OF_CPU:
             return any(cpu.longest_wait_s(each, *period, 0.1) >= 0.05 for each in places)
         if claim.code in STARVED:
             return any(cpu.longest_wait_s(x, *period, 0.5) >= 0.4 for x in (*places, CLIENT))
         return False
+
+    def _syncs_during(self, claim):
+        """Return the durations of the blamed nodes' syncs. Even a healthy disk takes time."""
+        return [
+            took_s
+            for node in claim.places
+            for since_s, took_s in self._truth.syncs.get(node, ())
+            if claim.since_s - took_s < since_s < claim.until_s
+        ]
 
 
 def _key_of(row):
