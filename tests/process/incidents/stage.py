@@ -17,7 +17,7 @@ from tests.kit.ports import free_ports
 from tests.process.incidents.load import Load, MadeCall
 from tests.process.incidents.machine import CpuAccount
 from tests.process.incidents.network import Network
-from tests.process.kit.raw import PATIENCE_S
+from tests.process.kit.raw import PATIENCE_S, UNHURRIED
 
 NODES = ("n1", "n2", "n3")
 SLOWEST = 50
@@ -71,16 +71,17 @@ class Stage:
     """What the script of an incident works with.
 
     The folder gets `traces/`, `logs/`, `evidence.json` and, if `with_text` is set, the text output
-    of each tool as `NAME.txt`.
+    of each tool as `NAME.txt`. If `patient` is set, nodes and tools have long timeouts.
     """
 
-    def __init__(self, folder, *, with_text):
+    def __init__(self, folder, *, with_text, patient):
         self.folder = folder
         self.evidence = Evidence()
         self.truth = self.evidence.truth
         self.network = self.cluster = self.load = None
         self._addresses = []
         self._with_text = with_text
+        self._is_patient = patient
 
     @contextmanager
     def incident(self, *culprits):
@@ -107,13 +108,13 @@ class Stage:
         return self.cluster.node(row["leader"])
 
     async def ask_doctor(self):
-        await self.ask("doctor", *_CLI, *self._targets(), "doctor")
+        await self.ask("doctor", *self._hypercache(), "doctor")
 
     async def wait_for_story(self, kind):
         """Give the nodes some time to notice a lasting problem."""
-        with trio.move_on_after(NOTICED_WITHIN_S):
+        with trio.move_on_after(PATIENCE_S if self._is_patient else NOTICED_WITHIN_S):
             while True:
-                done = await _run(*_CLI, *self._targets(), "story", "--json")
+                done = await _run(*self._hypercache(), "story", "--json")
                 if any(row.get("kind") == kind for row in json.loads(done.stdout)["rows"]):
                     return
                 await trio.sleep(2)
@@ -133,8 +134,10 @@ class Stage:
         with (self.folder / f"{name}.txt").open("ab") as file:
             file.write(done.stderr + done.stdout)
 
-    def _targets(self):
-        return [word for each in self._addresses for word in ("--target", each)]
+    def _hypercache(self):
+        """Return the arguments of Python that run the command against these nodes."""
+        targets = (word for each in self._addresses for word in ("--target", each))
+        return *_CLI, *targets, *(("--timeout", f"{PATIENCE_S:g}s") if self._is_patient else ())
 
     @asynccontextmanager
     async def running(self, options, own_options, *, relayed):
@@ -151,7 +154,7 @@ class Stage:
                     nursery.start_soon(self.load.run)
                     yield
                     self.load.stop()
-                await self.ask("story", *_CLI, *self._targets(), "story", "--limit", "1000")
+                await self.ask("story", *self._hypercache(), "story", "--limit", "1000")
                 self.truth.stopping_s = time.time()
             background.cancel_scope.cancel()
         self.truth.ended_s = time.time()
@@ -166,6 +169,7 @@ class Stage:
             "--resp", "127.0.0.1:0", "--resp-ordered", "127.0.0.1:0",
             "--trace", f"{self.folder}/traces/{{node}}.trace",
             "--switches", f"{self.folder}/logs/{{node}}",
+            *(UNHURRIED if self._is_patient else ()),
             *(each.replace("{folder}", str(self.folder)) for each in options),
         )  # fmt: skip
         with ExitStack() as kept:

@@ -38,9 +38,9 @@ class Incident:
     def name(self):
         return self.script.__name__
 
-    async def play(self, folder, *, with_text=False):
+    async def play(self, folder, *, with_text=False, patient=False):
         """Stage the incident in an empty folder, and return the `Evidence`."""
-        stage = Stage(folder, with_text=with_text)
+        stage = Stage(folder, with_text=with_text, patient=patient)
         async with stage.running(self.options, self.own_options, relayed=self.cause.is_link):
             await trio.sleep(BEFORE_S)
             await self.script(stage)
@@ -71,7 +71,7 @@ async def crashed_replicator(stage):
     with stage.incident("n2"):
         with stage.defect("n2", "crashing_replicator"):
             assert await node.wait() == 1
-        await lasting(stage, 0.5)
+        await stage.ask_doctor()
         await node.restart()
         await stage.ask_doctor()
 

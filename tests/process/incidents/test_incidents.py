@@ -11,32 +11,42 @@ from tests.process.incidents.stage import SLOWEST
 from tests.process.incidents.table import INCIDENTS
 from tests.process.incidents.verdicts import TOOLS, UNKNOWN, Judge, Verdict
 
-QUICK = ("crashed_replicator", "wrong_clock")
-"""Rows whose cause is a recorded fact, so that they need neither statistics nor an idle machine."""
 UNKNOWN_SHARE_MAX = 0.15
 
 
-@pytest.mark.process
-@pytest.mark.skipif(not machine.IS_SUPPORTED, reason="needs the scheduler statistics of Linux")
-@pytest.mark.parametrize(
-    "name", [x if x in QUICK else pytest.param(x, marks=pytest.mark.nightly) for x in INCIDENTS]
-)
-async def test_the_tools_name_the_cause_and_nothing_else(name, tmp_path):
-    incident = INCIDENTS[name]
-    evidence = await incident.play(tmp_path / name)
-    judge = Judge(incident.cause, evidence)
+def assert_verdicts(incident, judge):
     judgements = judge.judgements()
-
-    assert sum(not each.error for each in evidence.truth.calls) > 20, "there was load"
     assert {tool: each.wrong for tool, each in judgements.items() if each.wrong} == {}
     silent = {tool for tool, each in judgements.items() if each.verdict is Verdict.SILENT}
     assert silent <= set(incident.silent)
+
+
+@pytest.mark.nightly
+@pytest.mark.process
+@pytest.mark.skipif(not machine.IS_SUPPORTED, reason="needs the scheduler statistics of Linux")
+@pytest.mark.parametrize("name", INCIDENTS)
+async def test_the_tools_name_the_cause_and_nothing_else(name, tmp_path):
+    incident = INCIDENTS[name]
+    evidence = await incident.play(tmp_path / name, with_text=True)
+    judge = Judge(incident.cause, evidence)
+
+    assert sum(not each.error for each in evidence.truth.calls) > 20, "there was load"
+    assert_verdicts(incident, judge)
     assert judge.unlisted_failures() == []
     assert judge.shortened_calls() == []
     if incident.cause.is_link:
         assert len(judge.slowest_calls()) == SLOWEST
         causes = [each.code for each in judge.delayed_calls()]
         assert causes.count(UNKNOWN) <= UNKNOWN_SHARE_MAX * len(causes)
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("name", ["crashed_replicator", "wrong_clock"])
+async def test_the_tools_name_the_cause_on_any_busy_machine(name, tmp_path):
+    """These causes are recorded facts, so they need neither statistics nor timeouts."""
+    incident = INCIDENTS[name]
+    evidence = await incident.play(tmp_path / name, patient=True)
+    assert_verdicts(incident, Judge(incident.cause, evidence, strict=False))
 
 
 def test_the_table_demands_a_true_story_in_ten_incidents_and_some_true_answer_in_all():

@@ -40,6 +40,8 @@ STARVED = frozenset({
 """Codes that are true of a node that got no core for much of a second."""
 CALL_DELAYS = frozenset({"busy", "stall", "client", "mailbox", "no_answer"})
 """Causes of a slow call that are true if that place was working or waiting for a core."""
+NEVER_NOISE = frozenset({"impossible_time", "clean_stop", "actor_crashed", "crash", "wrong_clock"})
+"""Codes that no load on this machine can cause."""
 
 
 class Verdict(enum.StrEnum):
@@ -86,9 +88,10 @@ class Judgement:
 
 
 class Judge:
-    """Judges the `Evidence` of one incident."""
+    """Judges the `Evidence` of one incident. Unless `strict`, only `NEVER_NOISE` can mislead."""
 
-    def __init__(self, cause, evidence):
+    def __init__(self, cause, evidence, *, strict=True):
+        self._is_strict = strict
         self._cause = cause
         self._truth = evidence.truth
         self._answers = evidence.answers
@@ -152,7 +155,9 @@ class Judge:
         """Return a claim for each clean stop before the end. No incident includes one."""
         period = self._truth.since_s, self._truth.until_s
         lines = self._answers["story-table"]
-        return [Claim("stops", _nodes_in(x), *period, x) for x in lines if x.endswith(" stops")]
+        return [
+            Claim("clean_stop", _nodes_in(x), *period, x) for x in lines if x.endswith(" stops")
+        ]
 
     def _story(self, rows, more_claims=()):
         truth = self._truth
@@ -162,7 +167,7 @@ class Judge:
             if code.startswith("actor_"):
                 code += f" {row['actor']}"
             if not truth.started_s - SLACK_S < row["since_s"] < truth.ended_s + SLACK_S:
-                code += " at an impossible time"
+                code = "impossible_time"
             elif not self._is_while_serving(row, is_cause=code in self._cause.codes):
                 continue
             text = f"{','.join(row['nodes'])} {row['what']} {','.join(row['peers'])}"
@@ -198,7 +203,7 @@ class Judge:
         for row in self._answers.get("key", ()):
             at_s = row["at_s"]
             if not truth.since_s - SLACK_S < at_s < truth.until_s + SLACK_S:
-                yield Claim("event at an impossible time", row["outcomes"], at_s, at_s, str(row))
+                yield Claim("impossible_time", row["outcomes"], at_s, at_s, str(row))
             elif row["event"] == "evict" or "evicted" in {row["result"], row["reason"]}:
                 yield Claim("evicted", row["outcomes"], at_s, at_s, str(row))
         for line in self._warnings.get("key", ()):
@@ -217,6 +222,8 @@ class Judge:
         return claim.code in self._cause.codes and is_exact
 
     def _is_true(self, claim):
+        if not self._is_strict and claim.code.partition(" ")[0] not in NEVER_NOISE:
+            return True
         if claim.code in ROUTINE or self._names_cause(claim):
             return True
         if claim.code in self._cause.effects and (
