@@ -84,10 +84,10 @@ class Stage:
         self._is_patient = patient
 
     @contextmanager
-    def incident(self, *culprits):
+    def incident(self, *culprits, from_start=False):
         """Mark the period of the incident, and the nodes that are at fault."""
         self.truth.culprits = list(culprits)
-        self.truth.since_s = time.time()
+        self.truth.since_s = self.truth.started_s if from_start else time.time()
         yield
         self.truth.until_s = time.time()
 

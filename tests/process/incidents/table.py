@@ -150,7 +150,7 @@ async def eviction(stage):
 async def wrong_clock(stage):
     """The clock of n1 has been ten minutes behind since before the node started."""
     stage.truth.key = "order:1"
-    with stage.incident("n1"):
+    with stage.incident("n1", from_start=True):
         for node in stage.cluster.nodes:
             await redis_command(node.resp, "SET", stage.truth.key, node.id)
         await stage.wait_for_story("wrong_clock")
@@ -158,7 +158,7 @@ async def wrong_clock(stage):
 
 
 async def other_options(stage):
-    with stage.incident("n3"):
+    with stage.incident("n3", from_start=True):
         await stage.wait_for_story("options_differ")
         await stage.ask_doctor()
 

@@ -185,9 +185,11 @@ class Judge:
         return self._judged(claims, any(map(self._names_cause, in_time)))
 
     def _is_while_serving(self, row, *, is_cause):
-        """Whether a line is about neither the start nor the shutdown. A cause may precede both."""
-        after_s = row["until_s"] if is_cause else row["since_s"]
-        return self._truth.ready_s < after_s and row["since_s"] < self._truth.stopping_s
+        """Whether a line is about neither the start nor the shutdown."""
+        truth = self._truth
+        is_in_incident = is_cause and row["until_s"] > truth.since_s
+        is_after_start = is_in_incident or row["since_s"] > truth.ready_s
+        return is_after_start and row["since_s"] < truth.stopping_s
 
     def _traces(self):
         slowest = self.slowest_calls()
