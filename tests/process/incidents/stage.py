@@ -21,6 +21,8 @@ from tests.process.kit.raw import PATIENCE_S, UNHURRIED
 
 NODES = ("n1", "n2", "n3")
 SLOWEST = 50
+SHUTDOWN_GAP_S = 0.5
+"""Sets the shutdown apart, even in times that were corrected by an inexact clock offset."""
 NOTICED_WITHIN_S = 30.0
 _NODE = (sys.executable, "-P", str(Path(__file__).with_name("faulty_node.py")))
 _CLI = ("-c", "import sys; from cluster.cli.main import main; sys.exit(main())")
@@ -36,7 +38,7 @@ class Truth:
     since_s: float = 0.0
     until_s: float = 0.0
     stopping_s: float = 0.0
-    """When the stage began to shut the nodes down."""
+    """Shortly before the stage shut the nodes down."""
     ended_s: float = 0.0
     key: str = ""
     """The key that a user complains about, if there is one."""
@@ -156,6 +158,7 @@ class Stage:
                     self.load.stop()
                 await self.ask("story", *self._hypercache(), "story", "--limit", "1000")
                 self.truth.stopping_s = time.time()
+                await trio.sleep(SHUTDOWN_GAP_S)
             background.cancel_scope.cancel()
         self.truth.ended_s = time.time()
         self.truth.syncs = {node: self._syncs_of(node) for node in NODES}
