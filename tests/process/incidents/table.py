@@ -211,7 +211,7 @@ _ROWS = (
             {*OUTAGE, "starts", "notes_an_unclean_restart_of", "nodes keep running"},
         ),
         ("--defect", "crashing_replicator"),
-        silent=("doctor", "story", "traces"),  # only the trace file outlives the process
+        silent=("doctor", "story"),  # only the trace file outlives the process
         after_s=0.0,
     ),
     Incident(

@@ -195,7 +195,8 @@ class Judge:
         slowest = self.slowest_calls()
         delayed = self.delayed_calls()
         failed = [_call_claim(row) for row in self._answers["failed"]]
-        others = [*self._key_claims(), *(each for each in failed if each.code == "crash")]
+        crashes = [each for each in failed if each.code == "crash"]
+        others = [*self._key_claims(), *self._warning_claims(), *crashes]
         is_named = 2 * sum(map(self._names_cause, delayed)) > len(delayed)
         is_named |= any(map(self._names_cause, others))
         return self._judged([*slowest, *failed, *others], is_named)
@@ -208,9 +209,14 @@ class Judge:
                 yield Claim("impossible_time", row["outcomes"], at_s, at_s, str(row))
             elif row["event"] == "evict" or "evicted" in {row["result"], row["reason"]}:
                 yield Claim("evicted", row["outcomes"], at_s, at_s, str(row))
-        for line in self._warnings.get("key", ()):
-            if "clock" in line:
-                yield Claim("clock", _nodes_in(line), truth.since_s, truth.until_s, line)
+
+    def _warning_claims(self):
+        """Warnings have no codes, so a word stands for one."""
+        period = self._truth.since_s, self._truth.until_s
+        for line in self._warnings.get("failed", ()):
+            for code in ("clock", "crash"):
+                if code in line:
+                    yield Claim(code, _nodes_in(line), *period, line)
 
     def _judged(self, claims, is_named):
         if wrong := tuple(each for each in claims if not self._is_true(each)):
