@@ -100,6 +100,9 @@ class RunningCall:
         stream: the connection.
         session: tells the connection from all others of the cluster.
         received: how many commands it has sent so far.
+        started: when the call's commands arrived, which may be long before they were read.
+        read_at: when the last call that may have waited in the socket was read. That wait must not
+            count as a slow command, or the commands of a client that has left would be dropped.
         ended: when the previous call ended.
         commands: the first ones of the call, or those that its EXEC executes.
         counts: of all its commands by name; empty between calls.
@@ -115,6 +118,7 @@ class RunningCall:
     session: int = 0
     received: int = 0
     started: float | None = None
+    read_at: float = -inf
     ended: float = -inf
     commands: Sequence[Words] = ()
     counts: dict[_CommandTotals, int] = attrs.Factory(dict)
@@ -200,6 +204,7 @@ class CommandLog:
         call.started = now = self.now()
         if now - call.ended > UNREAD_MIN_S:
             call.started = max(call.ended, now - unread_s(call.stream))
+            call.read_at = now
         if self._spans is not None:
             call.context = self._spans.root() if self._spans.is_chosen() else b""
         return now

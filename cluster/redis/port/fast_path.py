@@ -474,7 +474,11 @@ class LoneCommands:
             self._log.end(served.call)
         else:
             took_s = self._log.end_lone(served.call, parsed.commands, call.steps)
-            if took_s >= LATE_START_S and served.pipeline.has_more():
+            if (
+                took_s >= LATE_START_S
+                and served.call.ended >= served.call.read_at + LATE_START_S
+                and served.pipeline.has_more()
+            ):
                 served.pipeline.is_held_up = True  # the task of the connection looks at it
         if not is_sent:
             self._give_back(served, Leftover(unsent=data))

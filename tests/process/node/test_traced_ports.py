@@ -2,6 +2,7 @@
 
 import json
 import sys
+from contextlib import AsyncExitStack
 from functools import partial
 
 import pytest
@@ -10,6 +11,8 @@ import trio
 from cluster.client import connect
 from cluster.errors import ClusterError
 from cluster.launch import launch_cluster
+from cluster.net.addresses import parse_address
+from cluster.redis.core.ordered.sending.pending import LATE_START_S
 from tests.process.incidents.load import PortError, _http_call, _redis_call
 from tests.process.kit.raw import PATIENCE_S
 from tests.process.node.test_trace import show
@@ -56,6 +59,26 @@ async def test_a_call_that_waited_in_the_socket_of_a_paused_node_has_its_whole_d
     for key in writes:
         assert rows[key]["seconds"] >= 0.9 * PAUSE_S
         assert (rows[key]["cause"], rows[key]["cause_at"]) == ("stall", ["n1"])
+
+
+async def test_a_wait_in_the_socket_does_not_drop_the_commands_of_a_client_that_has_left(tmp_path):
+    count = 300
+    async with traced_cluster(1, tmp_path) as cluster, AsyncExitStack() as stack:
+        (node,) = cluster.nodes
+        streams = []
+        for address in (node.resp, node.resp_ordered):
+            await _redis_call(address, "set", "warm")
+            stream = await trio.open_tcp_stream(*parse_address(address))
+            streams.append(await stack.enter_async_context(stream))
+        node.pause()
+        for stream in streams:
+            await stream.send_all(b"SET a 1\r\nECHO done\r\n" * count)
+            await stream.send_eof()
+        await trio.sleep(1.2 * LATE_START_S)
+        node.resume()
+        for stream in streams:
+            with trio.fail_after(PATIENCE_S):
+                assert b"".join([each async for each in stream]).count(b"done") == count
 
 
 @pytest.mark.nightly

@@ -227,7 +227,10 @@ class AnswerWriter:
             trio.BrokenResourceError: it has. The answers are sent, since it may still read them.
         """
         call, stream, now = self._call, self._stream, self._now()
-        if call.started is not None and now >= max(call.started, self._checked_at) + LATE_START_S:
+        if (
+            call.started is not None
+            and now >= max(call.started, call.read_at, self._checked_at) + LATE_START_S
+        ):
             stream.is_held_up = True
         self._checked_at = now
         if not (stream.is_held_up or call.outcome in _OUTAGES) or call.client.is_leaving:
