@@ -52,8 +52,11 @@ def last_check(read: Callable[[int], bytes], check: ClockCheck) -> ClockCheck:
 def clock_warnings(checks: Iterable[tuple[str, ClockCheck]]) -> Iterator[str]:
     """Yield a warning for each node whose times were corrected, or may not fit the others'."""
     distinct = sorted(set(checks))
-    for node, (_, correction_ms) in distinct:
-        if correction_ms:
+    for node, (state, correction_ms) in distinct:
+        if correction_ms and state == "disputed":  # this clock may well be the right one
+            shift = f"{correction_ms / 1000:+.1f} s"
+            yield f"the times of {node} are shifted by {shift}, to match the earliest clock"
+        elif correction_ms:
             direction = "behind" if correction_ms > 0 else "ahead"
             error = f"{abs(correction_ms) / 1000:.1f} s {direction}"
             yield f"the clock of {node} was {error}: its times are corrected"

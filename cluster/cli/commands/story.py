@@ -52,9 +52,10 @@ def _moment(text: str) -> _Moment:
 async def _story(shell: Shell, arguments: argparse.Namespace) -> int:
     answers = await ask_all(shell, await find_members(shell), "story")
     bodies = [each.body for each in answers if each.body is not None]
-    now_s = max((each["now_s"] for each in bodies if "now_s" in each), default=shell.wall_s())
-    since_s = arguments.since(-math.inf, now_s) if arguments.since else -math.inf
-    until_s = arguments.until(since_s, now_s) if arguments.until else math.inf
+    # If the clocks differ, take the widest period, so that a wrong clock hides no lines.
+    clocks_s = [each["now_s"] for each in bodies if "now_s" in each] or [shell.wall_s()]
+    since_s = arguments.since(-math.inf, min(clocks_s)) if arguments.since else -math.inf
+    until_s = arguments.until(since_s, max(clocks_s)) if arguments.until else math.inf
     if since_s > until_s:
         raise ConfigError("story: --since is later than --until")
     entries = (entry for body in bodies for entry in story_entries(body))

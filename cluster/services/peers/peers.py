@@ -399,11 +399,12 @@ class Peers(Behaviour[PeersMessage]):
         for node, boot in output.down:
             del self._up[node]
             self._node.log("warning", f"{node} cannot be reached", peer=node)
-            if self._ring.view is not None:  # otherwise its return would not be recorded
+            has_left = any(each.id == node and each.state == "left" for each in self._statuses())
+            # Without a ring, the node's return would not be recorded.
+            if self._ring.view is not None and not has_left:
                 record_decision(self._node.trace, ctx, "cannot reach", [node])
             self._transitions.labels("unreachable").value += 1
             why = "its link is down, or it does not answer"
-            has_left = any(each.id == node and each.state == "left" for each in self._statuses())
             self._node.peer_changes.publish(PeerDown(node, boot, why, has_left))
         for node, boot, address in output.up:
             self._up[node] = _peer_up(self._accepted[node], boot, self._links[address])

@@ -15,7 +15,7 @@ from cluster.gateway.bodies import trace_row
 from tests.actors.views.test_story import MIDNIGHT_S, record
 from tests.cli.commands.test_survey import three_nodes
 from tests.cli.kit.simulated_shell import SimulatedShell
-from tests.cluster.kit.memory_cluster import memory_cluster
+from tests.cluster.kit.memory_cluster import empty_cluster, memory_cluster
 
 
 @pytest.mark.slow
@@ -86,6 +86,18 @@ async def test_peers_remember_a_crash_after_the_restart_but_not_a_clean_stop():
     assert [x["peers"] for x in rows if x["kind"] == "notes_an_unclean_restart_of"] == [["n2"]]
 
 
+@pytest.mark.slow
+@virtual()
+async def test_a_clean_shutdown_is_not_a_network_failure():
+    async with memory_cluster() as cluster:
+        await trio.sleep(3)
+        await cluster.stop("n3")
+        await trio.sleep(10)
+        rows = json.loads((await SimulatedShell(cluster).run("story", "--json")).out)["rows"]
+    kinds = [x["kind"] for x in rows if x["peers"] == ["n3"] and x["kind"] != "reaches"]
+    assert kinds == ["notes_the_clean_shutdown_of"]
+
+
 @pytest.mark.parametrize(
     ("flags", "minutes"),
     [
@@ -133,3 +145,27 @@ async def test_the_times_of_a_release_without_correction_get_a_warning():
     ran = await run(*bodies, Unavailable("no route"), flags="--limit 1")
     [warning] = json.loads(ran.out)["warnings"]
     assert re.findall(r"n\d", warning) == ["n2"]
+
+
+@pytest.mark.parametrize("error_s", [-3600, 3600])
+async def test_an_uncorrected_clock_does_not_hide_the_lines_of_other_nodes(error_s):
+    body = {"node": "n1", "anchor_s": MIDNIGHT_S, "dropped_until_s": None, "records": []}
+    body["now_s"] = MIDNIGHT_S + 600
+    right = body | {"records": [trace_row(TraceRecord(*record(300, "n1", "trusts")[1]))]}
+    wrong = body | {"now_s": MIDNIGHT_S + 600 + error_s}
+    ran = await run(right, body, wrong, flags="--since 10m --until 1m")
+    assert [x["what"] for x in json.loads(ran.out)["rows"]] == ["trusts"]
+
+
+@pytest.mark.slow
+@virtual()
+async def test_without_a_majority_no_clock_is_called_wrong():
+    async with empty_cluster(1, 1) as cluster:
+        await cluster.start("n1", bootstrap_expect=2)
+        await cluster.start("n2", seeds=("n1",), bootstrap_expect=2, skew_ms=-600_000)
+        await trio.sleep(10)
+        warnings = json.loads((await SimulatedShell(cluster).run("story", "--json")).out)["warnings"]
+    assert warnings == [
+        "the times of n1 are shifted by -600.0 s, to match the earliest clock",
+        "the times of n1, n2 may be off: no majority of the clocks agreed",
+    ]
