@@ -166,7 +166,7 @@ class CallLog:
         self._stalls: Final = deque[Step](maxlen=STALLS_MAX)
         self._links: Final[dict[str, tuple[ClientLink, float]]] = {}
         """The latest connection to each node, and when it was established."""
-        self._setup_at = self._ticked_at = inf
+        self._first_up_at = self._setup_at = self._ticked_at = inf
         self._last: Call | None = None
         self._is_last_known = False
         """Whether the last call has its final trace ID."""
@@ -194,6 +194,7 @@ class CallLog:
 
     def connected(self, link: "ClientLink", now: float) -> None:
         """Record a new connection, which calls may have waited for."""
+        self._first_up_at = min(self._first_up_at, now)
         self._links[link.node_id] = link, now
         if len(self._links) > LINKS_MAX:
             del self._links[next(iter(self._links))]
@@ -204,15 +205,16 @@ class CallLog:
             _, self._setup_at, *_ = operation.origin
 
     def _add_link_steps(self, call: Call) -> None:
-        """Add steps for the client's setup time and for the round trips to distant nodes."""
+        """Add a call's wait for setup or a connection, and the round trips of distant nodes."""
         attempts = [step for step in call.kept_steps() if step[STEP_KIND] == "attempt"]
         for node in dict.fromkeys(step[STEP_NODE] for step in attempts):
             link, up_at = self._links.get(node, (None, -inf))
             sent_at = attempts[0][STEP_TIME]
-            is_new = call.started < up_at <= sent_at or call.started == self._setup_at
-            if is_new and node == attempts[0][STEP_NODE]:
-                setup = sent_at, "wait", "setup", NO_NODE, NO_CHAIN, sent_at - call.started
-                call.steps.append([setup])
+            is_import = call.started == self._setup_at
+            if node == attempts[0][STEP_NODE] and (is_import or call.started < up_at <= sent_at):
+                what = "setup" if is_import or call.started < self._first_up_at else "a connection"
+                wait = sent_at, "wait", what, NO_NODE, NO_CHAIN, sent_at - call.started
+                call.steps.append([wait])
             if link and link.distance_s >= FAR_S and link.probed_at > up_at + SETTLED_AFTER_S:
                 trip = call.ended, "note", "RoundTrip", node, NO_CHAIN, link.distance_s
                 call.steps.append([trip])

@@ -293,3 +293,13 @@ def test_a_report_has_the_setup_time_and_the_distance(connected_at, setup_at, wa
     assert [step[-1] for step in report.steps if step[2] == "setup"] == waits
     trips = [step[3::2] for step in report.steps if step[2] == "RoundTrip"]
     assert trips == ([("n1", 0.04)] if connected_at < 1 else []), "too early after connecting"
+
+
+def test_a_wait_for_a_lost_connection_is_not_blamed_on_the_clients_setup():
+    log = CallLog(1)
+    for connected_at in (0.5, 4.0):
+        log.connected(SimpleNamespace(node_id="n1", distance_s=0.0), connected_at)
+    attempt = 4.0, "attempt", "Read", "n1", 7, 0.0
+    log.end(Call("get", 1.0, 4.1, steps=[[attempt]], outcome="ok"))
+    (report,) = log.take_reports(5.0, started_before=5.0)
+    assert [step[2::3] for step in report.steps if step[1] == "wait"] == [("a connection", 3.0)]
