@@ -16,7 +16,7 @@ from typing import Final
 
 import attrs
 
-from actors._fields import ACTOR, KIND, STORY_GAP_S, TYPE, is_in_story
+from actors._fields import STORY_GAP_S, is_in_story
 from actors._retention.story import KeptStory
 from actors._trace import Kind, Record, TraceLog, TraceRecord
 from actors._trace_files.boots import TracedBoot
@@ -155,17 +155,11 @@ def gather(
 def _with_failed_stops(entries: Iterable[Entry]) -> Iterator[tuple[str, Record]]:
     """Yield each story record with its node and wall-clock time, and reword unclean stops.
 
-    The other actors stop normally when a crash ends a node. Only the missing restart shows that. A
-    stopping node also closes its port, which must not read as a network failure.
+    The other actors stop normally when a crash ends a node. Only the missing restart shows that.
     """
-    closed = set[str]()
     crashed = defaultdict[str, set[str]](set)
     for wall_s, node, raw in entries:
-        if raw[KIND] in {"start", "stop"} and raw[ACTOR] == f"/{node}/front_door":
-            closed = closed | {node} if raw[KIND] == "stop" else closed - {node}
-        if not is_in_story(raw) or (
-            raw[TYPE] == "cannot reach" and (node in closed or crashed[node])
-        ):
+        if not is_in_story(raw):
             continue
         record = attrs.evolve(TraceRecord(*raw), at=wall_s)
         if record.kind == Kind.FAIL and "/" not in record.actor.removeprefix(f"/{node}/"):

@@ -163,6 +163,7 @@ class Node:
             journal=found,
             trace=trace,
             find_actor=self._find_actor,
+            is_stopping=self._is_stopping,
             table=table,
             machine=machine,
         )
@@ -229,6 +230,9 @@ class Node:
             on_slow=self._on_slow,
             on_timers=on_timers,
         )
+
+    def _is_stopping(self) -> bool:
+        return self.system.stop_deadline < math.inf
 
     def _find_actor(self, name: str) -> Ref[Any]:
         return self.system.ref(name)

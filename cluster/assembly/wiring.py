@@ -72,6 +72,7 @@ class Wiring:
         *,
         trace: TraceLog,
         find_actor: Callable[[str], Ref[Any]],
+        is_stopping: Callable[[], bool],
         table: RecordTable,
         threads: bool,
         plugin_failures: PluginFailures,
@@ -93,6 +94,7 @@ class Wiring:
         self._journal_position: Final = () if replay is None else ((*replay.position, is_whole),)
         self.trace: Final = trace
         self.find_actor: Final = find_actor
+        self._is_stopping: Final = is_stopping
         self.limits: Final = FrameLimits(frame_bytes_max=config.frame_max_bytes)
         self.logger: Final = logger.bind(node=config.node_id)
         self._throttle: Final = LogThrottle(all_matter=True)
@@ -140,6 +142,7 @@ class Wiring:
             happened=self.happened,
             spans=self._spans,
             token=self.access_control.authority.own_token,
+            is_stopping=self._is_stopping,
             plugin_failures=self._plugin_failures,
         )
 

@@ -47,6 +47,7 @@ class NodeContext:
         spans: creates and emits the spans of traced requests; None if spans are disabled.
         token: returns the token that this node uses when it acts as a client, or None if the
             cluster has no identities.
+        is_stopping: returns whether the node's actors are being stopped, also after a crash.
         plugin_failures: the latest error of each plug-in.
         ring_changes: the subscribers to the ring; see `FollowedRing`.
         peer_changes: the subscribers to the reachability of peers; see `FollowedPeers`.
@@ -66,6 +67,7 @@ class NodeContext:
     happened: Callable[[str, str, str], None]
     spans: Spans | None = None
     token: Callable[[], str | None] = lambda: None
+    is_stopping: Callable[[], bool] = lambda: False
     plugin_failures: PluginFailures = attrs.field(factory=PluginFailures)
     ring_changes: Subscribers[RingChanged] = attrs.field(factory=Subscribers)
     peer_changes: Subscribers[PeerNews] = attrs.field(factory=Subscribers)

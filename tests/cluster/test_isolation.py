@@ -45,7 +45,7 @@ ALLOWED = {
     "`READONLY` reads need no message": ("replicator resp", "ReplicaReader"),
     "the node above the actors knows their names and its address, and ends them": (
         "*",
-        "Wiring.local Node._bind_address Node._client_environment Node._on_bound",
+        "Wiring.local Node._bind_address Node._client_environment Node._on_bound Node._is_stopping",
         "Node._on_outdated Node._on_fenced Node._hand_over_ledger Node._make_standby",
     ),
     "a message for several peers is encoded once": ("peers link-* front_door session-*", "Codec"),

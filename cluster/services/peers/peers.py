@@ -400,8 +400,9 @@ class Peers(Behaviour[PeersMessage]):
             del self._up[node]
             self._node.log("warning", f"{node} cannot be reached", peer=node)
             has_left = any(each.id == node and each.state == "left" for each in self._statuses())
+            is_shutdown = has_left or self._node.is_stopping()  # of either end
             # Without a ring, the node's return would not be recorded.
-            if self._ring.view is not None and not has_left:
+            if self._ring.view is not None and not is_shutdown:
                 record_decision(self._node.trace, ctx, "cannot reach", [node])
             self._transitions.labels("unreachable").value += 1
             why = "its link is down, or it does not answer"

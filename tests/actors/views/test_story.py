@@ -205,13 +205,11 @@ def test_a_kind_has_no_names_or_figures(show):
 
 
 @pytest.mark.parametrize(("is_restarted", "end"), [(False, "exits after a crash"), (True, "stops")])
-def test_a_crash_is_neither_a_clean_stop_nor_a_network_failure(tmp_path, capsys, is_restarted, end):
+def test_a_crash_is_not_a_clean_stop(tmp_path, capsys, is_restarted, end):
     trace = log(boot_id=1, anchor_s=0)
     for _, each in (
         record(1, "n1", "ClientBatch", "KeyError", kind="fail", chain=7),
         *[record(1, "n1", "", kind="restart")] * is_restarted,
-        *[record(2, "n1", "", kind="stop", actor="/n1/front_door")] * is_restarted,
-        record(3, "n1", "cannot reach", "n2", actor="/n1/peers"),
         record(4, "n1", "", kind="stop", actor="/n1/peers"),
     ):
         trace.append(each)

@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from actors.__main__ import main
+from actors.calls import kept_records
 from actors.testing import virtual
 from actors.tracing import TraceRecord, write_ring
 from cluster.core.messages.operations import FailureCode
@@ -77,6 +78,7 @@ async def test_peers_remember_a_crash_after_the_restart_but_not_a_clean_stop():
         await trio.sleep(3)
         cluster["n2"].crash("replicator")
         await cluster["n2"].ended.wait()
+        assert "cannot reach" not in [x.type for x in kept_records(cluster["n2"].node.system.trace)]
         cluster.bury("n2")
         await cluster.start("n2", seeds=("n1",))
         await cluster.stop("n3")
@@ -91,9 +93,11 @@ async def test_peers_remember_a_crash_after_the_restart_but_not_a_clean_stop():
 async def test_a_clean_shutdown_is_not_a_network_failure():
     async with memory_cluster() as cluster:
         await trio.sleep(3)
+        trace = cluster["n3"].node.system.trace
         await cluster.stop("n3")
         await trio.sleep(10)
         rows = json.loads((await SimulatedShell(cluster).run("story", "--json")).out)["rows"]
+    assert "cannot reach" not in [each.type for each in kept_records(trace)]
     kinds = [x["kind"] for x in rows if x["peers"] == ["n3"] and x["kind"] != "reaches"]
     assert kinds == ["notes_the_clean_shutdown_of"]
 
@@ -164,8 +168,8 @@ async def test_without_a_majority_no_clock_is_called_wrong():
         await cluster.start("n1", bootstrap_expect=2)
         await cluster.start("n2", seeds=("n1",), bootstrap_expect=2, skew_ms=-600_000)
         await trio.sleep(10)
-        warnings = json.loads((await SimulatedShell(cluster).run("story", "--json")).out)["warnings"]
-    assert warnings == [
+        ran = await SimulatedShell(cluster).run("story", "--json")
+    assert json.loads(ran.out)["warnings"] == [
         "the times of n1 are shifted by -600.0 s, to match the earliest clock",
         "the times of n1, n2 may be off: no majority of the clocks agreed",
     ]
