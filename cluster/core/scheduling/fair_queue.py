@@ -61,8 +61,8 @@ SLOW_PASS_S: Final = 0.05
 """A timer that fires this late suggests that the node has started too much work."""
 
 LONG_WAIT_S: Final = 0.25
-"""Once connections wait this long for a turn, throughput matters more than latency. A cycle may then
-have several full turns, whose work limit grows with the wait, because large batches are cheaper.
+"""Once connections wait this long for a turn, throughput matters more than latency. A cycle may
+then have several full turns, whose work limit grows with the wait: large batches are cheaper.
 """
 
 OUT_OF_ORDER_S: Final = 1.0
