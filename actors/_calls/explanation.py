@@ -44,6 +44,8 @@ MISSING: Final = "its records are missing"
 OUTAGES: Final = frozenset({Cause.FAULT, Cause.STALL, Cause.CLIENT, Cause.NO_ANSWER, Cause.CRASH})
 VAGUE: Final = frozenset({Cause.WAIT, Cause.BUSY, Cause.NO_ANSWER, Cause.UNKNOWN})
 """Causes that may be effects of a long script."""
+ENTRY_ACTORS: Final = frozenset({"front_door", "replicator"})
+"""The actors whose crash can lose a request before it is recorded."""
 WAIT_CAUSES: Final = {
     "disk": Cause.DISK,
     "a connection": Cause.CONNECTING,
@@ -413,7 +415,8 @@ class _CriticalPath:
             record = each.record
             if record.kind != "fail" or each.place != exchange.peer or not _covers(leg, each.end_s):
                 continue
-            if record.actor in actors or not exchange.is_answered:
+            is_on_path = _name_of(record.actor) in ENTRY_ACTORS and not exchange.is_answered
+            if record.actor in actors or is_on_path:
                 return Blame.on(each.place, Cause.CRASH, f"{record.actor} raised {record.outcome}")
         return None
 

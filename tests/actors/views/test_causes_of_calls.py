@@ -103,6 +103,14 @@ def test_a_crash_that_lost_the_request_is_not_blamed_on_the_network(story):
     assert main_cause(story, 202) == ("crash", "n2")
 
 
+@pytest.mark.parametrize(("actor", "cause"), [("front_door", "crash"), ("hint_queue", "no_answer")])
+def test_only_a_crash_on_the_path_of_a_request_is_blamed(story, actor, cause):
+    story.trip("n2", 0)
+    story.add(1, "n2", "fail", "PeerUp", f"/n2/{actor}", chain=0, outcome="KeyError")
+    watch(story)
+    assert main_cause(story, 40)[0] == cause
+
+
 def test_the_list_of_failed_calls_mentions_an_earlier_crash(story):
     story.add(-5000, "n2", "fail", "PeerBatch", chain=0, outcome="KeyError")
     story.end(1, "unavailable")
