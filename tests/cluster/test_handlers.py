@@ -41,7 +41,9 @@ class Traces:
     def rows(self, *flags):
         files = sorted(self.folder.iterdir())
         status, lines, errors = run(self.capsys, *files, "--handlers", "--json", *flags)
-        assert (status, errors) == (0, "")
+        assert status == 0
+        # Nodes with static membership never compare their clocks.
+        assert [line for line in errors.splitlines() if "may be off" not in line] == []
         return list(map(json.loads, lines))
 
     def ways(self, chain):

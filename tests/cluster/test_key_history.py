@@ -142,7 +142,10 @@ async def test_nodes_whose_files_were_left_out_are_named(traces):
 
     def named(files):
         _, _, errors = run(traces.capsys, *files, "--key", "key")
-        return re.findall(r"\bn\d\b", "".join(re.findall(r"warning: .*", errors)))
+        warnings = re.findall(
+            r"warning: (?!the times of).*", errors
+        )  # static nodes have no offsets
+        return re.findall(r"\bn\d\b", "".join(warnings))
 
     files = sorted(traces.folder.iterdir())
     assert named(files) == []

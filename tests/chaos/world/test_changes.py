@@ -84,7 +84,7 @@ def test_a_change_that_does_not_end_and_a_replica_that_stays_are_violations():
             await client.set("k1", client.new_value())
         node = await world.add_node()
         await world.change("join", node)
-        assert await world.changed(timeout=1) >= 1
+        assert await world.changed(timeout=1) == pytest.approx(1, abs=0.5)
 
     run = play(scenario, options={"no_rebalance": True})
     assert [each.property for each in run.violations] == [LIVENESS]

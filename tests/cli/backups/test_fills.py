@@ -157,6 +157,7 @@ async def test_a_fill_outranks_recent_watermarks(nodes):
             await cache.set_many({f"{batch}:{number}": bytes(200) for number in range(100)})
         await trio.sleep(3)
         early = [f"0:{number}" for number in range(100)]
-        evicted = sorted({*early} - (await cache.get_many(early)).keys())[:20]
+        # A fill reads only a majority, and a higher watermark at another owner would evict it.
+        evicted = sorted({*early} - (await cache.get_many(early, consistency="ALL")).keys())[:20]
         assert await fill(cache, *evicted) == [True] * 20
         assert await cache.get_many(evicted) == dict.fromkeys(evicted, "restored")

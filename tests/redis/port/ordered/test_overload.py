@@ -80,7 +80,7 @@ async def test_refused_pushes_have_no_effect():
 
     async with ordered() as (cluster, connect):
         await say(await connect("n1"), "LLEN q")
-        links = [await connect("n2") for _ in range(200)]
+        links = [await connect("n2") for _ in range(300)]
         cluster.network.processor("n2").share = 0.008
         async with trio.open_nursery() as nursery:
             for name, link in enumerate(links):
