@@ -489,7 +489,7 @@ class OrderedCommands:
             return outcome
         assert outcome is not None, "the call is done"
         self.note_failed_record(recorded_by(transaction))  # it may not have reached the database
-        if not self._is_connected():  # no client may ever see the error
+        if outcome.effect is Effect.NONE and not self._is_connected():  # nobody sees the error
             self._refusals.note_dropped(self._client, transaction.commands)
         problem = self._failure_of(call.request, outcome)
         first_command = transaction.commands[0] if transaction.commands else [b"exec"]

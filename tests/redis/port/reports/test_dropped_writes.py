@@ -10,6 +10,7 @@ from cluster.redis.core.refused_commands import lost_writes
 from cluster.redis.port.fast_path import LoneCommands
 from cluster.redis.port.pipelines import PipelineStream
 from tests.cli.kit.simulated_shell import SimulatedShell
+from tests.redis.port.repeats.test_overdue import cut_off, talkers
 from tests.redis.port.reports.test_refusals import taken_counts
 from tests.redis.port.talk import redis_cluster, services_of, talker
 
@@ -77,3 +78,27 @@ async def test_writes_count_whose_connection_was_never_opened(needs_credentials)
         assert taken_counts(cluster) == (
             {} if needs_credentials else {("set", "client_left"): 1500}
         )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", [b"LPOP jobs", b"SPOP seen", b"DEL seen"])
+@virtual()
+async def test_a_write_that_the_leader_may_have_executed_is_not_reported_as_dropped(command):
+    async with talkers("n1", "n2") as (cluster, own, leaver):
+        await own("RPUSH jobs a")
+        await own("SADD seen a")
+        cut_off(cluster, is_executed=True)
+        await leaver.stream.send_all(command + b"\r\n")
+        await trio.sleep(0.1)
+        leaver.stream.close()
+        await trio.sleep(15)
+        assert await own("EXISTS jobs seen") == 1
+        assert not taken_counts(cluster, "n2")
+        assert ("timeout", command.split()[0].decode()) in [
+            (each.outcome, each.op) for each in listed_calls(cluster, "n2")
+        ]
+
+
+def listed_calls(cluster, node="n1"):
+    services = services_of(cluster, node)
+    return services.reports.log.slow.slowest(services.wall_ms())
