@@ -313,6 +313,8 @@ class RedisActor(Behaviour[ToRedisPort]):
             parsed = parser.feed(b"")
             commands += parsed.commands
         self._services.reports.refusals.note_unopened(remote, commands)
+        if commands:
+            self._services.reports.log.record_unopened(commands)
 
     async def _accept(self, kind: PortKind, tcp: RespStream) -> None:
         """Serve one connection from its first byte to its last. Raises no `Exception`."""
@@ -443,7 +445,7 @@ class RedisActor(Behaviour[ToRedisPort]):
             except (trio.BrokenResourceError, trio.ClosedResourceError) as lost:
                 _drop_tracebacks(lost)
                 if not pipeline.is_open() and number not in self._outcomes:  # else the node ends it
-                    await self._note_dropped(connection, pipeline, [*connection.unexecuted()])
+                    await self._note_dropped(connection, pipeline, [])
                 raise
             finally:
                 self._lone.forget(stream)
@@ -462,7 +464,7 @@ class RedisActor(Behaviour[ToRedisPort]):
     async def _note_dropped(
         self, connection: RespConnection, pipeline: PipelineStream, parsed: list[Sequence[bytes]]
     ) -> None:
-        """Count the commands that a client has left behind: these, and those not parsed yet."""
+        """Report what a client has left behind: waiting commands, these, and unparsed ones."""
         data, read_bytes = b"", 0
         while read_bytes <= DROPPED_BYTES_MAX:
             more = connection.parser.feed(data)
@@ -472,7 +474,10 @@ class RedisActor(Behaviour[ToRedisPort]):
                 break
             read_bytes += len(data)
             await trio.lowlevel.checkpoint()
-        self._services.reports.refusals.note_dropped(connection.call.client, parsed)
+        reports = self._services.reports
+        reports.refusals.note_dropped(connection.call.client, [*connection.unexecuted(), *parsed])
+        if parsed:  # the others are part of the running call
+            reports.log.record_dropped(connection.call, parsed)
 
     def _why_overrun(self) -> str:
         return (
@@ -536,9 +541,7 @@ class RedisActor(Behaviour[ToRedisPort]):
             is_late = self._lone.has_stalled(self._services.reports.log.now())
             if is_late and parsed.commands and not pipeline.is_open():
                 self._note_end(client, "given_up", "it has left while this node stalled")
-                await self._note_dropped(
-                    connection, pipeline, [*connection.unexecuted(), *parsed.commands]
-                )
+                await self._note_dropped(connection, pipeline, [*parsed.commands])
                 break
             if parsed.commands:
                 await self._begin(client, turns, len(parsed.commands))

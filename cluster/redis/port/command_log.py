@@ -78,6 +78,7 @@ _REASONS: Final = {
     "lost": "the connection ended before the answer was sent",
 }
 """By outcome, for the failures that no error of the cluster explains."""
+_DROPPED: Final = "the client left before the command could begin: nothing was done"
 _FIRST: Final = itemgetter(0)
 _SLOWLOG_DEFAULT: Final = 10
 _SLOWLOG_ALL: Final = -1
@@ -320,6 +321,23 @@ class CommandLog:
         call.blocked_s = 0.0
         call.outcome = ""
         call.chain = 0
+
+    def record_dropped(self, call: RunningCall, commands: Sequence[Words]) -> None:
+        """Record commands that never began, because their client has left, as a failed call."""
+        if call.counts:  # the commands before them may have been executed
+            call.fail("lost")
+            self.end(call)
+        self.add(call, commands)
+        call.fail("lost", _DROPPED)
+        self.end(call)
+
+    def record_unopened(self, commands: Sequence[Words]) -> None:
+        """Record the dropped commands of an unopened connection, whose database is not known."""
+        names = [self._spelled.get(words[0].lower(), self._unknown).name for words in commands]
+        name = names[0] if len(names) == 1 else _name_of([*dict.fromkeys(names)])
+        now = self.now()
+        ended = Call(name, now, now, chain=self.node.new_id(), outcome="lost", reason=_DROPPED)
+        record_call(self._trace, self._path, ended, now)
 
     def _is_listed(self, now: float, took_s: float) -> bool:
         """Whether a slow call goes into the slow lists. Each second begins a new count."""

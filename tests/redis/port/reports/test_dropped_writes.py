@@ -7,6 +7,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.redis.core.refused_commands import lost_writes
+from cluster.redis.port import command_log
 from cluster.redis.port.fast_path import LoneCommands
 from cluster.redis.port.pipelines import PipelineStream
 from tests.cli.kit.simulated_shell import SimulatedShell
@@ -67,17 +68,44 @@ async def test_writes_count_whose_client_has_left_while_the_node_stood_still():
         assert taken_counts(cluster) == {("set", "client_left"): 2}
 
 
+@pytest.mark.parametrize(("database", "key"), [(0, b"n"), (16, b"redis-db16:n")])
+@virtual()
+async def test_a_dropped_command_is_a_failed_call_that_includes_its_wait(database, key):
+    async with redis_cluster(1) as cluster:
+        client = await talker(cluster)
+        await client(f"SELECT {database}")
+        await trio.sleep(10)
+        with (
+            patch.object(LoneCommands, "has_stalled", return_value=True),
+            patch.object(PipelineStream, "is_open", return_value=False),
+            patch.object(LoneCommands, "_begin", return_value=None),
+            patch.object(command_log, "unread_s", return_value=7.0),
+        ):
+            await client.stream.send_all(b"INCRBY n 1\r\n")
+            await trio.sleep(1)
+        (call,) = listed_calls(cluster)
+        assert (call.op, call.outcome) == ("INCRBY", "lost")
+        assert [each.lstrip(b"\0") for each in call.keys] == [key]
+        assert call.took_s == pytest.approx(7.0, abs=0.1)
+        assert "nothing was done" in call.reason
+
+
 @pytest.mark.parametrize("needs_credentials", [False, True])
 @virtual()
 async def test_writes_count_whose_connection_was_never_opened(needs_credentials):
     async with redis_cluster(1) as cluster:
         port = cluster["n1"].node.system.cell("resp").current._behaviour
         authority = type(services_of(cluster).access_control.authority)
-        with patch.object(authority, "accepts_anonymous", return_value=not needs_credentials):
+        with (
+            patch.object(authority, "accepts_anonymous", return_value=not needs_credentials),
+            patch.object(command_log, "record_call", wraps=command_log.record_call) as record,
+        ):
             port._note_unopened("web:1", b"SELECT 1\r\nGET k\r\n" + b"SET k v\r\n" * 1500)
         assert taken_counts(cluster) == (
             {} if needs_credentials else {("set", "client_left"): 1500}
         )
+        calls = [(each.args[2].name, each.args[2].outcome) for each in record.call_args_list]
+        assert calls == ([] if needs_credentials else [("PIPELINE SELECT GET SET", "lost")])
 
 
 @pytest.mark.slow
