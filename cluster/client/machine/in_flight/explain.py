@@ -37,7 +37,8 @@ def no_answer(part: NodePart, why: str, failures: str, owners: Collection[str] =
     operation = part.operation
     unknown = "" if operation.moves_freely else f"; {_UNKNOWN}"
     unanswered = f"after the request was sent to node {part.link.node_id}, which gave no answer"
-    unanswered += _silent(operation, owners, but=part.link.node_id)
+    if others := _silent_nodes(operation, owners, but=part.link.node_id):
+        unanswered += f" and may have been waiting for {others}, which did not answer either"
     if type(failures) is NotAccepted:
         unanswered += f" ({failures})"
     return Timeout(f"{_shown(operation, part.all_indices())}: {why} {unanswered}{unknown}")
@@ -163,16 +164,21 @@ def no_budget() -> Overloaded:
     return Overloaded("this client has retried too often recently: nothing was sent")
 
 
-def _silent(operation: BatchOperation, owners: Collection[str] = (), but: str = "") -> str:
-    """Format a message suffix naming `owners` and the nodes that owe an answer, except `but`."""
+def _silent(operation: BatchOperation, but: str = "") -> str:
+    """Format a message suffix naming the nodes that owe an answer, except `but`."""
+    nodes = _silent_nodes(operation, (), but)
+    return f" ({nodes} did not answer)" if nodes else ""
+
+
+def _silent_nodes(operation: BatchOperation, owners: Collection[str], but: str) -> str:
+    """Name `owners` and the nodes that owe an answer, except `but`."""
     awaited = set()
     for _, kind, name, node, request, _ in chain.from_iterable(operation.steps):
         if kind == "attempt":
             awaited.add((node, request))
         elif name != "lost":
             awaited.discard((node, request))
-    nodes = sorted({node for node, _ in awaited}.union(owners) - {but})
-    return f" ({', '.join(nodes)} did not answer)" if nodes else ""
+    return ", ".join(sorted({node for node, _ in awaited}.union(owners) - {but}))
 
 
 def _shown(operation: BatchOperation, indices: Sequence[int]) -> str:

@@ -82,3 +82,10 @@ def test_a_node_that_refuses_a_batch_for_one_large_value_is_asked_for_each_key()
 )
 def test_only_a_silent_address_is_to_be_checked_for_a_node(reason, advice):
     assert str(no_node(reason, 2.0)) == f"no node accepted this client within 2 s; {reason}{advice}"
+
+
+def test_a_timeout_tells_the_coordinator_from_the_owners_that_it_may_wait_for():
+    world = World(cluster("n1", "n2", "n3"), [address_of("n1")])
+    world.hold_replies = set(map(address_of, ("n1", "n2", "n3")))
+    text = " ".join(map(str, errors_of(world)))
+    assert "n1, which gave no answer and may have been waiting for n2, n3" in text, text
