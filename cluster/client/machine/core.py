@@ -110,7 +110,9 @@ class ClientCore:
         self.feed: Feed | None = None
         """Receives invalidations. None until a near cache or a watch needs them."""
         self.value_bytes_max = inf
-        """Maximum value size that the nodes accept; infinite until a node has sent its limit."""
+        """The lowest value limit among the connected nodes; infinite until one has connected."""
+        self.limiting_node = ""
+        """The node that has this limit."""
 
         # These components track which nodes are usable.
         self._connector: Final = Connector(self._links, self.actions, on_new_home)
@@ -318,6 +320,7 @@ class ClientCore:
         link = self._links.by_address[address]
         had_node = link.is_up or link.state is LinkState.CLOSING
         self._links.lost(link, reason, now)
+        self._update_value_limit()
         if self.feed is not None:
             self.feed.lost(link)
         self._reroute(now)
@@ -390,10 +393,15 @@ class ClientCore:
 
     def _adopt_limits(self, link: ClientLink, welcome: Welcome) -> None:
         """Keep values, requests and bundles within the sizes that a node accepts."""
-        self.value_bytes_max = welcome.value_max
+        self._update_value_limit()
         self._operations.request_bytes_max = welcome.frame_max // 2
         if self._may_bundle:
             link.bundle_bytes_max = min(BYTES_MAX, welcome.frame_max // FRAME_SHARE)
+
+    def _update_value_limit(self) -> None:
+        """Follow the connected nodes. While there are none, keep the last limit."""
+        if limits := [(link.value_bytes_max, node) for node, link in self._links.up.items()]:
+            self.value_bytes_max, self.limiting_node = min(limits)
 
     def _decide_offers(self, now: float) -> None:
         """Refuse a new cluster if the original one has answered, or switch if that one is gone."""

@@ -135,6 +135,8 @@ class ClientLink(NodeHealth):
     failed_at: float = -inf
     """When a request last timed out at the node, or failed there for lack of reachable owners."""
 
+    value_bytes_max: int = 0
+    """The node's `--value-max`."""
     bundle_bytes_max: int = 0
     """Maximum size of a bundle's keys and values. 0 disables bundling."""
     outbox: list[int] = attrs.field(factory=list)
@@ -335,6 +337,7 @@ class Links:
         self._distant = welcome.distant
         link.boot = welcome.boot
         link.cluster = welcome.cluster
+        link.value_bytes_max = welcome.value_max
         link.request_tag_max = welcome.request_tag_max
         link.takes_any_keys = welcome.takes_any_keys
         link.tells_ring = welcome.ring is not None

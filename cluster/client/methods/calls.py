@@ -185,9 +185,10 @@ class Calls:
         return body
 
     def _too_large(self, body: bytes) -> ValueTooLarge:
+        core = self._driver.core
         return ValueTooLarge(
             f"value is too large: {len(body) - ENCODING_BYTES:,} bytes "
-            f"(maximum {self._driver.core.value_bytes_max:,}, set by --value-max)"
+            f"(maximum {core.value_bytes_max:,}, set by --value-max on node {core.limiting_node})"
         )
 
 

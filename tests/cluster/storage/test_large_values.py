@@ -6,6 +6,7 @@ import trio
 from actors.testing import virtual
 from cluster.config import load
 from cluster.core.telemetry.history import total_of
+from cluster.errors import ValueTooLarge
 from tests.cluster.kit.memory_cluster import ALL, memory_cluster
 
 MIB = 1 << 20
@@ -89,3 +90,18 @@ async def test_a_node_with_the_default_limit_reads_many_values_of_nodes_with_a_h
         async with cluster.only("n4") as cache:
             await cache.set_many(values)
             assert len(await cache.get_many(values)) == len(values)
+
+
+@virtual()
+async def test_a_client_has_the_lowest_limit_of_the_nodes_that_are_connected():
+    value = bytes(100_000)
+    async with memory_cluster(3) as cluster, cluster.client() as cache:
+        await cluster.stop("n3")
+        await cluster.start("n3", seeds=["n1"], value_max_bytes=65_536)
+        await trio.sleep(10)
+        with pytest.raises(ValueTooLarge, match=r"65,536.* n3"):
+            await cache.set("large", value)
+        await cluster.stop("n3")
+        await trio.sleep(1)
+        await cache.set("large", value)
+        assert await cache.get("large") == value
