@@ -48,7 +48,7 @@ class RequestOptions:
         "1B",
         f"{VALUE_BYTES_MAX >> 20}MiB",
         "1MiB",
-        "largest value that clients can store",
+        "largest value that this node accepts",
     )
     """It applies to the encoded size. Larger writes fail with `ValueTooLarge`, but existing values
     are kept."""
