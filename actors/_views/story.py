@@ -39,7 +39,7 @@ class Episode:
     """One line of a story. `nodes` is in the order in which the nodes first made the decision.
 
     `kind` is a code for programs: by default the words of `what` before any name, figure or comma.
-    `times` counts the occurrences of a flapping problem.
+    `times` counts the occurrences of a flapping problem, and the last began at `last_since_s`.
     """
 
     since_s: float
@@ -52,6 +52,7 @@ class Episode:
     kind: str = attrs.field()
     detail: str = ""
     times: int = 1
+    last_since_s: float | None = None
 
     @kind.default
     def _kind_of_phrase(self) -> str:
@@ -71,6 +72,8 @@ class Episode:
         self.nodes += [each for each in other.nodes if each not in self.nodes]
         self.peers += [each for each in other.peers if each not in self.peers]
         self.amount += other.amount
+        if self.last_since_s is not None and other.last_since_s is not None:
+            self.last_since_s = max(self.last_since_s, other.last_since_s)
 
 
 @attrs.frozen
@@ -135,7 +138,7 @@ def gather(
     and finally across peers, but only if they have the same nodes and began at about the same time.
     A line is therefore true for every pair of its nodes and peers.
     """
-    kept = defaultdict[str, KeptStory](lambda: KeptStory(EPISODES_MAX))
+    kept = defaultdict[str, KeptStory](lambda: KeptStory(EPISODES_MAX, unmerged_max=0))
     for node, raw in _with_failed_stops(entries):
         episode = _episode_of(node, TraceRecord(*raw))
         if episode.until_s >= since_s and episode.since_s <= until_s:
@@ -213,16 +216,18 @@ def _episode_of(node: str, record: TraceRecord) -> Episode:
     actor = record.actor.removeprefix(f"/{node}").removeprefix("/")
     since_s = at_s if is_instant else at_s - record.took
     episode = partial(Episode, since_s=since_s, until_s=at_s, nodes=[node], actor=actor)
-    times = 1 + record.queue_len
+    if record.queue_len and record.kind in {Kind.DECISION, Kind.PROBLEM}:
+        last_s = since_s + record.incarnation / 1000
+        episode = partial(episode, times=1 + record.queue_len, last_since_s=last_s)
     match record.kind:
         case Kind.DECISION:
             peers = _names_in(record.outcome)
-            return episode(what=record.type, peers=peers, amount=record.bytes, times=times)
+            return episode(what=record.type, peers=peers, amount=record.bytes)
         case Kind.PROBLEM:
             what, _, rest = record.outcome.partition("; ")
             names, _, detail = rest.partition("; ")
             peers = _names_in(names)
-            return episode(kind=record.type, what=what, peers=peers, detail=detail, times=times)
+            return episode(kind=record.type, what=what, peers=peers, detail=detail)
         case Kind.FAIL:
             return episode(kind="actor_crashed", what="crashes", amount=1, detail=record.outcome)
         case Kind.RESTART:
@@ -274,7 +279,9 @@ def episode_lines(episodes: Sequence[Episode]) -> Iterator[str]:
 def _row(episode: Episode) -> tuple[str, ...]:
     sentence = f"{episode.what} {_names_text(episode.peers)}".rstrip()
     sentence += f": {episode.amount:,}" if episode.amount else ""
-    sentence += f", {episode.times:,} times" if episode.times > 1 else ""
+    if episode.last_since_s is not None:
+        last = time_text(episode.last_since_s)[:-3]
+        sentence += f", {episode.times:,} separate times in this span, the last at {last}"
     length_s = round(episode.until_s - episode.since_s, 1)
     return (
         time_text(episode.since_s)[:-3],

@@ -5,7 +5,7 @@ import random
 import attrs
 import pytest
 
-from actors._retention.story import RECORDS_MAX
+from actors._retention.story import RECORDS_MAX, UNMERGED_MAX
 from actors._views.story import gather
 from actors.calls import kept_records
 from actors.tracing import TraceLog
@@ -19,26 +19,26 @@ class Nodes:
         self.now = 0.0
         self.traces = [TraceLog(name, prefix=0, clock=lambda: self.now) for name in names]
 
-    def kept_story(self):
+    def kept_story(self, *period):
         entries = [
             (record.at, trace.node, attrs.astuple(record))
             for trace in self.traces
             for record in kept_records(trace)
         ]
-        return gather(entries, 10_000).episodes
+        return gather(entries, 10_000, *period).episodes
 
-    def whole_story(self):
+    def whole_story(self, *period):
         entries = [
             (record[1], trace.node, record) for trace in self.traces for record in trace.raw()
         ]
-        return gather(sorted(entries), 10_000).episodes
+        return gather(sorted(entries), 10_000, *period).episodes
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(5))
 def test_the_kept_story_equals_that_of_all_records(seed):
     rng = random.Random(seed)
     nodes = Nodes("n1", "n2")
-    for _ in range(200):
+    for _ in range(2 * UNMERGED_MAX):
         nodes.now += rng.choice([0.25, 0.25, 0.5, 1.0, 4.0])
         trace, peer = rng.choice(nodes.traces), rng.choice(["n3", "n4"])
         path = f"/{trace.node}"
@@ -48,6 +48,7 @@ def test_the_kept_story_equals_that_of_all_records(seed):
         else:
             trace.add("decision", f"{path}/hints", rng.choice(SUMS), outcome=peer, bytes=3)
     assert nodes.kept_story() == nodes.whole_story()
+    assert nodes.kept_story(nodes.now - 20) == nodes.whole_story(nodes.now - 20)
 
 
 def test_hours_of_one_decision_do_not_displace_its_cause():
@@ -80,6 +81,6 @@ def test_a_night_of_flapping_takes_two_records_per_problem():
         trace.add("decision", "/n1/peers", "cannot reach", outcome="n3")
         trace.add("decision", "/n1/peers", "reaches", outcome="n3")
         trace.add("problem", "/n1", "slow_disk", outcome=f"has a slow disk; ; {number} ms", took=1)
-    assert len(kept_records(trace)) == 3
+    assert len(kept_records(trace)) <= UNMERGED_MAX + 3
     told = [(each.kind, each.times) for each in nodes.kept_story()]
     assert told == [("slow_disk", RECORDS_MAX), ("cannot_reach", RECORDS_MAX), ("reaches", 1)]

@@ -234,3 +234,39 @@ def test_a_takeover_is_not_merged_into_the_line_of_the_previous_leader(show):
         ["n3"],
         ["n1"],
     ]
+
+
+@pytest.mark.parametrize("kind", ["decision", "problem"])
+@pytest.mark.parametrize(
+    ("starts", "expected"),
+    [
+        ([0, 10], [(0, 1, None), (10, 1, None)]),
+        ([0, 188, 200], [(0, 1, None), (188, 1, None), (200, 1, None)]),
+        ([0, 10, 20], [(0, 3, 20)]),
+        ([0, 200, 400, 600, 1000], [(0, 4, 600), (1000, 1, None)]),
+    ],
+)
+def test_only_frequent_occurrences_share_a_line_that_dates_the_last(show, kind, starts, expected):
+    steps = [(0, 0), (5, 5)] if kind == "problem" else [(0, 0)]
+    records = [
+        record(at + after, "n1", "cannot reach", "n3", kind=kind, took=took)
+        for at in starts
+        for after, took in steps
+    ]
+    rows = story.gather([(raw[1], node, raw) for node, raw in records], 50).episodes
+    assert [(x.since_s, x.times, x.last_since_s) for x in rows] == expected
+    if starts[-1] == 20:
+        assert show(*records)[-1].endswith("00:00:20.000")
+
+
+def test_a_flapping_suspicion_keeps_the_end_of_a_death(show):
+    cycle = ["suspects", "declares alive"]
+    verdicts = ["suspects", "declares dead", "declares alive", *cycle * 20]
+    records = [record(at, "n1", what, "n3") for at, what in enumerate(verdicts)]
+    rows = map(json.loads, show(*records, flags=["--json"]))
+    assert [(x["what"], x["since_s"] - MIDNIGHT_S) for x in rows] == [
+        ("suspects", 0),
+        ("declares dead", 1),
+        ("declares alive", 2),
+        ("declares alive", 42),
+    ]
