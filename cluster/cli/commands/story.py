@@ -21,6 +21,7 @@ from cluster.parsing.values import between, duration_s, whole
 
 LIMIT: Final = 50
 LIMIT_MAX: Final = 100_000
+_ENDS_OF_RUNS: Final = frozenset({"notes an unclean restart of", "notes the clean shutdown of"})
 
 _Moment: TypeAlias = Callable[[float, float], float]
 """Returns a wall-clock time, given the start of the period and the cluster's current time."""
@@ -60,7 +61,13 @@ async def _story(shell: Shell, arguments: argparse.Namespace) -> int:
         raise ConfigError("story: --since is later than --until")
     entries = (entry for body in bodies for entry in story_entries(body))
     story = gather(entries, arguments.limit, since_s, until_s)
-    gaps = {each.member.id: gap for each in answers if (gap := _gap_in(each, since_s))}
+    # Without a period, only a node that is known to have run before has lost anything.
+    ended = {x["outcome"] for body in bodies for x in body["records"] if x["type"] in _ENDS_OF_RUNS}
+    gaps = {}
+    for answer in answers:
+        needs_past = bool(arguments.since or arguments.until) or answer.member.id in ended
+        if gap := _gap_in(answer, since_s, needs_past=needs_past):
+            gaps[answer.member.id] = gap
     for node, gap in gaps.items():
         shell.output.remark(f"{node} {gap}")
     warnings = [*clock_warnings((x["node"], ClockCheck(*x.get("clock", ()))) for x in bodies)]
@@ -81,13 +88,20 @@ async def _story(shell: Shell, arguments: argparse.Namespace) -> int:
     return DONE if bodies else UNAVAILABLE
 
 
-def _gap_in(answer: Answer, since_s: float) -> str:
+def _gap_in(answer: Answer, since_s: float, *, needs_past: bool) -> str:
     """Say why decisions of a member are missing; empty if the period is complete."""
     if answer.detail == FailureDetail.UNKNOWN_TOPIC:
         return "runs release 0.4.0 or earlier: its decisions are only in its trace file"
     if answer.body is None:
         return f"does not answer, so its decisions are missing: {answer.error}"
     if (until_s := answer.body["dropped_until_s"]) is not None and until_s >= since_s:
-        until = dt.datetime.fromtimestamp(until_s, dt.UTC)
-        return f"no longer has its decisions from before {until:%Y-%m-%d %H:%M:%S} UTC"
+        return f"no longer has its decisions from before {_utc_text(until_s)}"
+    for row in answer.body["records"]:
+        at_s = answer.body["anchor_s"] + row["at"]
+        if needs_past and row["type"] == "starts" and at_s > since_s:
+            return f"started at {_utc_text(at_s)}: any earlier decisions are only in trace files"
     return ""
+
+
+def _utc_text(wall_s: float) -> str:
+    return f"{dt.datetime.fromtimestamp(wall_s, dt.UTC):%Y-%m-%d %H:%M:%S} UTC"

@@ -84,7 +84,9 @@ async def test_peers_remember_a_crash_after_the_restart_but_not_a_clean_stop():
         await cluster.stop("n3")
         await cluster.start("n3", seeds=("n1",))
         await trio.sleep(3)
-        rows = json.loads((await SimulatedShell(cluster).run("story", "--json")).out)["rows"]
+        body = json.loads((await SimulatedShell(cluster).run("story", "--json")).out)
+    assert sorted(body["gaps"]) == ["n2", "n3"]
+    rows = body["rows"]
     assert [x["peers"] for x in rows if x["kind"] == "notes_an_unclean_restart_of"] == [["n2"]]
 
 
@@ -173,3 +175,16 @@ async def test_without_a_majority_no_clock_is_called_wrong():
         "the times of n1 are shifted by -600.0 s, to match the earliest clock",
         "the times of n1, n2 may be off: no majority of the clocks agreed",
     ]
+
+
+@pytest.mark.parametrize(
+    ("flags", "named"),
+    [("--since 10m", ["n3"]), ("--since 10m --until 8m", ["n3"]), ("--since 1m", []), (" ", [])],
+)
+async def test_a_node_that_started_after_the_period_began_is_named(flags, named):
+    bodies = [
+        {"node": node, "anchor_s": MIDNIGHT_S, "now_s": MIDNIGHT_S + 900, "dropped_until_s": None}
+        | {"records": [trace_row(TraceRecord(*record(at_s, node, "starts")[1]))]}
+        for node, at_s in {"n1": 0, "n2": 0, "n3": 600}.items()
+    ]
+    assert list(json.loads((await run(*bodies, flags=flags)).out)["gaps"]) == named
