@@ -40,7 +40,7 @@ from actors._views import stats as stats_view
 from actors._views import story as story_view
 from actors._views import tree as tree_view
 from actors._views.options import parse
-from actors._views.period import TimeOfDay, resolve_period
+from actors._views.period import resolve_period
 
 EXIT_NOTHING_FOUND: Final = 1
 EXIT_BAD_FILE: Final = 2
@@ -135,7 +135,8 @@ def _open(files: list[str], stack: ExitStack, errors: list[str]) -> list[TraceRe
 
 def _needs_several_passes(args: argparse.Namespace) -> bool:
     views = args.slow, args.failed, args.tree, args.sequence, args.handlers, args.key, args.story
-    return any(views) or (TimeOfDay in map(type, (args.since, args.until)) and not args.follow)
+    is_absolute = isinstance(args.since, float) and isinstance(args.until, float)
+    return any(views) or not (is_absolute or args.follow)
 
 
 def _as_file(name: str, stack: ExitStack) -> str:

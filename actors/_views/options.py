@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 from actors._trace_files.ids import ids_of
-from actors._views.period import parse_time
+from actors._views.period import parse_time_or_age
 from actors._views.slow import COUNT, COUNT_MAX
 from actors._views.story import LINES
 
@@ -84,11 +84,9 @@ def _parser(name: str) -> argparse.ArgumentParser:
     )
     add("--type", metavar="T", help="only messages of this type")
     add("--node", metavar="N", help="only this node")
-    add(
-        "--since", type=parse_time, default=-math.inf, metavar="TIME",
-        help="start of the period, as in 03:10:25 or 2026-05-17T03:10; without a zone it is UTC",
-    )  # fmt: skip
-    add("--until", type=parse_time, default=math.inf, metavar="TIME", help="end of the period")
+    start = "start of the period: 10m before the last record, 03:10:25 or 2026-05-17T03:10 (UTC)"
+    for flag, default, text in (("--since", -math.inf, start), ("--until", math.inf, "its end")):
+        add(flag, type=parse_time_or_age, default=default, metavar="TIME", help=text)
     add("--json", action="store_true", help="one JSON object per line")
     view = parser.add_mutually_exclusive_group().add_argument
     view("--tree", action="store_true", help="one request as a tree; needs --chain")

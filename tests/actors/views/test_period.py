@@ -20,6 +20,8 @@ MIDNIGHT_S = 1_700_006_400.0
         ("--since 02:00+02:00 --until 01:00", [1.25, 3]),
         ("--until 2023-11-15", [-2, -0.5]),
         ("--since 00:10", []),
+        ("--since 2s", [1.25, 3]),
+        ("--since 1h30m --until 1750ms", [-2, -0.5, 1.25]),
     ],
 )
 def test_a_time_of_day_takes_its_date_from_the_trace(view, period, expected, tmp_path, capsys):
