@@ -20,6 +20,7 @@ from actors._fields import (
     BYTES,
     INCARNATION,
     KIND,
+    MESSAGE_ID,
     OUTCOME,
     QUEUE_LEN,
     STORY_GAP_S,
@@ -93,58 +94,56 @@ class KeptStory:
         if (blip := self._blip_ended_by(record)) is not None:
             self._remove(blip)
             return
-        if repeated := self._repeated_by(record):
-            for number in self._recoveries_after(repeated[0], _subject_of(record)):
-                self._remove(number)
-            record = reduce(_merged, [*map(self._remove, repeated), record])
+        subject = _subject_of(record)
+        numbers = self._keys.get(subject)
+        if numbers and _continues(self._records[numbers[-1]], record):
+            record = _merged(self._remove(numbers[-1]), record)
+        elif record[KIND] == "decision" and not record[BYTES]:
+            # An occurrence keeps its own line until it ends or recurs, so that it stays visible.
+            for each in [subject] if _recovery_of(record[TYPE]) else _ended_by(subject):
+                self._merge_flaps(each)
         self._count += 1
         self._records[self._count] = record
-        self._keys.setdefault(_subject_of(record), []).append(self._count)
+        self._keys.setdefault(subject, []).append(self._count)
+        if record[KIND] == "problem":
+            self._merge_flaps(subject)
         if len(self._records) > self._merged_max:
             self.dropped_until = self._remove(next(iter(self._records)))[AT]
 
     def _blip_ended_by(self, record: Record) -> int | None:
         """Return the key of a client's complaint that this record withdraws within `BLIP_S`."""
-        if not (clients := re.fullmatch(_CLIENTS_REACH.format("(.*)"), record[TYPE])):
+        if not re.fullmatch(_CLIENTS_REACH.format(".*"), record[TYPE]):
             return None
-        complaint = record[ACTOR], _CLIENTS_FAIL.format(clients[1]), record[OUTCOME]
+        [complaint] = _ended_by(_subject_of(record))
         numbers = self._keys.get(complaint, [])[-FLAPS_MIN:]
         return next(
             (x for x in numbers if _end_of(record) < _begin_of(self._records[x]) + BLIP_S), None
         )
 
-    def _repeated_by(self, record: Record) -> list[int]:
-        """Return the keys of the records to merge with a new one, oldest first."""
-        numbers = self._keys.get(_subject_of(record), [])
-        if numbers and _continues(self._records[numbers[-1]], record):
-            return numbers[-1:]
-        is_verdict = record[KIND] == "decision" and not record[BYTES]
-        if not (record[KIND] == "problem" or (is_verdict and _recovery_of(record[TYPE]))):
-            return []
-        found: list[int] = []
-        first, times = record, 1 + record[QUEUE_LEN]
-        for number in reversed(numbers):
-            if _begin_of(first) > _end_of(self._records[number]) + FLAP_GAP_S:
+    def _merge_flaps(self, subject: _Subject) -> None:
+        """Merge a problem's latest record with the preceding ones, if the problem flaps."""
+        numbers: list[int] = []
+        records: list[Record] = []
+        for number in reversed(self._keys.get(subject, ())):
+            if records and _begin_of(records[0]) > _end_of(self._records[number]) + FLAP_GAP_S:
                 break
-            found.insert(0, number)
-            first = self._records[number]
-            times += 1 + first[QUEUE_LEN]
-        is_burst = _begin_of(record) <= _begin_of(first) + BURST_S
-        return found if times >= FLAPS_MIN - is_burst else []
+            numbers.insert(0, number)
+            records.insert(0, self._records[number])
+        is_burst = len(records) > 1 and _begin_of(records[-1]) <= _begin_of(records[0]) + BURST_S
+        if sum(1 + each[QUEUE_LEN] for each in records) >= FLAPS_MIN - is_burst:
+            for number in (*self._recoveries_between(subject, numbers), *numbers[:-1]):
+                self._remove(number)
+            self._records[numbers[-1]] = reduce(_merged, records)
 
-    def _recoveries_after(self, first: int, subject: _Subject) -> list[int]:
-        """Return the keys after `first` of the recoveries that end no problem but this one."""
-        actor, what, peers = subject
-        recovery = _recovery_of(what)
-        others = [
-            self._keys.get((actor, problem, peers), [])
-            for problem, end in RECOVERIES.items()
-            if end == recovery and problem != what
-        ]
-        numbers = [0, *self._keys.get((actor, recovery, peers), ())]
+    def _recoveries_between(self, subject: _Subject, flaps: list[int]) -> list[int]:
+        """Return the keys of the recoveries between `flaps` that end no other problem."""
+        recovery = subject[0], _recovery_of(subject[1]), subject[2]
+        others = [self._keys.get(each, []) for each in _ended_by(recovery) if each != subject]
+        numbers = [0, *self._keys.get(recovery, ())]
+        between = numbers[bisect(numbers, flaps[0]) - 1 : bisect(numbers, flaps[-1])]
         return [
             number
-            for previous, number in pairwise(numbers[bisect(numbers, first) - 1 :])
+            for previous, number in pairwise(between)
             if all(bisect(keys, previous) == bisect(keys, number) for keys in others)
         ]
 
@@ -161,6 +160,13 @@ def _recovery_of(what: str) -> str:
     if clients := re.fullmatch(_CLIENTS_FAIL.format("(.*)"), what):
         return _CLIENTS_REACH.format(clients[1])
     return RECOVERIES.get(what, "")
+
+
+def _ended_by(recovery: _Subject) -> list[_Subject]:
+    actor, what, peers = recovery
+    if clients := re.fullmatch(_CLIENTS_REACH.format("(.*)"), what):
+        return [(actor, _CLIENTS_FAIL.format(clients[1]), peers)]
+    return [(actor, problem, peers) for problem, end in RECOVERIES.items() if end == what]
 
 
 def _begin_of(record: Record) -> float:
@@ -192,7 +198,6 @@ def _merged(earlier: Record, record: Record) -> Record:
     last = record if has_returned or record[QUEUE_LEN] else earlier
     last_ms = round((_begin_of(last) - begin_s) * 1000) + last[INCARNATION]
     returns = earlier[QUEUE_LEN] + record[QUEUE_LEN] + has_returned
-    return (
-        *record[:INCARNATION], last_ms, *record[INCARNATION + 1 : QUEUE_LEN], returns,
-        record[WAITED], _end_of(record) - begin_s, record[OUTCOME], earlier[BYTES] + record[BYTES],
-    )  # fmt: skip
+    figures = returns, record[WAITED], _end_of(record) - begin_s, record[OUTCOME]
+    amount = earlier[BYTES] + record[BYTES]
+    return (*record[:INCARNATION], last_ms, *record[MESSAGE_ID:QUEUE_LEN], *figures, amount)

@@ -81,6 +81,6 @@ def test_a_night_of_flapping_takes_two_records_per_problem():
         trace.add("decision", "/n1/peers", "cannot reach", outcome="n3")
         trace.add("decision", "/n1/peers", "reaches", outcome="n3")
         trace.add("problem", "/n1", "slow_disk", outcome=f"has a slow disk; ; {number} ms", took=1)
-    assert len(kept_records(trace)) <= UNMERGED_MAX + 3
+    assert len(kept_records(trace)) <= UNMERGED_MAX + 5, "two are for the unfinished outage"
     told = [(each.kind, each.times) for each in nodes.kept_story()]
     assert told == [("slow_disk", RECORDS_MAX), ("cannot_reach", RECORDS_MAX), ("reaches", 1)]

@@ -183,9 +183,9 @@ def test_each_boot_ends_once_however_many_files_it_has(tmp_path, capsys):
 def test_a_flapping_problem_takes_one_line_and_its_end_another(show, problem, recovery, count):
     records = [record(10 * at, "n1", (problem, recovery)[at % 2], "n3") for at in range(count)]
     rows = [json.loads(line) for line in show(*records, flags=["--json"])]
-    times = (count + 1) // 2
+    times = count // 2
     expected = [(problem, 0, 20 * (times - 1), times)]
-    expected += [] if count % 2 else [(recovery, 10 * count - 10, 10 * count - 10, 1)]
+    expected += [(each[8], each[1], each[1], 1) for _, each in records[2 * times - 1 :]]
     if times < 3:
         expected = [(each[8], each[1], each[1], 1) for _, each in records]
     assert [
@@ -253,10 +253,11 @@ def test_only_frequent_occurrences_share_a_line_that_dates_the_last(show, kind, 
         for at in starts
         for after, took in steps
     ]
+    records.append(record(starts[-1] + 6, "n1", "reaches", "n3"))
     rows = story.gather([(raw[1], node, raw) for node, raw in records], 50).episodes
-    assert [(x.since_s, x.times, x.last_since_s) for x in rows] == expected
+    assert [(x.since_s, x.times, x.last_since_s) for x in rows[:-1]] == expected
     if starts[-1] == 20:
-        assert show(*records)[-1].endswith("00:00:20.000")
+        assert show(*records)[-2].endswith("00:00:20.000")
 
 
 def test_a_flapping_suspicion_keeps_the_end_of_a_death(show):
