@@ -154,9 +154,11 @@ class PlaceConditions:
 
         With `of_requests`, slow requests that the node coordinated also count.
         """
-        notes = self._during(place, "Watched", begin_s, end_s)
-        outcomes = " ".join(each.record.outcome for each in notes)
         for name, text in DELAYS.items():
+            # A sync is noted only when it ends, which may be after the caller has given up.
+            later_s = (end_s - begin_s) * MOST if name == "disk" else 0.0
+            notes = self._during(place, "Watched", begin_s, end_s + later_s)
+            outcomes = " ".join(each.record.outcome for each in notes)
             delays_ms = re.findall(rf"\b{name}=(\d{{1,12}})", outcomes)
             took_s = max(map(int, delays_ms), default=0) / 1000
             if took_s >= MOST * (end_s - begin_s) and (of_requests or name != "request"):

@@ -556,7 +556,7 @@ def _why_no_request(work: PlaceWork, at_s: float) -> str:
 def _unexplained(exchange: PeerExchange, *, is_watched: bool) -> Blame:
     """Say where the time passed. A watched peer would have kept the records of a slow request."""
     sender, peer = exchange.sends[0].place, exchange.peer
-    if not exchange.is_answered:
+    if not exchange.is_answered and (exchange.answers or peer != sender):
         why = "the connection was lost" if exchange.answers else f"no answer reached {sender}"
         return Blame(Cause.NO_ANSWER, (*dict.fromkeys((sender, peer)),), peer, why)
     if exchange.work is None and not is_watched:

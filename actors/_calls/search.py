@@ -117,7 +117,13 @@ def memory_as_source(trace: TraceLog, chains: Iterable[int]) -> Source:
 def holds_between(source: Source, first_s: float, last_s: float) -> list[Entry]:
     """Return the holds in or near a wall-clock interval."""
     holds = (each for each in source() if is_hold(each[RECORD]))
-    return [each for each in holds if _is_near(span_of(each), first_s, last_s)]
+    return [each for each in holds if _is_near(_reach_of(each), first_s, last_s)]
+
+
+def _reach_of(hold: Entry) -> tuple[float, float]:
+    """Return a hold's span. A `Watched` note can also report a delay from the previous period."""
+    begin_s, end_s = span_of(hold)
+    return begin_s - (hold[RECORD][TOOK] if hold[RECORD][TYPE] == "Watched" else 0), end_s
 
 
 def _is_near(span: tuple[float, float], first_s: float, last_s: float) -> bool:
@@ -193,7 +199,7 @@ def _read(
             if batch and is_in_batch and batch[RECORD][WAITED] >= MAILBOX_S:
                 records.holds.append(batch)
         if is_hold(record):
-            span = span_of(entry)
+            span = _reach_of(entry)
             for chain, (first_s, last_s) in spans.items():
                 if _is_near(span, first_s, last_s) and len(found[chain].holds) < HOLDS_MAX:
                     found[chain].holds.append(entry)

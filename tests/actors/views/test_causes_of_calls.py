@@ -111,6 +111,13 @@ def test_only_a_crash_on_the_path_of_a_request_is_blamed(story, actor, cause):
     assert main_cause(story, 40)[0] == cause
 
 
+def test_no_answer_from_a_node_with_a_hanging_disk_does_not_suggest_the_network(story):
+    story.trip("n2", 0)
+    watch(story)
+    note(story, 3900, "n2", "Watched", 2.0, outcome="disk=3500")
+    assert main_cause(story, 1600) == ("unknown", "n2")
+
+
 def test_the_list_of_failed_calls_mentions_an_earlier_crash(story):
     story.add(-5000, "n2", "fail", "PeerBatch", chain=0, outcome="KeyError")
     story.end(1, "unavailable")
