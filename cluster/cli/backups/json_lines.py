@@ -63,6 +63,8 @@ _NAMES: Final = {encoding: name for name, encoding in _ENCODINGS.items()}
 _UNFIT: Final = (ValueError, TypeError, OverflowError, RecursionError, CoreError, InvalidValue)
 _PYTHON: Final = "python"
 """The type of a value in which objects such as `{"$date": "2030-01-31"}` stand for other types."""
+LAYOUT_BYTES: Final = 4096
+"""How much of a file `wrong_layout` needs."""
 
 
 def is_json_lines(start: bytes) -> bool:
@@ -71,18 +73,15 @@ def is_json_lines(start: bytes) -> bool:
     return text.lstrip()[:1] in {"{", "["}
 
 
-def check_layout(start: bytes) -> None:
-    """Refuse a JSON array or indented objects as a whole, since their lines mean nothing alone.
-
-    Raises:
-        CoreError: the file begins like that.
-    """
+def wrong_layout(start: bytes) -> str:
+    """Describe a JSON array or indented objects, whose lines mean nothing alone; else return ""."""
     text = start.decode(json.detect_encoding(start), errors="replace").lstrip()
     advice = "but import needs one object on each line (JSON Lines); convert it with: jq -c"
     if re.match(r"\[\s*[{\]]", text):
-        raise CoreError(f"it is a JSON array, {advice} '.[]' FILE")
+        return f"it is a JSON array, {advice} '.[]' FILE"
     if re.match(r'{\s*[\r\n]\s*"', text):
-        raise CoreError(f"its JSON objects span several lines, {advice} . FILE")
+        return f"its JSON objects span several lines, {advice} . FILE"
+    return ""
 
 
 # ------------------------------------------------------------------ writing

@@ -30,7 +30,7 @@ from cluster.cli.backups.formats import (
 )
 from cluster.cli.backups.from_redis import RedisCopy
 from cluster.cli.backups.importing import Importer
-from cluster.cli.backups.json_lines import check_layout, is_json_lines, parts_in
+from cluster.cli.backups.json_lines import LAYOUT_BYTES, is_json_lines, parts_in, wrong_layout
 from cluster.cli.backups.ordered_keys import lacking_databases
 from cluster.cli.backups.redis_link import is_url, linked, parse_url
 from cluster.cli.backups.replacing import keep_if_fuller
@@ -316,6 +316,9 @@ async def _import(shell: Shell, arguments: argparse.Namespace) -> int:
 async def _import_file(
     shell: Shell, arguments: argparse.Namespace, data: Stored, *, is_lines: bool
 ) -> int:
+    if is_lines and (problem := wrong_layout(data[:LAYOUT_BYTES])):
+        shell.output.remark(f"import: {arguments.file}: {problem}")
+        return NOT_FOUND  # as for a file whose lines are all refused
     first = 0 if is_lines else len(START)
     begin = max(first, arguments.from_byte)
     if begin > len(data):
@@ -420,7 +423,6 @@ def _read(shell: Shell, name: str) -> Iterator[tuple[Stored, bool]]:
     def is_lines(start: bytes) -> bool:
         """Recognise the format by the content, and else by the name."""
         if not is_export(start) and (is_json_lines(start) or format_of(name).startswith(LINES)):
-            check_layout(start)
             return True
         if not is_export(start):
             raise CoreError(

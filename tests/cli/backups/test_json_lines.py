@@ -182,7 +182,7 @@ async def test_json_that_is_not_in_lines_is_refused_with_one_message():
             for data in (text.encode("utf-8-sig"), gzip.compress(text.encode("utf-16"))):
                 ran = await run(cluster, "import", "-", stdin=data)
                 (message,) = ran.err.splitlines()
-                assert (ran.code, advice in message) == (2, True), message
+                assert (ran.code, advice in message) == (1, True), message
         assert await cache.get_many(["a", "b"]) == {}
 
 
