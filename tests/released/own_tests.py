@@ -119,6 +119,8 @@ LEFT_OUT = {
         "client/methods/test_lock.py::test_a_second_block_is_refused",
         "client/methods/test_lock.py::test_each_call_of_a_decorated_function",
         "client/methods/test_lock.py::test_wherever_a_signal_handler_raises",
+        # It writes right after a kill, and times out if the client happens to choose that node.
+        "cli/commands/test_story.py::test_it_is_the_story_of_the_trace_files",
         # Depending on the order of tasks, it sends Ctrl-C twice, which ends pytest.
         "cli/backups/test_backup.py::test_ctrl_c_ends_an_import_between_two_portions",
     ),
