@@ -405,9 +405,13 @@ class _CriticalPath:
             return silence
         if is_watched and exchange.work is None and (delay := self._delay(exchange, leg)):
             return Blame.on(peer, Cause.UNKNOWN, f"{MISSING}, but at that time {delay}")
-        return (
+        blame = (
             _resent(exchange, at_s, leg) or silence or _unexplained(exchange, is_watched=is_watched)
         )
+        delay = conditions.longest_delay(peer, leg.begin_s, until_s, of_requests=False)
+        if delay and blame.cause is Cause.NO_ANSWER:
+            return Blame.on(peer, Cause.UNKNOWN, f"it answered late or never, and {delay}")
+        return blame
 
     def _crash(self, exchange: PeerExchange, actors: set[str], leg: _Leg) -> Blame | None:
         """Blame a crash at the peer that may have lost the request."""
@@ -453,7 +457,10 @@ class _CriticalPath:
             return network._replace(why=f"its round trip was {milliseconds(trip_s)}")
         if transit_s < SILENCE_S or not exchange.is_answered:
             return None
-        if self._delay(exchange, leg) or not all(conditions.was_responsive(x, *span) for x in ends):
+        # A request can wait behind another one's delay without leaving a record.
+        delay = conditions.longest_delay(exchange.peer, *span, of_requests=False)
+        is_responsive = all(conditions.was_responsive(each, *span) for each in ends)
+        if delay or self._delay(exchange, leg) or not is_responsive:
             return None
         counts = [each.bytes for each in conditions.of_link("Retransmits", ends, *span)]
         if max(counts, default=0) >= RETRANSMITS_MIN:

@@ -118,6 +118,14 @@ def test_no_answer_from_a_node_with_a_hanging_disk_does_not_suggest_the_network(
     assert main_cause(story, 1600) == ("unknown", "n2")
 
 
+def test_a_late_answer_from_a_node_with_a_hanging_disk_does_not_suggest_the_network(story):
+    story.trip("n2", 0)
+    story.trip("n2", 200, 1500, 1501)
+    for node, delays in (("n1", ""), ("n2", "disk=1800")):
+        note(story, 1900, node, "Watched", 2.0, size=50, outcome=delays)
+    assert main_cause(story, 1501) == ("unknown", "n2")
+
+
 def test_the_list_of_failed_calls_mentions_an_earlier_crash(story):
     story.add(-5000, "n2", "fail", "PeerBatch", chain=0, outcome="KeyError")
     story.end(1, "unavailable")
