@@ -18,7 +18,14 @@ GUIDE: Final = "docs/operating/deploy.md#network"
 
 def check_network(situation: Situation) -> Iterator[Finding]:
     """Run all checks of this module; only those that find something have a finding."""
-    if distant := situation.distant_links:
+    # Retransmissions can delay several probes in a row, which then looks like distance.
+    lossy = [set(place.nodes) for place in situation.late_places]
+    distant = {
+        link: seconds
+        for link, seconds in situation.distant_links.items()
+        if not any(nodes <= set(link) for nodes in lossy)
+    }
+    if distant:
         in_all = set.intersection(*map(set, distant))
         yield judged(
             "nodes are close to each other",

@@ -64,6 +64,14 @@ def test_the_network_is_not_blamed_for_a_busy_node(gauge, check):
     assert [each.check for each in troubles(survey)] == ["nodes are not overloaded"]
 
 
+def test_a_lossy_node_is_not_called_distant():
+    survey = with_gauge(outage(), "member_recent_late_probes", LOSSY_N3)
+    alone = [each.check for each in troubles(survey)]
+    trips = dict.fromkeys(LOSSY_N3, 0.125)
+    survey = with_gauge(survey, "peer_round_trip_seconds", trips)
+    assert [each.check for each in troubles(survey)] == alone == ["probes are answered in time"]
+
+
 @pytest.mark.slow
 @virtual()
 async def test_a_healed_partition_leaves_no_late_probes_and_no_warning():
