@@ -68,7 +68,9 @@ def test_a_lossy_node_is_not_called_distant():
     survey = with_gauge(outage(), "member_recent_late_probes", LOSSY_N3)
     alone = [each.check for each in troubles(survey)]
     trips = dict.fromkeys(LOSSY_N3, 0.125)
-    survey = with_gauge(survey, "peer_round_trip_seconds", trips)
+    distant = with_gauge(outage(), "peer_round_trip_seconds", trips)
+    for answer, more in zip(survey.stats, distant.stats, strict=True):
+        answer.body["metrics"] |= more.body["metrics"]
     assert [each.check for each in troubles(survey)] == alone == ["probes are answered in time"]
 
 
