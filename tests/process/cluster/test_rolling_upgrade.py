@@ -4,6 +4,7 @@ import json
 import re
 import subprocess
 import sys
+import time
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -174,6 +175,19 @@ def pass_messages(source, target):
         assert [listener.get_message(timeout=PATIENCE_S)["data"] for _ in "ab"] == [b"a", b"b"]
 
 
+def wait_until_heard(source, target):
+    """Wait until `source` has reconnected. Until then, `target` rightly cuts off subscribers."""
+    deadline = time.monotonic() + PATIENCE_S
+    while time.monotonic() < deadline:
+        with redis_at(source) as sender, redis_at(target) as receiver, receiver.pubsub() as probe:
+            probe.subscribe("probe")
+            probe.get_message(timeout=PATIENCE_S)
+            if sender.publish("probe", "hello"):
+                return
+        time.sleep(0.2)
+    raise AssertionError(f"no message of {source.id} reaches {target.id}")
+
+
 def use_both_releases(release, upgraded, earlier):
     """Check tasks and messages between two nodes, as far as the earlier release supports them."""
     if release == RELEASE_WITH_DISKS:
@@ -181,7 +195,9 @@ def use_both_releases(release, upgraded, earlier):
             client.rpush("jobs", "too early")
         early.match("upgrade all nodes first")
         return
-    if release != RELEASE_WITH_QUEUES:
+    if release == RELEASE_WITH_QUEUES:
+        wait_until_heard(earlier, upgraded)
+    else:
         pass_tasks(17, leader=earlier, other=upgraded)
         pass_tasks(18, leader=upgraded, other=earlier)
     pass_messages(upgraded, earlier)
