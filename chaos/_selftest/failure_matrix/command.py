@@ -5,6 +5,7 @@ import os
 import sys
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
@@ -66,6 +67,8 @@ def _act(arguments: argparse.Namespace) -> int:
     cells = list({cell.name: cell for cell in named}.values())  # a row and a column share a cell
     if arguments.jobs is not None and arguments.jobs < 1:
         return _refuse(f"--jobs: must be at least 1, not {arguments.jobs}")
+    if missing := [name for name in ("hiredis", "lupa") if not find_spec(name)]:
+        return _refuse(f"the cells use Redis commands and scripts: pip install {' '.join(missing)}")
     if len(cells) == 1:
         why = bad_paths(arguments)
         return _refuse(why) if why else _play_one(cells[0], arguments.trace, arguments.report)

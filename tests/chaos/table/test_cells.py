@@ -1,6 +1,7 @@
-"""Cells of the table of illnesses. `.ci/nightly table` plays all of them."""
+"""Cells of the failure matrix. `.ci/nightly table` runs all of them."""
 
 import re
+import sys
 from pathlib import Path
 from unittest.mock import AsyncMock, patch
 
@@ -70,6 +71,13 @@ def test_the_command_lists_the_table(capsys):
 def test_the_command_refuses_what_it_cannot_play(words, said, capsys):
     assert main(["table", *words]) == Verdict.USAGE.exit_code
     assert said in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("package", ["hiredis", "lupa"])
+def test_a_missing_extra_is_a_usage_error_rather_than_a_violation(package, monkeypatch, capsys):
+    monkeypatch.setitem(sys.modules, package, None)
+    assert main(["table", "dead:none"]) == Verdict.USAGE.exit_code
+    assert f"pip install {package}" in capsys.readouterr().err
 
 
 @pytest.mark.swarm
