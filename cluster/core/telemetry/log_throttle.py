@@ -87,6 +87,8 @@ class LogThrottle:
             if subject and state.suppressed and now - state.occurred_at >= PERIOD.first_s
         }
         subjects = sorted(stopped, key=lambda subject: stopped[subject].occurred_at)
+        for state in stopped.values():
+            state.suppressed -= 1  # the last repeat is the line that is now written
         return [(subject, self._note_written(stopped[subject], now)) for subject in subjects]
 
     def _note_written(self, state: _SubjectState, now: float) -> str:

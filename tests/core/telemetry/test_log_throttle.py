@@ -27,16 +27,16 @@ def test_a_line_repeated_for_a_day_is_logged_about_once_an_hour():
     assert said[-1] - said[-2] == PERIOD.max_s
 
 
-def test_the_last_word_of_what_came_and_went_is_said_when_it_is_quiet():
+def test_the_last_suppressed_lines_are_written_once_the_repeats_stop():
     lines = LogThrottle()
     for second in range(0, 50, 2):
         lines.suffix("down", float(second))
         lines.suffix("up", second + 1.0)
     lines.suffix("down", 50.0)
-    assert lines.held(60.0) == [], "it may go on"
+    assert lines.held(60.0) == [], "the repeats may continue"
     (first, _), (last, more) = lines.held(111.0)
     assert (first, last) == ("up", "down")
-    assert "(25 more" in more
+    assert "(24 more" in more, "of 26 lines, the first and the last are written"
     assert lines.held(200.0) == []
 
 
