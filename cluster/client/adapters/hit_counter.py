@@ -187,7 +187,7 @@ class HitCounter:
             warn(_TWO_WINDOWS)  # the longer window may come from another process
             record = await self._shorten(cache, record, deadline)
         total = amount_of(record)
-        if total > self._rule.limit:  # a refused hit needs the time to compute its wait
+        if total > self._rule.limit:  # a refused hit's wait is computed from the cluster's clock
             await check_time(driver, deadline)
         with self._lock:
             # Increments that have timed out may have been applied after all.

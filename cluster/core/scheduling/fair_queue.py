@@ -46,10 +46,12 @@ CYCLE_WORK: Final = 4000
 SMALL_CYCLE_WORK: Final = CYCLE_WORK // 4
 """A node that cannot finish this much in time is overloaded."""
 FINISHING_S: Final = 0.4
-"""Target time for finishing a cycle's work. If the node takes longer, it shrinks its cycles,
-because a request's messages need several cycles. A lower target would not help with hundreds of
-clients: so few requests would share a round that most would be refused, which costs nearly as much
-as serving them together."""
+"""Target time for finishing a cycle's work. If the node takes longer, it shrinks its cycles.
+
+A request takes several cycles to complete, so slow cycles make it time out. A lower target would
+not help with hundreds of clients: fewer requests would share each round, so most would be refused,
+and refusing a request costs nearly as much as serving it in a shared round.
+"""
 SLOW_CYCLE_S: Final = 0.2
 """A cycle that takes longer than this is slow; see `FairLine.is_overdue`. It is less than
 `FINISHING_S`, because the node would otherwise start requests that miss a one-second timeout."""

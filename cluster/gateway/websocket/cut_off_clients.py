@@ -1,4 +1,4 @@
-"""Records in a node's story and metrics which clients cannot reach its peers.
+"""Reports clients that cannot reach this node's peers, in the `story` timeline and in metrics.
 
 A client lists unresponsive members in its ring requests. They are recorded only if this node can
 reach them, since otherwise its story already shows them as down. Clients on the same host count as

@@ -187,7 +187,10 @@ def _parts_unless_special(form: Form, value: Any) -> list[Any]:
 
 
 def _has_own_way_to_copy(kind: type) -> bool:
-    """Return whether a class overrides `__reduce__`: its attributes may not reproduce it."""
+    """Return whether a class or a non-builtin base defines `__reduce__` or `__reduce_ex__`.
+
+    If so, an instance's attributes may not be enough to rebuild it.
+    """
     bases = (base for base in kind.__mro__ if base.__module__ != "builtins")
     return any("__reduce__" in vars(base) or "__reduce_ex__" in vars(base) for base in bases)
 

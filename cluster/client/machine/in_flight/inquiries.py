@@ -38,7 +38,9 @@ CHECK_EVERY_S: Final = 0.05
 """Interval between checks while any request is unanswered."""
 
 FIRST_PAUSE_SHARE: Final = 1 / 16
-"""The first pause takes at most this share of a call's time, so that several inquiries fit in."""
+"""Once the client has seen a loss, the first pause is at most this share of a call's remaining
+time, so that several inquiries fit in. It is never shorter than `CHECK_EVERY_S`.
+"""
 
 INQUIRIES_SAVED_MAX: Final = 10.0
 INQUIRIES_PER_S: Final = 0.1

@@ -75,7 +75,7 @@ class Announcer:
         self.note_change()
 
     def set_needs_void(self, *, is_needed: bool) -> None:
-        """Announce whether this node needs the void members back, regardless of their backoff."""
+        """Announce whether this node needs the void members to skip their pause and return."""
         if is_needed != self._needs_void:
             self._needs_void = is_needed
             self.note_change()
