@@ -41,7 +41,6 @@ from cluster.gateway.bodies import (
     silent_rows,
     stats_body,
 )
-from cluster.gateway.request_gate import ESSENTIAL_ACTORS
 from cluster.gateway.topics import ARGUMENTS, AbandonTopic, AnswerTopic, Topic
 from cluster.management.control.actor_health import ActorHealth, actor_families
 from cluster.management.control.drain_topic import DrainTopic
@@ -260,7 +259,9 @@ class ControlAccess:
         Raises:
             Timeout: an actor that knows the answer is stuck.
         """
-        needed = ESSENTIAL_ACTORS + (REDIS_ACTORS if self._config.resp_addresses else ())
+        # A stuck failure detector is not a reason: if most nodes had one, a load balancer would
+        # remove a cluster that still serves requests.
+        needed = ("replicator", *(REDIS_ACTORS if self._config.resp_addresses else ()))
         if self._standby and (stuck := next(filter(self._standby.health.is_stuck, needed), "")):
             if stuck == "replicator":
                 raise Timeout("actor replicator is stuck").with_detail(FailureDetail.ACTOR_STALLED)

@@ -82,6 +82,8 @@ def test_nodes_keep_serving_if_most_detectors_are_stuck(stuck):
                 world.freeze_actor(node, "failure_detector")
             await world.sleep(NOTICED_S)
             assert flags_of(world, "n1") == DEGRADED
+            for node in stuck:
+                assert await world.cluster[node].node.control.readiness(2, needs_quorum=True) == ""
             for key in "abcdef":
                 assert await cache.incr(key) == 1
                 assert await link.ask([["INCR", key]], 2) == [2]
@@ -102,7 +104,7 @@ def test_a_node_without_peers_lets_requests_wait():
     play(scenario, nodes=1)
 
 
-@pytest.mark.parametrize("actor", [*ESSENTIAL_ACTORS, "resp", "ordered"])
+@pytest.mark.parametrize("actor", ["replicator", "resp", "ordered"])
 def test_readiness_fails_at_once(actor):
     async def scenario(world):
         assert await readiness(world, "n1") == ""
