@@ -29,7 +29,7 @@ from cluster.cli.backups.formats import (
     format_of,
 )
 from cluster.cli.backups.from_redis import RedisCopy
-from cluster.cli.backups.importing import Importer
+from cluster.cli.backups.importing import Imported, Importer
 from cluster.cli.backups.json_lines import LAYOUT_BYTES, is_json_lines, parts_in, wrong_layout
 from cluster.cli.backups.ordered_keys import lacking_databases
 from cluster.cli.backups.redis_link import is_url, linked, parse_url
@@ -318,6 +318,8 @@ async def _import_file(
 ) -> int:
     if is_lines and (problem := wrong_layout(data[:LAYOUT_BYTES])):
         shell.output.remark(f"import: {arguments.file}: {problem}")
+        if shell.output.as_json:
+            _print_counts(shell, Imported(left_out=1).counts())
         return NOT_FOUND  # as for a file whose lines are all refused
     first = 0 if is_lines else len(START)
     begin = max(first, arguments.from_byte)

@@ -183,6 +183,9 @@ async def test_json_that_is_not_in_lines_is_refused_with_one_message():
                 ran = await run(cluster, "import", "-", stdin=data)
                 (message,) = ran.err.splitlines()
                 assert (ran.code, advice in message) == (1, True), message
+        ran = await run(cluster, "import", "-", "--json", stdin=json.dumps(rows).encode())
+        counts = json.loads(ran.out)
+        assert (ran.code, counts["written"], counts["left_out"]) == (1, 0, 1)
         assert await cache.get_many(["a", "b"]) == {}
 
 
