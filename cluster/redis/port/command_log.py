@@ -328,6 +328,8 @@ class CommandLog:
             call.fail("lost")
             self.end(call)
         self.add(call, commands)
+        # Copies of the totals keep these commands out of `INFO commandstats`.
+        call.counts = {_CommandTotals(each.name): times for each, times in call.counts.items()}
         call.fail("lost", _DROPPED)
         self.end(call)
 

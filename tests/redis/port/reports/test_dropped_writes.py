@@ -88,6 +88,9 @@ async def test_a_dropped_command_is_a_failed_call_that_includes_its_wait(databas
         assert [each.lstrip(b"\0") for each in call.keys] == [key]
         assert call.took_s == pytest.approx(7.0, abs=0.1)
         assert "nothing was done" in call.reason
+        totals = await (await talker(cluster))("INFO commandstats")
+        assert b"cmdstat_select:" in totals
+        assert b"cmdstat_incrby:" not in totals
 
 
 @pytest.mark.parametrize("needs_credentials", [False, True])
