@@ -61,7 +61,9 @@ class FixedLease(Lease):
         super().__init__(calls._decide, calls._driver, key, ttl_s, calls._timeout_s, body)
         self.calls: Final = calls
         self._expiry_ms = rec.NO_EXPIRY
-        """The expiry that `find` has read."""
+        """The expiry that `find` has read, or the one that `extend` is writing."""
+        self._added_ms: int | None = None
+        """What `extend` adds to the expiry of a newer record; None if it replaces the TTL."""
 
     @classmethod
     def new(cls, calls: Calls, key: bytes, token: bytes, ttl_s: float) -> Self:
@@ -135,14 +137,30 @@ class FixedLease(Lease):
         if self._expiry_ms == rec.NO_EXPIRY:
             return False
         if is_added and seconds > 0:  # the client's estimate of the nodes' time may be wrong
-            self._decide = partial(self._decide, expiry_ms=self._expiry_ms + ttl_to_ms(seconds))
+            self._added_ms = ttl_to_ms(seconds)
+            self._expire_at(self._expiry_ms + self._added_ms)
         elif is_added:
             await check_time(self._driver)
             seconds += self._expiry_ms / MS_PER_S - cluster_time_s(self._driver)
         if seconds <= 0:  # as in redis-py
             return True
         self._ttl_s = seconds
-        return await _retried(self.calls, self._renew)
+        return await _retried(self.calls, self._try_extend)
+
+    async def _try_extend(self) -> bool:
+        if self._added_ms and self._may_be_renewed:
+            self._added_ms = 0  # a newer record may be from the failed attempt: do not add twice
+        return await self._renew()
+
+    def _note_change(self, record: bytes) -> None:
+        """Build on a concurrent extension, so that adding time never shortens the lock."""
+        super()._note_change(record)
+        if self._added_ms is not None:
+            self._expire_at(max(self._expiry_ms, rec.expiry_of(record) + self._added_ms))
+
+    def _expire_at(self, expiry_ms: int) -> None:
+        self._expiry_ms = expiry_ms
+        self._decide = partial(self.calls._decide, expiry_ms=expiry_ms)
 
     @property
     def _is_fresh(self) -> bool:

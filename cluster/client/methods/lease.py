@@ -398,10 +398,14 @@ class Lease:
         stamp, record = await self._ask(kind, body=body, condition=condition, limit_s=limit_s)
         if not stamp and record is not None and body_of(record) == self._body:
             assert has_stamp(stamp_of(record)) != condition, "otherwise the condition was met"
-            self._last_stamp, self._may_be_marked = stamp_of(record), True
+            self._note_change(record)
             return None
         self._last_stamp = stamp or self._last_stamp
         return stamp
+
+    def _note_change(self, record: bytes) -> None:
+        """Make the next write conditional on this newer record of the same lease."""
+        self._last_stamp, self._may_be_marked = stamp_of(record), True
 
     async def _if_held(self, kind: AtomicKind, body: bytes, limit_s: float) -> bytes:
         """Replace or delete the lease. Return the new stamp, or empty bytes if it is gone."""

@@ -8,6 +8,7 @@ import math
 import time
 from contextlib import asynccontextmanager
 from functools import partial
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -214,6 +215,40 @@ def test_a_distant_client_extends_a_lock_after_the_clocks_were_set_back():
             assert not await fixed(cache, "job").acquire(0, 0)
             await world.sleep(3)
             assert await fixed(cache, "job").acquire(0, 0)
+
+    play(scenario, flows=False)
+
+
+def test_overlapping_extensions_of_a_lock_add_up():
+    async def scenario(world):
+        async with world.cache() as cache:
+            assert await fixed(cache, "job", 5).acquire(0, 0)
+            leases = [await FixedLease.find(cache, b"job", b"token") for _ in range(3)]
+            for lease, seconds in zip(leases, (100, 10, 200), strict=True):
+                assert await lease.extend(seconds, is_added=True)
+            assert await cache.ttl("job") == pytest.approx(315, abs=1)
+
+    play(scenario, flows=False)
+
+
+def test_an_extension_whose_answer_is_lost_is_added_once():
+    async def scenario(world):
+        async with world.cache() as cache:
+            decide, lost = cache._decide, []
+
+            async def lose_the_first_answer(*arguments, **options):
+                outcome = await decide(*arguments, **options)
+                if not lost:
+                    lost.append(outcome)
+                    raise Timeout("no answer")
+                return outcome
+
+            assert await fixed(cache, "job", 5).acquire(0, 0)
+            with patch.object(cache, "_decide", lose_the_first_answer):
+                lease = await FixedLease.find(cache, b"job", b"token")
+                assert await lease.extend(100, is_added=True)
+            assert lost
+            assert await cache.ttl("job") == pytest.approx(105, abs=2)
 
     play(scenario, flows=False)
 
