@@ -143,7 +143,7 @@ class Dispatcher:
         return True
 
     def serve(self, sender: NodeId, message: NodeRequest, *, same_ring: bool) -> NodeReply | None:
-        """Answer a coordinator's request. See `Replica.write` for when the result is None."""
+        """Answer a coordinator's request, or return None; see `Replica` and `PaxosReplica`."""
         self._time.asked_at = self._time.now
         answer: NodeReply | None
         if isinstance(message, ReplicaWrite):

@@ -1,8 +1,9 @@
 """Eviction: frees memory by removing the least popular records before they expire.
 
-**Which node decides.** For each partition, the first reachable owner decides (`deciding_owner`).
-Otherwise several owners would evict records for the same shortage. The decision is replicated like
-any other write, as one eviction marker per key, in a round that keeps the marker's stamp.
+**Which node decides.** For each partition, the first reachable owner that is not recovering decides
+(`deciding_owner`). Otherwise several owners would evict records for the same shortage. The decision
+is replicated like any other write, as one eviction marker per key, in a round that keeps the
+marker's stamp.
 
 **How much.** Eviction starts at 95 % of the limit. It continues down to 92.5 %, or until the
 waiting writes fit (`backlog`).
@@ -73,18 +74,18 @@ MARKERS_SHARE: Final = 20
 """Markers are not dropped while they take less than 1/`MARKERS_SHARE` of the limit."""
 
 MARKER_KEPT_MS: Final = 500
-"""Minimum age of a marker before it is dropped, unless clients are waiting for memory. Older writes
-from other nodes may arrive that late.
+"""Minimum age of a marker before it is dropped, unless memory use exceeds `MemoryLimit.begins_max`.
+Older writes from other nodes may arrive that late.
 """
 
 WANTED_SHARE: Final = 2
 """At most 1/`WANTED_SHARE` of the limit is freed for waiting writes."""
 
 LOOKED_MAX: Final = 2_000
-"""Maximum records scanned for markers per slice, at 0.1 us each."""
+"""Limit on records scanned for markers per slice (0.1 us each), checked between partitions."""
 
 MARKERS_FREED_MAX: Final = 250
-"""Maximum markers dropped per slice, at 2.5 us each."""
+"""Limit on markers dropped per slice (2.5 us each), checked between partitions."""
 
 VICTIMS_MAX: Final = 16
 VICTIMS_WANTED_MAX: Final = 32
@@ -97,7 +98,9 @@ Below `WAITING_SHARE`, it also evicts from their partitions for its own waiting 
 """
 
 PATIENCE_MS: Final = 2_000
-"""How long a node waits for the others to evict before it also evicts from their partitions."""
+"""How long a node waits for the others to evict before it also evicts from their partitions. It is
+also how long memory stays reserved for the resend of a refused write.
+"""
 
 PAUSE_MS: Final = 50
 """Pause after a slice that evicted nothing."""

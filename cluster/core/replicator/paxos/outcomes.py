@@ -4,8 +4,8 @@ A step that times out before it is proposed has had no effect, unless it was fir
 ordinary write. A write that times out later has an unknown outcome, because it may still be chosen.
 
 If another coordinator could still have used its successor ballot for a key, the reply marks the key
-as `contended`. The client can then send its requests for that key to the same node as other
-clients.
+as `contended`, except in an `AtomicReply`, which has no such field. The client can then send its
+requests for that key to the same node as other clients.
 """
 
 from typing import Final

@@ -191,8 +191,8 @@ class PaxosRounds(RoundHandler[PaxosRound]):
     def ask(self, proposal: Proposal, *, may_mix: bool = True) -> None:
         """Add a proposal to a round, which is sent with the next `flush`.
 
-        Records without a value get separate rounds, because a full owner accepts only those. If
-        `may_mix` is False, all keys in the round have the same owners.
+        If this node has a memory limit, records without a value get separate rounds, because a full
+        owner accepts only those. If `may_mix` is False, all keys in the round have the same owners.
         """
         owners = proposal.owners
         record = proposal.record

@@ -70,8 +70,8 @@ class Hedging:
     """Decides when a hedge is due, and whether the budget allows it.
 
     Args:
-        max_s: the maximum delay before a hedge, however slow the other peers are. A hung peer
-            delays a read by at most this time plus `GRID_S`.
+        max_s: the maximum delay before a hedge, however slow the other peers are. While the budget
+            lasts, a hung peer delays a read by at most this time plus `GRID_S`.
         enabled: if False, no hedge is ever due.
     """
 

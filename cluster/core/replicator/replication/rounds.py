@@ -3,7 +3,8 @@
 A round gathers requests until `flush` starts it. It is then open, and is checked when a resend is
 due or its deadline has passed. An answer counts if the round is open and the sender is not known to
 have restarted. Each kind of round has a handler that decides what to ask and when there are enough
-answers: `writes`, `reads` and `paxos.rounds`. The coordinator passes each round to its handler.
+answers, such as `writes`, `reads` or `paxos.rounds`. The coordinator passes each round to its
+handler.
 
 A round costs one dict entry, and its timer one heap entry. There are no per-request timers.
 

@@ -19,7 +19,8 @@ Owners: TypeAlias = tuple[NodeId, ...]
 
 TOGETHER_S: Final = 0.02
 """How long the requests in a mixed round wait for each other, so that their replies can share
-frames. After that, each is answered as soon as its own keys have enough answers.
+frames. After that, each is answered as soon as its own keys have enough answers. This applies to a
+coordinator's write rounds and to the direct path. A coordinator's reads wait until a hedge is due.
 """
 
 

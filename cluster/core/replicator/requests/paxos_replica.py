@@ -50,7 +50,11 @@ class PaxosReplica:
         self._replica: Final = replica
 
     def serve(self, message: RegisterRequest, *, same_ring: bool) -> RegisterReply | None:
-        """Answer a prepare or an accept. Return None in the same cases as `Replica.write`."""
+        """Answer a prepare or an accept.
+
+        Return None if the deadline has passed. An accept also gets no answer while this node is a
+        new owner that does not accept writes yet, or if a lock is above `OwnReplicas.ceiling`.
+        """
         if message.deadline <= self._time.now:
             self._replica.counters.replica_expired += 1
             return None

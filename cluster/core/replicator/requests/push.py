@@ -62,8 +62,8 @@ class Pusher:
     ) -> None:
         """Start a delivery. Its result appears in `Effects.delivered`, under the same id.
 
-        It succeeds once the peer has acknowledged every record. It fails if the deadline passes,
-        the peer is unreachable, or the peer may no longer own the keys.
+        It succeeds once the peer has acknowledged every record. It fails if the deadline passes, or
+        if the peer is unreachable, stays full, rejects the records, or may no longer own the keys.
 
         Args:
             delivery_id: an id that is unique among the deliveries in progress.

@@ -171,7 +171,7 @@ class Replica:
         refused = refused or self.no_room(keys, records, message.origin)
         if refused:
             return ReplicaWriteReply(message.round_id, self._boot, higher=[], refused=refused)
-        if message.left_out:  # only coordinators of release 0.2.0 leave owners out
+        if message.left_out:  # only if the cluster has a coordinator on release 0.2.0
             self._old_peers.note_write(message, self._time.now)
         reply = self._merge(
             message.round_id, keys, records, message.origin, is_recount=message.is_recount
