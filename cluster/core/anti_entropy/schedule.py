@@ -57,7 +57,8 @@ CHECK_EVERY: Final = 0.5
 CHECK_PEERS_MIN: Final = 3
 """Minimum number of peers for checks. With fewer, checks would cost as much as they save."""
 SPREAD: Final = 0.1
-"""Jitter: gaps are shortened by up to this fraction, so that comparisons do not start together."""
+"""Jitter: the node with the lower id shortens its gaps by up to this fraction, so that comparisons
+do not start together."""
 BURST_GAPS: Final = 3
 """The factor by which a write burst or a large transfer may stretch the longest gap."""
 

@@ -18,7 +18,8 @@ Differences from the papers:
 * One connected member that is dead or has left is also probed per interval, in round-robin order
   and indefinitely, so that a network partition of any length heals. A new connection triggers an
   immediate probe.
-* A member is suspected only if it has sent a SWIM message in its current boot.
+* A member is suspected only if, in its current boot, it has sent a SWIM message or announced that
+  it runs a failure detector.
 * A probe that may be queued behind a large message cannot fail while that message makes progress.
 * After a stall, the node briefly stops suspecting other members.
 * A node that is pinged shortly before its next probe starts that probe immediately. This
@@ -80,7 +81,7 @@ class SwimOutput:
         sends: the messages to send, each with its recipient.
         verdicts: changes to the observed state of members, in order.
         probe_times_s: the members that have just answered, each with its response time.
-        late: the members in `probe_times_s` whose ping had to be repeated.
+        late: the members in `probe_times_s` that answered late; see `Prober.late`.
         queued: members whose probe was delayed by a large message.
         overdue: connected members whose probe has just passed its first timeout.
         is_degraded: see `degradation`.

@@ -47,7 +47,8 @@ class Prober:
         self.times_s: list[tuple[NodeId, float]] = []
         """The response time of each probe answered since the last output."""
         self.late: list[NodeId] = []
-        """The members in `times_s` whose ping had to be repeated."""
+        """The members in `times_s` whose ping had to be repeated, unless an outage, connection
+        setup or a large message explains the delay."""
         self.queued: list[NodeId] = []
         """Members whose probe was delayed by a large message."""
         self.overdue: list[NodeId] = []

@@ -38,8 +38,8 @@ BUSY_FLUSHES: Final = 120
 """Ordered databases count as busy for this many flushes after a reply has waited for the disk."""
 
 CEILING_MS: Final = 5_000
-"""How far ahead of the clock the saved ceiling is. Replicas that may have lost writes regain their
-votes no sooner than this after a crash. Locks wait for a disk that lags by this much."""
+"""How far ahead of the clock a new ceiling is. After a crash, replicas may have to wait for it to
+pass before they vote (`DiskRecovery.may_vote`). Locks wait for a disk that lags by this much."""
 
 
 class JournalLedger:

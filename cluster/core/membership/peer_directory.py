@@ -15,7 +15,8 @@ A member's own entry takes precedence over second-hand entries. A second-hand en
 the address of a reachable member, never replaces the member's own entry for the same or a later
 boot, and is ignored if it is implausible.
 
-This module does not change the ring: reachability affects routing, but never ownership.
+This module does not change the ring. An unreachable member keeps its partitions until a ring change
+excludes or removes it, which `ring_automation` may request.
 """
 
 from collections.abc import Collection, Iterable, Sequence

@@ -15,15 +15,16 @@ from typing import Final
 from cluster.core.messages.transfer import HEAVY_LOAD
 
 REST_FACTOR: Final = 9.0
-"""Pause after a page, as a multiple of its duration, on a joining node. Such a node has little else
-to do, and several sources share the work of sending."""
+"""Pause after a page under heavy load, as a multiple of its duration, on a joining node. Such a
+node has little else to do, and several sources share the work of sending."""
 
 OWNER_REST_FACTOR: Final = 30.0
-"""Pause after a page, as a multiple of its duration, on a node that already owns partitions. Such a
-node also serves clients and the pulls of other nodes."""
+"""Like `REST_FACTOR`, on a node that already owns partitions. Such a node also serves clients and
+the pulls of other nodes."""
 
 REST_MAX_S: Final = 0.2
-"""Maximum pause after a page, so that a ring change still finishes under load."""
+"""Maximum pause per page for client load, so that a ring change still finishes. The limit in bytes
+per second may require a longer pause."""
 
 
 class MovePace:

@@ -56,8 +56,8 @@ from cluster.core.ring.ring import RingView
 from cluster.core.types import VALUE_BYTES_MAX, BootId, NodeId, is_fence
 
 SOURCES_MAX: Final = 4
-"""Maximum number of sources to ask concurrently. Together with the page size, this limits the data
-in flight to this node."""
+"""Maximum number of sources to ask concurrently, not counting silent ones. Together with the page
+size, this limits the data in flight to this node."""
 
 GENTLE_KEYS: Final = 400
 GENTLE_BYTES: Final = 64 * 1024
@@ -70,15 +70,16 @@ GENTLE_ASKED: Final = 16
 each partition needs a digest lookup."""
 
 BEGIN_S: Final = 0.1
-"""The first requests after a new ring are spread over this period, because all nodes start pulling
-at that moment while clients are still switching routes."""
+"""If moves are throttled, their first requests after a new ring are spread over this period,
+because all nodes start pulling at that moment while clients are still switching routes."""
 
 LOOK_UP_REST_S: Final = 0.02
 """Pause after a digest lookup while clients are active. The pause costs little, because pulls
 rarely have to wait for lookups."""
 
 _NOT_YET: Final = (FailureCode.NOT_OWNER, FailureCode.WARMING)
-"""Normal refusals: the source has not adopted the same ring yet, or is still recovering."""
+"""Normal refusals: the source has not adopted the same ring yet, or may not send pages yet (see
+`DiskRecovery.may_give`)."""
 
 
 @attrs.define

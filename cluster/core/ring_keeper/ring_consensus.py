@@ -23,7 +23,7 @@ reports its vote to a restarted node learns of the restart, and includes the new
 answers. A majority therefore never relies on a vote that the voter has forgotten.
 
 A member with a journal reports or counts its own vote only after saving it. It therefore remembers
-its vote after a restart, and only needs to read from a majority that includes itself.
+its vote after a restart, and counts as one of the members in step 1.
 
 This module reads no clock and sends nothing. `questions` lists what to send to whom, and the caller
 resends until that list is empty.

@@ -10,8 +10,8 @@ finds the leaf equal at both again, and purges the tombstone.
 
 The proof has five conditions:
 
-1. The record is past its age limit. A tombstone must be older than `tombstone_ttl`, and an expired
-   record must be past its expiry by more than the maximum clock offset.
+1. The record is past its age limit. A tombstone must be older than `--tombstone-ttl` (but see early
+   purging), and an expired record must be past its expiry by more than the maximum clock offset.
 2. After that, the partition was compared with every other owner, and the leaves were equal, apart
    from records past their age limit that the other owner had already purged. This node held the
    record when the comparison began. A record that arrives late, already past its age limit,
@@ -165,7 +165,7 @@ class TombstoneGc:
             node_id: this node's id.
             table: the local records.
             promises: the local promises.
-            tombstone_ttl_ms: the minimum age of a tombstone before it is purged.
+            tombstone_ttl_ms: the age limit of tombstones, unless all owners purge early.
             offset_ms: the maximum offset between two nodes' clocks.
             purges_early: whether this node has a memory limit; see the module docstring.
             is_disk_behind: returns whether this node's journal is too far behind for purging.

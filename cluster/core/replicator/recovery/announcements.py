@@ -20,7 +20,7 @@ from cluster.core.messages.transfer import WarmBits, WarmBitsHeard, bitmap_of
 from cluster.core.types import BootId, NodeId
 
 PACE_S: Final = 0.05
-"""Changes within this interval are sent in one announcement."""
+"""While any replica is incomplete, changes within this interval are sent in one announcement."""
 
 PROGRESS_S: Final = 1.0
 """The longer interval for changes that only report the progress of a ring change. Peers do not act
