@@ -66,7 +66,7 @@ is at most twice the size of its keys, its records and this overhead."""
 
 
 class CoreError(ValueError):
-    """Base class for errors about invalid external data. Never raised directly."""
+    """Base class for errors about invalid external data."""
 
 
 class InvalidKeyError(CoreError):

@@ -1,6 +1,6 @@
 """Rate-limits failed authentication attempts by network address.
 
-After too many failures, an address is throttled for a while: its tokens are not sent to the
+After too many failures, an address is throttled for a while: its unknown tokens are not sent to the
 verifier, and its refusals are brief. Credentials that this node already knows are still accepted,
 so that a client cannot lock out others behind the same address.
 """

@@ -85,7 +85,7 @@ class IdentityResolver:
 
     Attributes:
         rules: the current rules; None if access control is off and all requests are allowed.
-        version: incremented whenever a claim might resolve differently.
+        version: incremented when the rules are replaced, or `ask_again` expires verified tokens.
         on_change: callbacks to run whenever `version` changes.
     """
 

@@ -39,7 +39,8 @@ class DigestRequest:
         level: 0 to 3.
         items: the requested items; empty at level 0.
         root: at level 0, the sum modulo 2**64 of the requester's roots of the shared partitions, or
-            0 if unknown. If the receiver has the same sum, it replies without digests.
+            0 if unknown. If the receiver has the same sum and is recovering none of them, it
+            replies without digests.
     """
 
     exchange_id: int

@@ -9,8 +9,9 @@ introduced it. The new ring's current table is one of the following:
 * Neither. All replicas are dropped, and start again as recovering.
 
 A replica for a target table contains only what was kept from the current table and what was pulled,
-so a node that missed several rings needs no history. A voting replica is never dropped: an owner in
-a new table has either reported its replicas as complete, or has restarted since.
+so a node that missed several rings needs no history. A replica that has a vote in the new table is
+never dropped: an owner in that table has either reported its replicas as complete, or has restarted
+since.
 """
 
 from collections.abc import Iterable

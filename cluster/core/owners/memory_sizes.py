@@ -27,8 +27,9 @@ from cluster.core.types import NodeId
 from cluster.core.values import quorum
 
 LARGER_FACTOR: Final = 2
-"""A node is *far larger* if it has more than this many times the size. Limits can thus be halved or
-doubled one node at a time without making any node undersized."""
+"""A node is *far larger* if it has more than this many times the size, both in total and per
+replica. Limits can thus be halved or doubled one node at a time without making any node undersized.
+"""
 
 GONE_S: Final = 120.0
 """Seconds after which an unreachable peer counts as gone. Eviction cannot be undone, so this leaves

@@ -10,8 +10,8 @@ to the required owners. That answer is only timed, and no read waits for it. The
 for a missing answer counts as a lower bound for the latency, so a hung peer becomes slow after two
 or three rounds even though it sends nothing.
 
-Peers to which this node is about to send missing records (`behind`) are asked after the others,
-because their answers would differ and cost another round.
+While no peer is slow, peers to which this node is about to send missing records (`behind`) are
+asked after the others, because their answers would differ and cost another round.
 
 This module decides only the order. Other modules track which peers are reachable and how many are
 needed.

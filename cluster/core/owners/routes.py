@@ -37,7 +37,7 @@ _ONLY_GROUP_ONE_KEY: Final[Mapping[int, Sequence[int]]] = {0: (0,)}
 class Route:
     """The owners of one group of partitions, and which of them are reachable and can vote.
 
-    A route is valid until the ring or a peer's reachability changes.
+    A route is valid until the ring, a peer's reachability or an owner's vote changes.
     """
 
     owners: tuple[NodeId, ...]

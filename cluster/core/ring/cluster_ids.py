@@ -53,8 +53,8 @@ class NodePlace:
 
     Attributes:
         address: the node's advertised address.
-        seeds: its sorted seeds, if they are all IP addresses. In another network, a host name or a
-            loopback address may refer to different machines.
+        seeds: its sorted seeds; empty if they may refer to different machines in another network,
+            as with host names, plug-ins, or loopback seeds when `address` is not a loopback one.
     """
 
     address: str = ""

@@ -1,8 +1,8 @@
 """Plans a ring change, and decides whether it may begin.
 
 A change that cannot finish, or that would lose acknowledged writes, is refused before anything
-happens, with a one-line error that says what to do. Two of these refusals only warn about a cost,
-and can be overridden.
+happens, with a one-line error that says what to do. Refusals that only warn about a cost can be
+overridden: data loss with `accept_data_loss`, and fewer replicas or evictions with `force`.
 
 Replica counts are exact, because they follow from the two tables. Byte counts are estimates,
 because sizes are not tracked per partition. However, partitions are random samples of the keys, so

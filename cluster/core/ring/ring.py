@@ -38,7 +38,9 @@ _PARTITIONS_PER_STEP: Final = 512
 
 @attrs.frozen
 class RingView(RingSpec):
-    """The ring at one epoch. Creating one takes milliseconds; lookups take under a microsecond.
+    """The ring at one epoch. Lookups take under a microsecond.
+
+    Creating one takes milliseconds, or up to a second for a large ring (see `making`).
 
     Raises:
         InvalidRingError: a field is malformed or exceeds its limit.

@@ -7,8 +7,8 @@ from cluster.core.ring.ring_spec import RingMember
 from cluster.core.types import NodeId
 
 RETURN_PAUSE_S: Final = 600.0
-"""A member that becomes void again within this time of its return stays void for this long. Every
-new ring restarts purging, which takes minutes."""
+"""A member that becomes void again within this time of its return stays void for this long,
+unless the other nodes need it earlier. Every new ring restarts purging, which takes minutes."""
 
 DISK_ADVICE: Final = "free space on the disk that holds --data-dir, or repair it"
 

@@ -24,7 +24,9 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.types import Stamp, hash_of, partition_shift
 
 OPEN_MAX: Final = 32_768
-"""The maximum number of open promises per owner. Each takes about 200 bytes plus its key."""
+"""The maximum number of open promises per owner, except those that are recovered or that settle an
+abandoned one. Each takes about 200 bytes plus its key.
+"""
 
 NOTHING: Final = b""
 """The absence of a ballot. It sorts below every real one."""

@@ -165,7 +165,8 @@ class RecordTable:
     partitions that have not been freed yet.
 
     Invariant: `_sweep_at[p]` is no later than the earliest expiry of a value in partition `p`, so
-    every expiring value is swept. It is stored as 8 bytes, for direct comparison with records.
+    every expiring value is swept. It is stored as 8 bytes, for direct comparison with records. The
+    exception is an expired value that a sweep has to keep (`record.ends_by_its_ballot`).
     """
 
     __slots__ = (

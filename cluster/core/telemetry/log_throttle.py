@@ -3,8 +3,8 @@
 This is for lines triggered by other programs: a client that dials ten times a second, a scanner, an
 exceeded limit, a peer that refuses this node or keeps reconnecting. The first line is written at
 once. Repeats are then suppressed for one minute, then for two, and so on up to an hour. If the
-repeats stop, the last suppressed one is written a minute later (see `held`), so that the log ends
-with the current state.
+repeats stop, a caller that polls `held` writes the last suppressed one a minute or two later, so
+that the log ends with the current state.
 """
 
 from typing import Final

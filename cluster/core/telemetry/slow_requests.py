@@ -35,7 +35,7 @@ class SlowRequest:
             blocking Redis command waited for an element.
         at_ms: the wall-clock time of the answer.
         op: the operation, such as `get`, `set` or `incr`.
-        level: the name of its consistency level.
+        level: the name of its consistency level; empty for a Redis command, or if unknown.
         outcome: `ok`, or its first failure.
         chain: its trace ID.
         keys: its first keys.

@@ -41,7 +41,7 @@ def pair_costs(member_id: str, weight: float, partitions: int) -> list[float]:
     """Compute the cost of each partition for one member.
 
     Args:
-        member_id: the member's stable id.
+        member_id: the member's placement id.
         weight: its relative share of the load, which must be positive.
         partitions: number of partitions.
 

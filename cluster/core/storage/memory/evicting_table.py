@@ -15,7 +15,7 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.types import VIRTUAL_NODES_DEFAULT
 
 OVERRULED_MAX: Final = 1_000
-"""The maximum number of queued eviction markers for other owners. Anti-entropy finds the rest."""
+"""`queue_markers` adds no markers once this many are queued. Anti-entropy finds the rest."""
 
 
 class QueuedMarker(NamedTuple):

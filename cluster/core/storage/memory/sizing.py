@@ -31,7 +31,7 @@ CLIENTS_SHARE: Final = 16
 
 HINTS_SHARE: Final = 8
 HINTS_BYTES_MIN: Final = 16 * MIB
-"""Hints get this share of `--memory-max`, plus this many bytes."""
+"""By default, hints get at most this share of `--memory-max`, plus this many bytes."""
 
 ASIDE_SHARE: Final = 32
 ASIDE_BYTES_MIN: Final = 16 * MIB

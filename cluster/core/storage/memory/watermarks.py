@@ -19,9 +19,9 @@ record is older than an eviction in its slot. That happens only if this node has
 record for as long as a record typically survives here. The other replicas are then evicted, as any
 record may be, and the eviction is recorded in the `EvictionLog`.
 
-**After a restart**, a node has no records, but did not evict them. A partition therefore has no
-watermarks until it has been pulled from another owner, along with that owner's watermarks (`take`).
-From then on, they are valid for both nodes.
+**After a restart without a journal**, a node has no records, but did not evict them. A partition
+therefore has no watermarks until it has been pulled from another owner, along with that owner's
+watermarks (`take`). From then on, they are valid for both nodes.
 
 LINEARIZABLE records are above every watermark. Watermarks do not apply to reserved keys, which are
 never evicted. This module reads no clock.
