@@ -42,8 +42,9 @@ class Driver(Protocol):
     """Runs a `ClientCore` for the callers of one cache.
 
     Attributes:
-        core: the state machine. Callers may read its plain attributes but must not change it,
-            except that a node's own client may call `seek` before it runs an operation.
+        core: the state machine. Callers may read its plain attributes, use `calls` and `time`, and
+            set up `feed`. They must not change it otherwise, except that a node's own client may
+            call `seek` before it runs an operation.
         rng: a random generator that no copy of this process shares, as lock tokens require.
         now: returns the client's clock, in seconds.
     """
@@ -99,5 +100,6 @@ class Driver(Protocol):
     def finish(self, function: Callable[[], Awaitable[None]], limit_s: float) -> Awaitable[Any]:
         """Call a function and wait for it, even if the caller is cancelled.
 
-        The wait takes at most `limit_s` seconds.
+        With an event loop, the wait takes at most `limit_s` seconds. The thread driver relies on
+        the deadlines of the function's operations instead.
         """

@@ -74,7 +74,7 @@ class Sockets(Protocol):
         """Send or buffer all data. False means to pause until `ClientConnections.writable`."""
 
     def hang_up(self, address: str) -> None:
-        """Close a connection after sending its data, or stop dialling. No more events follow."""
+        """Close a connection or stop dialling. Buffered data may be lost. No more events follow."""
 
     def complete(self, operation: BatchOperation) -> None:
         """Wake the caller of a completed operation."""
@@ -196,6 +196,7 @@ class ClientConnections:
 
         Raises:
             Unavailable: no node has answered. The message gives the reason for each address.
+            Unauthorized: instead of `Unavailable`, if a node has rejected the credentials.
         """
         if self.has_answered:
             return

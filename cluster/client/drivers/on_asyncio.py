@@ -265,6 +265,7 @@ class AsyncioDriver:
 
         Raises:
             Unavailable: no node answered in time, or all refused the handshake.
+            Unauthorized: instead of `Unavailable`, if a node has rejected the credentials.
         """
         connections = self.connections
         self.core.calls.on_due = self._wake

@@ -270,6 +270,7 @@ class ThreadsDriver:
 
         Raises:
             Unavailable: no node answered in time, or every one refused the handshake.
+            Unauthorized: instead of `Unavailable`, if a node has rejected the credentials.
         """
         until = self.now() + timeout_s
         self._connections.carry_out()

@@ -1,6 +1,6 @@
 """The driver for trio.
 
-One task handles timers and sends all requests. It runs one scheduler turn after the callers, so
+One task handles timers and sends new requests. It runs one scheduler turn after the callers, so
 that requests from several tasks are batched. Each connection has a reader task, and a writer task
 only while its send buffer is full. A waiting caller is simply a parked task, with no nursery,
 cancel scope or event per operation. Connection failures are passed to `ClientConnections` as events
@@ -193,6 +193,7 @@ class TrioDriver:
         Raises:
             Unavailable: no node answered in time, or all refused the handshake. The message gives
                 the reason for each address.
+            Unauthorized: instead of `Unavailable`, if a node has rejected the credentials.
         """
         self._nursery.start_soon(self._work)
         with trio.move_on_after(timeout_s):

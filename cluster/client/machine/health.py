@@ -51,8 +51,9 @@ keeps probes rare for a busy caller, however slow the cluster is.
 
 MEMORY_RATIO: Final = 20.0
 MEMORY_MAX_S: Final = 10.0
-"""A delay is remembered for this many times its length, so that retrying a slow node costs callers
-about 5 % of their time."""
+"""A delay is remembered for `MEMORY_RATIO` times its length, so that retrying a slow node costs
+callers about 5 % of their time, but for no longer than `MEMORY_MAX_S`.
+"""
 
 OUTLIER_RATIO: Final = 1.5
 """A node is demoted if its delay exceeds the median of all nodes by this factor."""

@@ -34,8 +34,8 @@ from cluster.wire.handshake import Welcome
 
 DIAL_BACKOFF_FIRST_S: Final = 0.1
 DIAL_BACKOFF_MAX_S: Final = 2.0
-"""Initial and maximum delay before an address is redialled. The client thus reconnects at most
-`DIAL_BACKOFF_MAX_S` after a node is back.
+"""Initial and maximum delay before an address is redialled. Unless an attempt hangs, the client
+thus reconnects at most `DIAL_BACKOFF_MAX_S` after a node is back.
 """
 
 AWAY_AFTER_S: Final = 0.5
@@ -51,7 +51,7 @@ REASONS_MAX: Final = 16
 
 SECOND_WAY_S: Final = 10.0
 """Delay before redialling an address that led to an already connected node or to another
-cluster.
+cluster. If no node is connected, `DIAL_BACKOFF_MAX_S` limits it.
 """
 
 EXPECTED_S: Final = 0.25

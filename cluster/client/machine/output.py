@@ -14,7 +14,7 @@ AT_ONCE: Final = 0.0
 
 @attrs.define(eq=False)
 class Actions:
-    """The actions to carry out, in this order, and when to call `tick`.
+    """The actions to carry out, and when to call `tick`.
 
     Attributes:
         dirty: whether there are actions to take.

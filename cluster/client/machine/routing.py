@@ -133,7 +133,7 @@ class Router:
         """The ring with its owners, or None if no ring is known.
 
         The owners are computed lazily, because that takes as long as everything else in a short
-        program. With a single node they are never needed.
+        program. With a single node, most requests do not need them.
         """
         if self._view is None and self.ring is not None:
             from cluster.core.ring.ring import RingView  # noqa: PLC0415 - short programs do without

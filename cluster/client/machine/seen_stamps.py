@@ -1,10 +1,10 @@
 """Remembers the highest clock reading and the newest stamps that a session has seen.
 
 The clock reading is sent in every frame, so that every coordinator makes stamps above those that
-the session has seen (causality). The stamps are needed only at level ONE, where an owner may return
-an older record than this session has already written or read. Such an answer never reaches the
-caller ("read your writes" and "monotonic reads": Terry et al., "Session Guarantees for Weakly
-Consistent Replicated Data", PDIS 1994).
+the session has seen (causality). The stamps are needed by a private near cache, and at level ONE,
+where an owner may return an older record than this session has already written or read. Such an
+answer never reaches the caller ("read your writes" and "monotonic reads": Terry et al., "Session
+Guarantees for Weakly Consistent Replicated Data", PDIS 1994).
 
 A *mark* is a record's stamp, followed by its flags and expiry if it is a tombstone or expires.
 Owners eventually purge such records, so for these marks a miss is not necessarily stale.

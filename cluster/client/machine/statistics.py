@@ -20,7 +20,8 @@ class LinkStatistics:
         waiting: requests that have not been sent yet.
         outstanding: requests that have been sent but not yet answered.
         silent: whether the node has not answered for a while, so that others are asked first.
-        away: whether the last attempt to connect has failed.
+        away: whether the last attempt to connect has failed, or the node was silent when its
+            connection ended.
         distance_s: the round-trip time that routing assumes; 0 if it is below 10 ms.
     """
 
@@ -110,7 +111,8 @@ class Statistics:
         in_flight: operations whose callers are waiting.
         completed: requests that were answered without any refusal.
         late_replies: answers that arrived after their callers had stopped waiting.
-        moved_keys: keys that were moved to another node.
+        moved_keys: keys that were moved to another node after a refusal, a stale answer or a clean
+            shutdown.
         retried_keys: keys that were retried after a pause.
         retries_refused: retries that were not made because the retry budget was used up.
         resent_writes: writes sent again to the same node, after a broken connection or a loss.

@@ -1,8 +1,8 @@
 """A client's near cache, which is updated by each of the client's operations.
 
-Every operation passes through `run`. The entries for a write's keys are removed before it is sent,
-and an answer updates the entries before the caller receives it. A later read therefore never
-returns anything older than what any caller of this client has already seen.
+Every operation on keys passes through `run`. The entries for a write's keys are removed before it
+is sent, and an answer updates the entries before the caller receives it. A later read therefore
+never returns anything older than what any caller of this client has already seen.
 
 | operation | when sent | when answered |
 |---|---|---|
@@ -10,9 +10,9 @@ returns anything older than what any caller of this client has already seen.
 | read at ONE | | removes an older entry |
 | set, delete | entry removed | cached, if it was at QUORUM or above |
 | add, replace, incr, delete(expected=) | entry removed | cached: the key's current record |
-| touch | | unchanged: the entry keeps the value's previous expiry |
-| expire | entry removed | nothing |
-| any write that failed | | entry removed; answers to reads in flight are not cached |
+| touch | | removes an older entry; any other keeps its previous expiry |
+| expire | entry removed | entry removed; answers to reads in flight are not cached |
+| a failed write that may have taken effect, except touch | entry removed | as for expire |
 
 Threads read without a lock, and take it only for changes. If a change is interrupted, for example
 by a signal handler that calls the cache, the next change starts with an empty store.

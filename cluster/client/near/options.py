@@ -19,7 +19,7 @@ LEASE_S_MAX: Final = 86_400.0
 ENTRIES: Final = 10_000
 BYTES: Final = 32 * 1024 * 1024
 ABSENT_SHARE: Final = 5
-"""By default, a key's absence is cached for the lease divided by this."""
+"""By default, a private cache keeps a key's absence for the lease divided by this."""
 
 
 @attrs.frozen
@@ -89,7 +89,7 @@ class Near:
 
     @property
     def absent_s(self) -> float:
-        """Seconds for which the near cache may answer that a key is absent."""
+        """Seconds for which a private near cache may answer that a key is absent."""
         return self.lease / ABSENT_SHARE if self.absent is None else self.absent
 
     @classmethod

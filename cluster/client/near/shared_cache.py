@@ -45,7 +45,7 @@ CHECK_S: Final = 0.01
 operations wait for this long, so that other clients have stopped using the previous one.
 """
 REOPEN_S: Final = 1.0
-"""Seconds between attempts to create the file, or to find a usable ring."""
+"""Seconds between attempts to create the file. Also caps the interval between ring checks."""
 
 USED_MAX: Final = 128
 """How many of a client's latest reads its poll reports, so that nodes do not evict hot keys."""

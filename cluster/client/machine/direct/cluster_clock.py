@@ -19,7 +19,9 @@ from cluster.core.storage.clock import client_boot, stamp
 from cluster.core.types import COUNTER_BITS, MS_PER_S, Stamp
 
 AHEAD_MAX_MS: Final = 250
-"""How far a client's stamp may be ahead of the nodes' clock before nodes refuse it."""
+"""How far a client's stamp may be ahead of the nodes' clock. Nodes refuse stamps that are more than
+half of `--clock-offset-max` ahead, which by default is this value.
+"""
 
 
 FALLS_MS_PER_S: Final = 10.0

@@ -195,7 +195,8 @@ class ReplyHandler:
             The keys that were refused; empty if every key of the part has its outcome now.
 
         Raises:
-            ProtocolError: the answer does not fit the request. No outcome was set.
+            ProtocolError: the answer does not fit the request. No outcome was set, except that the
+                keys of a write that precede a malformed stamp keep theirs.
         """
         requests, rule = self._rules[type(reply)]
         if type(part.message) not in requests:

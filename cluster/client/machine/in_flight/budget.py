@@ -1,10 +1,10 @@
 """Limits a client's retries, so that they do not add to the load of a busy cluster.
 
-Retries after a refusal, hedged reads, and hand-overs from the direct path because of late or
-overloaded owners share one budget, which grows with each successful request. This caps them at a
-fixed share of the useful traffic, as the retry budgets of Finagle and gRPC do ("Metastable Failures
-in the Wild", OSDI 2022, describes what happens without one). The budget also grows slowly with
-time, so that a client with few requests can still retry.
+Delayed retries after a refusal, background retries, hedged reads, and hand-overs from the direct
+path because of late or overloaded owners share one budget, which grows with each successful
+request. This caps them at a fixed share of the useful traffic, as the retry budgets of Finagle and
+gRPC do ("Metastable Failures in the Wild", OSDI 2022, describes what happens without one). The
+budget also grows slowly with time, so that a client with few requests can still retry.
 """
 
 from typing import Final

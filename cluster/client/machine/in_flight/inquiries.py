@@ -1,7 +1,7 @@
 """Detects requests and answers that were lost on an open connection.
 
-Invariant: a connection that loses nothing never carries a request twice. A lost frame and a busy
-node look alike, and a resend would add to the busy node's load, so the client asks first.
+Invariant: on a connection that loses nothing, a late answer never causes a resend. A lost frame and
+a busy node look alike, and a resend would add to the busy node's load, so the client asks first.
 
 Example: requests 7 and 8 are overdue, and the client lists them in an `Inquiry`. The node is still
 working on 8, so its `InquiryReply` lists only 7; with nothing to list, it would not reply. The

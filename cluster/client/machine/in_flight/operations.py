@@ -366,7 +366,7 @@ class OperationsInFlight:
 
     @property
     def moved(self) -> int:
-        """The number of keys that were moved to another node."""
+        """The number of refused or unread keys that were moved to another node."""
         return self.retries.moved
 
     @property

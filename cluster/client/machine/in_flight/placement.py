@@ -22,7 +22,9 @@ from cluster.client.machine.routing import Router, sizes_of
 from cluster.errors import ClusterError
 
 TRIED_MAX: Final = 5
-"""Maximum number of nodes to ask for the same keys before a refusal is final."""
+"""Refused or hedged keys stop moving to other nodes once this many have been asked. A delayed retry
+or the switch to QUORUM restarts the count.
+"""
 FRAME_BYTES_DEFAULT: Final = 4 * 1024 * 1024
 """The assumed frame size limit until a node reports its own."""
 

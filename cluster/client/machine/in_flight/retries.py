@@ -57,7 +57,7 @@ class KeyRetries:
         coordinators: Coordinators,
     ) -> None:
         self.moved = 0
-        """Number of keys that were moved to another node."""
+        """Number of refused or unread keys that were moved to another node."""
         self.put_off = 0
         """Number of refused keys that were scheduled for a later retry."""
         self._placement: Final = placement
