@@ -384,9 +384,9 @@ def connect(
             `Near(...)` for more options.
         tls: enables TLS. Pass the path of a PEM CA file, or an `ssl.SSLContext`, which can include
             a client certificate.
-        direct: True contacts replicas directly, and False uses a coordinator. None uses a
-            coordinator only for the first 32 keys, briefly after a fallback, and with 64 or more
-            calls in flight if every node holds all keys.
+        direct: True contacts replicas directly where possible, and False uses a coordinator. None
+            acts like True, except for the first 32 keys, briefly after a fallback, and with 64 or
+            more calls in flight if every node holds all keys.
         mutual_auth: whether nodes must also prove that they know the token. This rejects nodes
             without access control.
         prefix: transparently prepended to every key, confining the client to that namespace.

@@ -2,8 +2,8 @@
 
 A failed write or delete must therefore not leave the old value behind. Otherwise a user who has
 logged out would be logged in again, or an outdated session would be served until it expires. If
-nodes are responding, the old value is deleted at once. If not, a thread deletes it as soon as they
-do. A value written after the failure is kept.
+the error is permanent, the old value is deleted at once. After a temporary error, a thread
+deletes it as soon as the nodes answer. A value written after the failure is kept.
 """
 
 import copy

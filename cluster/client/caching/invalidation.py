@@ -15,7 +15,7 @@ from cluster.errors import BatchError, Forbidden, InvalidKey
 
 
 async def delete_results(cache: Cache, keys: Sequence[Key], name: str) -> None:
-    """Delete keys, starting with the call's own. Errors are raised as by a single `delete`."""
+    """Delete keys, the first of which is the call's own. Errors are raised as by `delete`."""
     try:
         await _delete(cache, keys)
     except (Forbidden, InvalidKey):  # an alias may also make a key too long

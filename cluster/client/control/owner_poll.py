@@ -24,7 +24,8 @@ class OwnerPoll:
     Args:
         first: query this owner and as few others as possible. If None, query all owners, which also
             finds keys that only a minority has.
-        patience_s: how long to wait for the remaining owners once enough have answered.
+        patience_s: how long to wait for the remaining owners once enough have answered. It applies
+            only if `first` is None.
     """
 
     def __init__(self, first: str | None = None, patience_s: float = PATIENCE_S) -> None:

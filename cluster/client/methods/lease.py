@@ -50,7 +50,8 @@ RENEWALS: Final = 3
 
 RENEWAL_ANSWER_S: Final = 1.1
 """A renewal times out after half of the remaining lease, which leaves time to try another node. But
-it waits at least this long, which is enough for the client to start avoiding a silent node.
+it waits at least this long, which is enough for the client to start avoiding a silent node. The
+client's timeout and the end of the lease take precedence if they come first.
 """
 
 RELEASE_SHARE: Final = 0.1
@@ -70,8 +71,8 @@ RESERVATION_S: Final = 1.0
 """The TTL of a reservation. The first waiter polls the lease at least twice in this time."""
 
 RELEASE_S_MAX: Final = 60.0
-"""Seconds for which a background task keeps trying to release a lease. This limits the number of
-such tasks during an outage.
+"""The maximum time for which a background task keeps trying to release a lease. This limits the
+number of such tasks during an outage. It does not apply to a `FixedLease` whose stamp is known.
 """
 
 CALL_S_MIN: Final = 0.001

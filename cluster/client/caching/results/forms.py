@@ -54,7 +54,7 @@ class Form:
         name: identifies the class in stored data.
         parts_of: returns the values that make up an object.
         build: creates an object from those values.
-        kind: the class if the program defines it, or None if every process knows it.
+        kind: the class if it is a model, a named tuple or an enum, and otherwise None.
     """
 
     name: str

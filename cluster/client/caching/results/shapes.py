@@ -1,7 +1,7 @@
 """The shape of a class: what must stay the same for its stored instances to be usable.
 
 A shape is derived from the class definition, so it is the same in every process. It excludes method
-code and defaults, since a default may differ between processes.
+code, except for the names that initialisers use, and defaults, which may differ between processes.
 """
 
 import dataclasses

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 Loader = Callable[[], Awaitable[Any]]
 
 REFRESH_WAIT_S: Final = 1.0
-"""Seconds that a caller waits for a new value before it gets the old one."""
+"""The default time that the caller who triggers a refresh waits before it gets the old value."""
 
 LEASE_TTL_S: Final = 5.0
 """Seconds after which another caller may load a value if the first loader's process has died."""

@@ -12,8 +12,8 @@ once (a cache stampede). One caller per process makes an attempt, called a *flig
 (`single_flight`), and one of those callers runs its loader (`loader_election`). The others wait,
 within these limits:
 
-* The flight and the lease end after `Loading.renewed_s`, even if the loader hangs. One more caller
-  then loads, and the first loader to finish stores its value.
+* After `Loading.renewed_s`, the flight ends and the lease is left to expire, even if the loader
+  hangs. One more caller then loads, and the first loader to finish stores its value.
 * A caller that has waited for two loaders that stored nothing loads without the lease. This avoids
   queueing for a failing source, or for a key that is constantly invalidated.
 * A caller waits for only one loader if the result is uncacheable (`uncacheable`), or if the caller

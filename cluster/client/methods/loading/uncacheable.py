@@ -32,7 +32,7 @@ class Unkept(enum.Enum):
     NO_COPY = lease_body(1)
     """It cannot be copied faithfully, so each caller must run its own loader."""
     REFUSED = lease_body(2)
-    """The nodes do not store it, but the callers in one process can share copies of it."""
+    """`store_if` or the nodes reject it, but the callers in one process can share copies of it."""
 
 
 async def leave_note(calls: "Calls", wanted: Loading, holder: bytes, why: Unkept) -> None:
