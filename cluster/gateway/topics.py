@@ -21,7 +21,7 @@ NUMBER_MAX: Final = 1 << 53
 """The maximum for integer arguments such as `after`, since larger JSON numbers are inexact."""
 ROWS_DEFAULT: Final = 20
 ROWS_MAX: Final = 100
-"""The default and maximum `limit` for topics that list keys or requests."""
+"""The default and maximum `limit` for `hot_keys`, `slow_requests` and similar topics."""
 BASE64: Final = {
     "type": "string",
     "contentEncoding": "base64",

@@ -1,4 +1,4 @@
-"""Limits remotely triggered log lines to one per minute and subject, and counts the repeats."""
+"""Throttles remotely triggered log lines by subject, and counts repeats; see `LogThrottle`."""
 
 from typing import Final
 

@@ -1,7 +1,7 @@
 """Generates code that reads and writes messages, much as attrs generates an `__init__`.
 
 For example, the first function below writes a `Delete` as fast as handwritten code would, and the
-second reads one:
+second reads one. Both are shown without the rarely used fields:
 
     def made(m):
         return [2, m.request_id, m.level, m.deadline, m.keys]

@@ -63,8 +63,8 @@ class TokenCredential:
         token: the token, a function that returns it for each new connection, or None for an
             anonymous client.
         is_encrypted: whether connections are encrypted and certificates authenticate the nodes. If
-            so, the client may send any token directly to a node that needs it for its token
-            verifier.
+            so, the client sends the token directly to a node that needs it for its token verifier,
+            unless nodes know the token by its hash (`is_known_by_hash`).
         is_mutual: whether nodes must also prove that they know the token. Any node that was sent
             the token can do so, but with TLS its certificate already proves its identity.
     """

@@ -286,10 +286,10 @@ class AccessControl:
         return principal, partial(_sealed, claim.digest, transcript)
 
     async def principal_of(self, token: str, names: tuple[str, ...], remote: str) -> Principal:
-        """Authenticate an HTTP request.
+        """Authenticate an HTTP request or a Redis client.
 
         Args:
-            token: the request's token, or "" if it has none.
+            token: the client's token, or "" if it has none.
             names: the names in the client's certificate.
             remote: the client's address.
 

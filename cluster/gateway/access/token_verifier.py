@@ -1,8 +1,9 @@
 """Calls the token verifier, a plug-in class that checks tokens that are not in the identity file.
 
-It is created once, with the options in `[verifier]`. Its `verify(token)` method returns None, or
-the identity as a mapping with the fields of a `[[token]]` (`id`, `scopes`, `key_prefixes`, and
-`expires` in seconds since 1970). The method runs in a thread, so it may block.
+It is created with the options in `[verifier]`, and again whenever that section changes. Its
+`verify(token)` method returns None, or the identity as a mapping with the fields of a `[[token]]`
+(`id`, `scopes`, `key_prefixes`, and `expires` in seconds since 1970). The method runs in a thread,
+so it may block.
 """
 
 from collections.abc import Iterator, Mapping
@@ -31,7 +32,7 @@ VERIFIED_AT_ONCE_MAX: Final = 8
 QUESTIONS_MAX: Final = 24
 QUESTIONS_OF_PLACE_MAX: Final = 16
 """The maximum number of tokens waiting for a verifier, in total and per address; more are refused.
-The HTTP port handles 32 requests at once, so a hung verifier cannot block all other requests.
+The HTTP port handles 32 management requests at once, so a hung verifier cannot block them all.
 """
 
 

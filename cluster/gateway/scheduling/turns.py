@@ -34,8 +34,8 @@ PORTS: Final = ("websocket", "redis", "http")
 
 BUSY_WAIT_S: Final = 0.05
 BUSY_S: Final = 1.0
-"""Clients consider a node late after `BUSY_WAIT_S`. If a connection has waited that long for its
-first turn, the node reports itself as busy to all clients for `BUSY_S`.
+"""Clients consider a node late after `BUSY_WAIT_S` at the earliest. If a connection has waited that
+long for its first turn, the node reports itself as busy to all clients for `BUSY_S`.
 """
 
 SAMPLED_EVERY: Final = 17

@@ -15,7 +15,7 @@ from cluster.net.interface import Connection
 USUAL_BYTES: Final = 64 * 1024
 """Normal buffer limit per connection: the size of one read."""
 AHEAD_BYTES: Final = 4 << 20
-"""The limit while at least half of the client memory budget (`KeptBytes`) is free."""
+"""The limit while the client memory budget has at least `KeptBytes.size` bytes free."""
 READS_AT_ONCE: Final = 4
 """Maximum number of reads before each turn."""
 

@@ -99,7 +99,7 @@ from cluster.wire.handshake import (
 )
 
 REPLIES_MAX: Final = 4096
-"""Maximum number of queued replies per client. A client that exceeds it is disconnected."""
+"""Maximum number of queued reply batches per client. A client that exceeds it is disconnected."""
 
 SESSION_MAILBOX: Final = MailboxSpec(
     capacity=REPLIES_MAX, overflow=Overflow.REJECT, weigh=weigh, weight_max=REPLIES_BYTES

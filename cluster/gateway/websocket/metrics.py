@@ -15,7 +15,7 @@ class FrontDoorMetrics:
     Attributes:
         clients: frames and messages of clients.
         peers: frames and messages of peers.
-        silent: connections that ended without a `Hello`.
+        silent: connections that closed, timed out or were evicted during the handshake.
         cut_off: clients that were cut off because too many replies waited for them.
     """
 

@@ -110,10 +110,10 @@ ANSWERED_S: Final = 65.0
 """Every client request is answered within this time, since no timeout is longer."""
 
 RETRY_AFTER_MAX_MS: Final = 1000
-"""The maximum retry delay in a refusal."""
+"""The maximum retry delay for requests that are refused because they waited too long."""
 
 SLICED_FRAME_BYTES_MIN: Final = 16 * 1024
-"""Smaller batches need no slicing, since they cannot contain enough keys."""
+"""Smaller batches are not sliced, even if they hold more than `SLICE_KEYS` keys."""
 
 BUGGIFY_REFUSE_RATE: Final = 0.03
 """Fraction of batches that buggify refuses as overloaded, in simulation."""
@@ -474,8 +474,9 @@ class ClientReader:
     def _submit(self, turn: _Turn) -> None:
         """Send the turn's batch, if any, to the replicator.
 
-        The batch is refused if the node is draining or stuck, or the replicator's mailbox is full.
-        Reading pauses afterwards if this client has too much pending work.
+        The batch is refused if the node is draining, the replicator's mailbox is full, or the
+        replicator is stuck while a peer is reachable. Reading pauses afterwards if this client has
+        too much pending work.
         """
         arrived = turn.batch
         if arrived is None:

@@ -110,7 +110,7 @@ class FrameDelivery:
             rng: the source of randomness for latencies and faults.
             faults: the active faults.
             owner: notified of every frame.
-            latency_s: the base latency of every frame. If None, it is 0 and `rng` is not used.
+            latency_s: the base latency of every frame. If None, it is 0 and uses no randomness.
         """
         self._scheduler = scheduler
         self._rng = rng

@@ -7,8 +7,8 @@ holds the active faults (see `fault_rules`).
 
 Hosts are identified by name. `kill` does to a host what SIGKILL does to a process: its connections
 and listeners vanish immediately, without running any of its code. A new `transport` with the same
-name is its next boot. Faults apply to frames; only cuts, clogs and delays affect opening and
-closing.
+name is its next boot. Faults apply to frames. Cuts, clogs, slow links and delays also affect
+opening and closing, and blackholes affect closing.
 """
 
 import errno

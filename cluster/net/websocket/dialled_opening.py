@@ -1,7 +1,7 @@
 """The dialling end of a websocket, without I/O: the upgrade request, and then messages.
 
-It is used by drivers that manage their own sockets. `protocol` handles everything after the
-upgrade.
+It is used by `transport`, and by drivers that manage their own sockets. `protocol` handles
+everything after the upgrade.
 """
 
 import base64

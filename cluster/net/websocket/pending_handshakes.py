@@ -14,7 +14,7 @@ from cluster.core.identity.attempts import place_of
 from cluster.core.scheduling.shared_capacity import SharedCapacity
 
 SLOW_S: Final = 0.5
-"""A connection that has been opening for this long is closed if another one needs its slot."""
+"""A connection that has been opening for this long may be closed if another one needs a slot."""
 
 
 @attrs.frozen(eq=False)

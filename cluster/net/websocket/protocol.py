@@ -176,8 +176,9 @@ class WebSocketProtocol:
     def only_message(self, data: bytes) -> bytes | None:
         """Return the message if `data` is exactly one frame of up to 64 KiB, otherwise None.
 
-        This is the fast path for the common case, and changes no state. Call it only on an open
-        connection, between messages. `receive` handles everything else, including invalid frames.
+        This is the fast path for the common case, and changes no state. It also returns None for a
+        tiny frame or a nonzero mask. Call it only on an open connection, between messages.
+        `receive` handles everything else, including invalid frames.
         """
         size = len(data)
         if size <= _SHORT_BYTES or data[0] != _WHOLE:
