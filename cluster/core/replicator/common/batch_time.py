@@ -20,6 +20,7 @@ class BatchTime:
         now: seconds on the node's clock.
         wall_ms: the wall clock in milliseconds.
         asked_at: when this node last served a client request, as coordinator or as replica.
+            Requests that clients send directly to their owners do not count.
         load: measures the time spent on those requests.
     """
 
