@@ -129,9 +129,11 @@ def _read(path: str, option: str) -> str:
     """Read a PEM file and check that it is complete."""
     try:
         with Path(path).open("rb") as file:
-            data = file.read(FILE_BYTES_MAX)
+            data = file.read(FILE_BYTES_MAX + 1)
     except OSError as error:
         raise ConfigError(f"{option}: cannot read {shown_path(path)}: {error.strerror}") from None
+    if len(data) > FILE_BYTES_MAX:
+        raise ConfigError(f"{option}: {path} is too large (maximum {FILE_BYTES_MAX:,} bytes)")
     # Comments in the file may use any encoding, but `ssl` accepts only ASCII strings.
     text = data.removeprefix(BOM_UTF8).decode("ascii", errors="replace").replace("\ufffd", "?")
     if text.count("-----BEGIN ") != text.count("-----END "):

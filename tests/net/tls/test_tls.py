@@ -14,7 +14,7 @@ import trio
 
 from cluster.errors import ConfigError, ConnectionLost
 from cluster.net.tls.certificates import Certificates
-from cluster.net.tls.files import TlsFiles
+from cluster.net.tls.files import FILE_BYTES_MAX, TlsFiles
 from cluster.net.tls.plain_connections import REMEMBERED_S, PlainConnections
 from cluster.net.tls.session import TlsFailed, TlsSession
 from cluster.net.tls.trust import ClientTrust
@@ -386,6 +386,14 @@ def test_comments_are_in_any_encoding(office, before):
     ssl.create_default_context(cafile=files.ca)  # takes it, too
     certificates.reload()
     assert not certificates.current.why_rejected
+
+
+def test_an_oversized_file_is_refused_rather_than_read_in_part(office):
+    files = office.files()
+    whole = Path(files.ca).read_text()
+    Path(files.ca).write_text(whole + "\n" * FILE_BYTES_MAX + whole)
+    with pytest.raises(ConfigError, match="too large"):
+        Certificates(files, "required")
 
 
 def test_half_a_file_changes_nothing(office):
