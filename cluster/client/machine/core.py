@@ -539,7 +539,9 @@ class ClientCore:
             then, callers that were just answered may add further requests.
         """
         link = self._links.by_address[address]
-        link.reading = reading = header.clock
+        reading = header.clock
+        if reading != link.reading:
+            link.reading, link.read_at = reading, now
         self.time.last_heard = link
         self.session.observe(reading)
         direct = self._direct

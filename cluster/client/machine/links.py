@@ -112,6 +112,8 @@ class ClientLink(NodeHealth):
     """How many messages have arrived."""
     reading: int = 0
     """The clock reading in the last frame, or 0 if there was none."""
+    read_at: float = -inf
+    """When that reading first arrived. Answers to probes repeat it, however old it is."""
     wall_offset_ms: float | None = None
     """How far the node's wall clock is ahead of the client's clock, or None if unknown."""
     request_tag_max: int = 0
@@ -169,7 +171,7 @@ class ClientLink(NodeHealth):
     def wall_ms_at(self, when: float) -> int:
         """Estimate the node's wall clock at a time on the client's clock; 0 if it is unknown."""
         if self.reading:
-            self.wall_offset_ms = (self.reading >> COUNTER_BITS) - self.heard_at * MS_PER_S
+            self.wall_offset_ms = (self.reading >> COUNTER_BITS) - self.read_at * MS_PER_S
         if self.wall_offset_ms is None:
             return 0
         return max(1, round(self.wall_offset_ms + when * MS_PER_S))

@@ -93,6 +93,19 @@ def test_a_late_write_does_not_undo_a_later_one(write):
     assert timed_out
 
 
+def test_a_write_after_an_idle_time_is_not_taken_for_a_late_one():
+    async def scenario(world):
+        async with world.cache(timeout=1) as cache:
+            chains = []
+            for idle_s in (0, 2, 2, 30):
+                await world.sleep(idle_s)
+                await cache.incr("key")
+                chains.append(cache.last_chain)
+            assert chains == [chains[0] + number for number in range(4)], "one request per call"
+
+    play(scenario, flows=False)
+
+
 @pytest.mark.parametrize("lost_refusals", [0, 1])
 def test_a_write_is_resent_if_the_estimate_of_the_clock_was_wrong(lost_refusals, monkeypatch):
     async def scenario(world):
