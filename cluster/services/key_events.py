@@ -111,6 +111,10 @@ def trace_effects(log: KeyLog, effects: Effects, time: BatchTime, *, has_hints: 
             started_ms = time.wall_ms_at(done.started)
             results = [_result(done, index, started_ms) for index in range(len(done.keys))]
             _add(log, done.verb, done.keys, results, chain=done.chain)
+    for session_id, request, refused in effects.refused:
+        chain = op.chain_of(session_id, request.request_id)
+        if (verb := verb_of(request)) and not log.skips(chain):
+            _add(log, verb, request.keys, repeat(_Result(op.answer_name(refused))), chain=chain)
     for node, missed in effects.missed.items():
         outcomes = (_REQUESTED if has_hints else "disabled",) * len(missed.keys)
         trace_records(log, f"hint for {node}", missed.keys, missed.records, outcomes)

@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from cluster.client.machine.links import ClientLink
 from tests.actors.kit.trace_files import run
 from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
 from tests.cluster.test_handlers import Traces, without_n3
@@ -30,6 +31,19 @@ class KeyTraces(Traces):
 @pytest.fixture
 def traces(tmp_path, capsys):
     return KeyTraces(tmp_path, capsys)
+
+
+@virtual()
+async def test_a_refused_request_is_not_listed_as_unknown(traces, monkeypatch):
+    deadlines_ms = [1]  # the first request seems to be late
+    monkeypatch.setattr(
+        ClientLink, "wall_ms_at", lambda *_: deadlines_ms.pop() if deadlines_ms else 0
+    )
+    async with memory_cluster(**QUIET) as cluster, cluster.client() as cache, traces.of(cluster):
+        await trio.sleep(1)
+        assert await cache.incr("key") == 1
+    rows = [row for row in traces.history("key") if row["event"] == "incr"]
+    assert [[*row["outcomes"].values()] for row in rows] == [["unavailable"], ["ok"]]
 
 
 @pytest.mark.parametrize("direct", [False, True])

@@ -10,7 +10,13 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.core.messages.operations import ClientReply, ReplicaReply, ReplicaRequest
+from cluster.core.messages.operations import (
+    ClientReply,
+    ClientRequest,
+    Refused,
+    ReplicaReply,
+    ReplicaRequest,
+)
 from cluster.core.messages.paxos import RegisterReply, RegisterRequest
 from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
@@ -45,6 +51,8 @@ class Effects:
     sends: dict[NodeId, list[NodeRequest]] = attrs.field(factory=dict)
     finished: list[PendingRequest] = attrs.field(factory=list)
     """Requests that have just been answered, for metrics and tracing."""
+    refused: list[tuple[int, ClientRequest, Refused]] = attrs.field(factory=list)
+    """Requests that were refused before they began, with their session ids, for tracing."""
     delivered: list[PendingRequest] = attrs.field(factory=list)
     """Background deliveries that have ended, whether or not they succeeded."""
     missed: dict[NodeId, UnackedWrites] = attrs.field(factory=dict)
@@ -128,7 +136,9 @@ class Output:
     def take_effects(self) -> Effects | None:
         """Remove and return the buffered effects, or None if there is nothing to act on."""
         out = self.effects
-        if not (out.sends or out.finished or out.delivered or out.missed or out.doubtful):
+        if not (
+            out.sends or out.finished or out.delivered or out.missed or out.doubtful or out.refused
+        ):
             return None
         self.effects = Effects()
         return out

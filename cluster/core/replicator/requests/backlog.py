@@ -227,8 +227,8 @@ class Backlog:
             heapq.heappop(self._ends)
         return None
 
-    def take_overdue(self) -> Iterator[tuple[SessionReplies, Refused]]:
-        """Remove the writes that have timed out, and yield their refusals."""
+    def take_overdue(self) -> Iterator[tuple[SessionReplies, ClientRequest, Refused]]:
+        """Remove the writes that have timed out, and yield them with their refusals."""
         memory_limit = self._replicas.memory_limit
         while (
             memory_limit is not None
@@ -240,7 +240,8 @@ class Backlog:
             memory_limit.refusals.value += 1
             why = memory_limit.why_full(each.grows)
             text = f"node {self._settings.node_id} {why}; nothing was done"
-            yield each.session, Refused(each.request.request_id, FailureCode.FULL, text)
+            refused = Refused(each.request.request_id, FailureCode.FULL, text)
+            yield each.session, each.request, refused
 
     def check_invariants(self) -> None:
         """Assert that the byte counts are correct, and that every reservation is still needed."""

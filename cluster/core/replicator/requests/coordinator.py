@@ -225,7 +225,7 @@ class Coordinator:
         self._counters.requests += 1
         refused = parts.admission.refusal(request, self.pending, is_ordered=is_ordered)
         if refused is not None:
-            self._refuse(session, refused, is_read=isinstance(request, Read))
+            self._refuse(session, request, refused)
         elif self.replicas.memory_limit is None or not parts.backlog.queue_if_full(
             session, request
         ):
@@ -428,10 +428,11 @@ class Coordinator:
         refused = Refused(request.request_id, FailureCode.OVERLOADED, text, RETRY_AFTER_MS)
         self.output.answer(session.session_id, refused)
 
-    def _refuse(self, session: SessionReplies, refused: Refused, *, is_read: bool = False) -> None:
+    def _refuse(self, session: SessionReplies, request: ClientRequest, refused: Refused) -> None:
         """Answer a request with a refusal. The refusal of a write is kept in the reply cache."""
         self.output.answer(session.session_id, refused)
-        if is_read:
+        self.output.effects.refused.append((session.session_id, request, refused))
+        if isinstance(request, Read):
             self._reply_cache.end_read(session.session_id, refused.request_id)
         else:
             self._reply_cache.end(session.session_id, refused.request_id, refused)
@@ -505,8 +506,8 @@ class Coordinator:
         """Run deadlines, resends and other work that is due."""
         parts = self._parts
         if self.replicas.memory_limit is not None:
-            for session, refused in parts.backlog.take_overdue():
-                self._refuse(session, refused)
+            for session, request, refused in parts.backlog.take_overdue():
+                self._refuse(session, request, refused)
         if self.replicas.promises.open:
             parts.promise_cleaner.tick()
         if parts.key_queues.by_key:
