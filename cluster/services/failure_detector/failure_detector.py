@@ -57,7 +57,7 @@ _LEVELS: Final = {ObservedState.ALIVE: "info", ObservedState.LEFT: "info"}
 _TEXTS: Final = {
     ObservedState.ALIVE: "is alive",
     ObservedState.UNREACHABLE: "does not answer this node, but others reach it: check the network "
-    "between the two",
+    "between the two if this lasts",
     ObservedState.SUSPECT: "is suspected to be dead: no member reaches it",
     ObservedState.DEAD: "is dead: it did not refute the suspicion in time",
     ObservedState.LEFT: "has left: it was shut down cleanly",
