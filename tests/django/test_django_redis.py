@@ -168,6 +168,15 @@ def test_an_expired_holder_cannot_release_its_successor(backend):
         assert second.owned()
 
 
+def test_reacquire_gives_a_ttl_to_a_lock_without_one(backend):
+    cache = backend()
+    assert cache.lock("endless").acquire(token="job-7")
+    lock = cache.lock("endless", timeout=600)
+    lock.local.token = "job-7"
+    assert lock.reacquire()
+    assert cache.ttl("endless") == pytest.approx(600, abs=60)
+
+
 def test_another_client_can_extend_and_release_a_lock_by_its_token(backend):
     view, task = backend(), backend(near=60)
     taken, handed = view.lock("job", None, 600), task.lock("job", None, 600, 0.1, False)

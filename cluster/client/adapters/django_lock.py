@@ -116,9 +116,7 @@ class DjangoLock:
 
     def extend(self, additional_time: float, replace_ttl: bool = False) -> Literal[True]:
         """Add seconds to the lock's TTL, or replace it. Errors are the same as for `release`."""
-        self._token()
-        if not self.timeout:
-            raise self._error(LockError, "a lock without a timeout cannot be extended")
+        self._timeout_to_extend()
         return self.do_extend(additional_time, replace_ttl)
 
     def do_extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
@@ -130,8 +128,10 @@ class DjangoLock:
         return True
 
     def reacquire(self) -> Literal[True]:
-        """Reset the lock's TTL to its `timeout`."""
-        return self.extend(self.timeout or 0, replace_ttl=True)
+        """Reset the lock's TTL to its `timeout`, even if it was acquired without one."""
+        seconds, lease = self._timeout_to_extend(), self._find(_encoded(self._token()))
+        self._check(lease is not None and result_of(lease.reset(seconds)))
+        return True
 
     do_reacquire = reacquire
 
@@ -145,6 +145,13 @@ class DjangoLock:
         """Whether the lock is held with this caller's token."""
         token = self.local.token
         return token is not None and self._find(_encoded(token)) is not None
+
+    def _timeout_to_extend(self) -> float:
+        """Return `timeout` in seconds. Raise if there is none, or if this caller has no token."""
+        self._token()
+        if not self.timeout:
+            raise self._error(LockError, "a lock without a timeout cannot be extended")
+        return seconds_of(self.timeout)
 
     def _take(self, token: bytes, wait_s: float, sleep_s: float) -> bool:
         ttl_s = seconds_of(self.timeout) if self.timeout else inf

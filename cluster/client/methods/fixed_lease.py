@@ -142,6 +142,10 @@ class FixedLease(Lease):
         elif is_added:
             await check_time(self._driver)
             seconds += self._expiry_ms / MS_PER_S - cluster_time_s(self._driver)
+        return await self.reset(seconds)
+
+    async def reset(self, seconds: float) -> bool:
+        """Set the TTL of a `find` result, even if it has none. Return False if it is gone."""
         if seconds <= 0:  # as in redis-py
             return True
         self._ttl_s = seconds
