@@ -9,8 +9,10 @@ OPTIONS = {"data_dir": "disk", "tombstone_bytes_max": "64KiB", "virtual_nodes": 
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize(("lossy", "returns"), [("n*", True), ("n3", False)])
-def test_a_degraded_member_returns_if_its_peers_are_degraded_too(lossy, returns):
+@pytest.mark.parametrize(("lossy", "rate", "returns"), [("n*", 0.25, True), ("n3", 0.5, False)])
+def test_a_degraded_member_returns_if_its_peers_are_degraded_too(lossy, rate, returns):
+    """If a node loses only a quarter of its frames, its degradation often lapses by chance."""
+
     async def scenario(world):
         async with world.cache() as cache:
             full_disk = world.full_disk("n3")
@@ -18,7 +20,7 @@ def test_a_degraded_member_returns_if_its_peers_are_degraded_too(lossy, returns)
             await world.sleep(35)
             await cache.delete_many([f"old:{number}" for number in range(900)])
         await world.sleep(100)
-        world.drop(lossy, "n*", 0.25)
+        world.drop(lossy, "n*", rate)
         await world.sleep(40)
         assert void_members(world.cluster)
         full_disk.stop()

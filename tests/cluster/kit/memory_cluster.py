@@ -75,7 +75,9 @@ class MemoryCluster(SimulatedCluster):
 
     def trace(self) -> bytes:
         """Return all events of the run, with the outcomes of operations."""
-        return "\n".join([super().trace().decode(), *self.results]).encode()
+        lives = *self.past, *self.lives.values()
+        records = [repr(record[1:]) for life in lives for record in life.ring]
+        return "\n".join([*records, super().trace().decode(), *self.results]).encode()
 
 
 @asynccontextmanager

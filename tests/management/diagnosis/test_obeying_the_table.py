@@ -88,7 +88,7 @@ def test_obeying_replaces_a_lost_node():
 
 @pytest.mark.nightly
 def test_a_doctor_that_believes_the_accusations_of_the_sick_node_is_found(monkeypatch):
-    def as_accused(late):
+    def as_accused(late, **_):
         return [LatePlace((node,), count) for (_, node), count in late.items() if count > 15]
 
     monkeypatch.setattr(situation, "late_places", as_accused)
