@@ -287,7 +287,12 @@ def _leg_before(at_s: float, legs: list[_Leg], prompt_s: float) -> _Leg:
             or _is_failed_hedge(newest.exchanges[0], each.exchanges[0])
         )
     ]
-    if unanswered and (last_ended.end_s <= newest.begin_s or at_s - last_ended.end_s > prompt_s):
+    # A resend shows that the earlier answers were not enough, even if the call later succeeded.
+    resends = (send for each in unanswered for send in each.exchanges[0].sends[1:])
+    is_waiting = at_s - last_ended.end_s > prompt_s or any(
+        last_ended.end_s < send.end_s < at_s for send in resends
+    )
+    if unanswered and (last_ended.end_s <= newest.begin_s or is_waiting):
         exchanges = tuple(each.exchanges[0] for each in unanswered)
         return _Leg(max(each.begin_s for each in unanswered), at_s, exchanges)
     if newest.wait and newest.end_s > at_s:

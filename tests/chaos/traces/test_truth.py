@@ -5,6 +5,7 @@ from collections import Counter
 import pytest
 
 from actors._calls import explanation
+from actors._calls.conditions import Blame, Cause
 from cluster.services import key_events
 from tests.chaos.traces import truth
 
@@ -37,7 +38,7 @@ def test_planted_bugs_are_found(tmp_path, monkeypatch):
     monkeypatch.setattr(
         explanation._CriticalPath,
         "_on_the_way",
-        lambda _, exchange, *__: explanation._Blame(exchange.sends[0].place, "it was busy"),
+        lambda _, exchange, *__: Blame.on(exchange.sends[0].place, Cause.BUSY, "it was busy"),
     )
     errors = truth.errors_of("drop", "busy", 0, tmp_path, Counter())
     assert {"result", "blames another"} <= {kind for kind, *_ in errors}
