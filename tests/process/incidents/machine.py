@@ -15,6 +15,7 @@ import trio
 
 from tests.process.incidents.network import CLIENT
 
+HOST = "host"
 INTERVAL_S = 0.02
 IS_SUPPORTED = Path("/proc/self/schedstat").exists()
 
@@ -24,18 +25,27 @@ def _nanoseconds_of(pid):
     return ran, waited
 
 
+def _stolen_s():
+    """Return how long a virtual machine's host has withheld its cores. No process is charged."""
+    totals = Path("/proc/stat").read_text().partition("\n")[0].split()
+    return int(totals[8]) / os.sysconf("SC_CLK_TCK")
+
+
 @attrs.define
 class CpuAccount:
     """Cumulative (wall clock, seconds running, seconds waiting) of main threads, by place.
 
-    The place `CLIENT` is this process, which also runs the relays.
+    The place `CLIENT` is this process, which also runs the relays. The waiting time of `HOST` is
+    the steal time of all cores.
     """
 
     samples: dict[str, list] = attrs.field(factory=dict)
 
     async def watch(self, nodes):
-        previous = {}
+        previous, stolen_s = {}, _stolen_s()
         while True:
+            stolen_before_s, stolen_s = stolen_s, _stolen_s()
+            self._add(HOST, 0.0, stolen_s - stolen_before_s)
             for place, pid in (*((each.id, each.pid) for each in nodes), (CLIENT, os.getpid())):
                 with suppress(OSError):  # the node is down
                     ran, waited = _nanoseconds_of(pid)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.process.incidents.machine import CpuAccount
+from tests.process.incidents.machine import HOST, CpuAccount
 from tests.process.incidents.stage import Evidence, Truth
 from tests.process.incidents.table import INCIDENTS
 from tests.process.incidents.verdicts import Judge
@@ -10,10 +10,11 @@ from tests.process.incidents.verdicts import Judge
 AT_S = 1020.0
 
 
-def verdict(name, tool, *rows, waiting_share=0.0):
+def verdict(name, tool, *rows, waiting_share=0.0, stolen_share=0.0):
     """Judge one tool's answer about an incident of n3, on a machine that is as busy as given."""
     samples = [[1000 + step / 10, 0.0, waiting_share * step / 10] for step in range(500)]
-    cpu = CpuAccount(dict.fromkeys(("n1", "n2", "n3", "client"), samples))
+    stolen = [[1000 + step / 10, 0.0, stolen_share * step / 10] for step in range(500)]
+    cpu = CpuAccount(dict.fromkeys(("n1", "n2", "n3", "client"), samples) | {HOST: stolen})
     times = {"started_s": 1000, "ready_s": 1005, "since_s": 1010, "until_s": 1030}
     truth = Truth(["n3"], **times, stopping_s=1040, ended_s=1045, cpu=cpu)
     answers = {
@@ -74,6 +75,11 @@ CPU = "nodes are not overloaded"
 )
 def test_an_answer_is_judged_by_its_codes_and_places(name, tool, rows, expected):
     assert verdict(name, tool, *rows) == expected
+
+
+@pytest.mark.parametrize(("share", "expected"), [(0.05, "misleading"), (0.9, "silent")])
+def test_a_stall_is_true_if_the_host_has_withheld_the_cores(share, expected):
+    assert verdict("healthy", "traces", call("stall", "n1"), stolen_share=share) == expected
 
 
 @pytest.mark.parametrize(("share", "expected"), [(0.05, "misleading"), (0.9, "silent")])

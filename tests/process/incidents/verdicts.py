@@ -9,6 +9,7 @@ import enum
 
 import attrs
 
+from tests.process.incidents.machine import HOST
 from tests.process.incidents.network import CLIENT
 from tests.process.incidents.stage import NODES
 
@@ -252,7 +253,8 @@ class Judge:
         if claim.code in CALL_DELAYS or is_relayed or syncs:
             if is_relayed:
                 places = {CLIENT} if claim.code == "network" else {CLIENT, *places}
-            held_s = sum(sum(cpu.between(each, claim.since_s, claim.until_s)) for each in places)
+            span = claim.since_s, claim.until_s
+            held_s = sum(sum(cpu.between(each, *span)) for each in (*places, HOST))
             return held_s + sum(syncs) >= claim.blamed_s / 2
         period = claim.since_s - NOTICED_WITHIN_S, claim.until_s
         if claim.code in SHORT_OF_CPU:
