@@ -94,12 +94,14 @@ async def test_everybody_says_what_is_wrong_and_the_cluster_goes_on(local_cluste
 
             def named():
                 status, text = readyz(out)
-                return (status, text) if first.ws in text and first.http in text else None
+                is_explained = "'other'" in text and "management port" in text
+                return (status, text) if is_explained else None
 
-            status, text = await until("both seeds are named", named)
+            status, text = await until("both refusals are explained", named)
             assert status == 503
             assert "belongs to cluster 'default', not 'other'" in text
-            assert "management port" in text
+            assert first.ws in text
+            assert first.http in text
             await until("the seed is in the log", lambda: first.http in log.read_text())
             refusals = [line for line in log.read_text().splitlines() if "not 'other'" in line]
             assert "more like this" not in refusals[0]
