@@ -1,16 +1,18 @@
-"""The system clock, randomness and process id, for programs without trio.
+"""The system clock, randomness, process id and forks, for programs without trio.
 
 With trio, the clock and randomness come from `cluster.environment`, so that they can be simulated.
 """
 
+import importlib
 import mmap
 import os
 import random
 import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from cluster.core.types import BITS_PER_BYTE, bytes_for_bits
 
@@ -104,3 +106,23 @@ class UniqueRandom(random.Random):
     def random(self) -> float:
         """Return a float in the range [0, 1)."""
         return self.getrandbits(_FLOAT_BITS) / (1 << _FLOAT_BITS)
+
+
+def _drop_unfinished_imports() -> None:
+    """In a forked child, forget our modules that another thread of the parent was importing.
+
+    The client imports many modules on first use. That thread does not exist in the child, which
+    would wait forever for its import lock. Python has no public API for these locks.
+    """
+    with suppress(AttributeError):  # if the private names change, only this rare case is affected
+        machinery: Any = importlib._bootstrap  # noqa: SLF001
+        locks, this_thread = machinery._module_locks, machinery._thread.get_ident()  # noqa: SLF001
+        for name, reference in list(locks.items()):
+            lock = reference()
+            if name.startswith("cluster.") and lock and lock.owner not in {None, this_thread}:
+                del locks[name]
+                sys.modules.pop(name, None)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_drop_unfinished_imports)

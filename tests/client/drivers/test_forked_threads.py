@@ -182,6 +182,50 @@ except BaseException:
     os._exit(1)
 """
 
+DURING_IMPORT = """
+import os
+import signal
+import sys
+import threading
+from cluster.client.blocking import connect
+
+cache = connect(*sys.argv[1:], timeout=60)
+parent, importing, forked = os.getpid(), threading.Event(), threading.Event()
+
+
+class PauseImport:
+    def find_spec(self, name, *_):
+        if name == "cluster.client.machine.direct.path":
+            sys.addaudithook(pause)
+
+
+def pause(event, _arguments):
+    if event == "exec" and os.getpid() == parent:
+        importing.set()
+        forked.wait()
+
+
+def use(who):
+    for number in range(100):  # the direct path is imported after the first keys
+        cache.set(who, number)
+
+
+sys.meta_path.insert(0, PauseImport())
+busy = threading.Thread(target=use, args=("thread",))
+busy.start()
+assert importing.wait(60)
+threading.Timer(1, forked.set).start()  # the fork itself may have to wait for that thread
+child = os.fork()
+if not child:
+    signal.alarm(60)
+    use("child")
+    os._exit(0)
+forked.set()
+busy.join()
+assert os.waitpid(child, 0)[1] == 0
+print("fine")
+"""
+
 UNSEEN_IN_LOCK = """
 import ctypes
 import os
@@ -205,8 +249,8 @@ print("fine")
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "script",
-    [PRELOAD, INSIDE, GEVENT, DAEMON, UWSGI, UNSEEN_IN_LOCK],
-    ids=["preload", "inside", "then gevent", "daemon", "unseen", "unseen in a lock"],
+    [PRELOAD, INSIDE, GEVENT, DAEMON, UWSGI, UNSEEN_IN_LOCK, DURING_IMPORT],
+    ids=["preload", "inside", "then gevent", "daemon", "unseen", "unseen in a lock", "importing"],
 )
 def test_each_process_has_a_session_of_its_own(script):
     with nodes_beside() as town:
