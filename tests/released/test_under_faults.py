@@ -167,6 +167,8 @@ async def send_direct_traffic(cluster):
     async with connect(*cluster.addresses, timeout=PATIENCE_S) as client:
         for number in range(8 * KEYS_BEFORE_DIRECT):  # the first calls are coordinated
             await client.delete(f"key:{number}")
+    # By default, one late answer would send the next calls to a coordinator too.
+    async with connect(*cluster.addresses, timeout=PATIENCE_S, direct=True) as client:
         for number in itertools.count():
             with suppress(ClusterError):  # the faults are not meant to spare it
                 await client.set(f"key:{number % 50}", number)
