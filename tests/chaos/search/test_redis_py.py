@@ -97,6 +97,8 @@ async def tour(store):
 @pytest.mark.parametrize("has_hiredis", [True, False])
 @pytest.mark.parametrize("library", [redis, redis.asyncio], ids=["blocking", "asyncio"])
 def test_commands_at_any_address(library, has_hiredis, monkeypatch):
+    if has_hiredis and not redis.connection.HIREDIS_AVAILABLE:
+        pytest.skip("this release of redis-py needs a newer hiredis")
     parsers, prefix = redis._parsers, "_Async" if library is redis.asyncio else "_"
     if not has_hiredis:
         monkeypatch.setitem(sys.modules, "hiredis", None)
