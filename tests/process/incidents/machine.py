@@ -17,6 +17,7 @@ from tests.process.incidents.network import CLIENT
 
 HOST = "host"
 INTERVAL_S = 0.02
+LATE_SAMPLES_MAX = 25
 IS_SUPPORTED = Path("/proc/self/schedstat").exists()
 
 
@@ -62,8 +63,13 @@ class CpuAccount:
         """Return upper bounds of the seconds that a place ran, and waited, in a period."""
         samples = self.samples[place]
         first = max(bisect.bisect(samples, [since_s]) - 1, 0)
-        # The kernel adds a wait only once it has ended, so one more sample is included.
+        # The kernel adds a wait only once it has ended, so one more sample is included, and any
+        # later one whose wait is so long that it began in the period.
         last = min(bisect.bisect(samples, [until_s]) + 1, len(samples) - 1)
+        for index in range(last + 1, min(last + LATE_SAMPLES_MAX, len(samples))):
+            (before_s, _, waited_before_s), (_, _, waited_s) = samples[index - 1 : index + 1]
+            if before_s - (waited_s - waited_before_s) < until_s:
+                last = index
         return samples[last][1] - samples[first][1], samples[last][2] - samples[first][2]
 
     def longest_wait_s(self, place, since_s, until_s, window_s):

@@ -77,6 +77,12 @@ def test_an_answer_is_judged_by_its_codes_and_places(name, tool, rows, expected)
     assert verdict(name, tool, *rows) == expected
 
 
+@pytest.mark.parametrize(("until_s", "expected_s"), [(0.05, 0.0), (0.13, 0.1)])
+def test_a_wait_that_is_recorded_late_counts_from_its_beginning(until_s, expected_s):
+    samples = [[step / 50, 0.0, 0.1 if step >= 10 else 0.0] for step in range(20)]  # 0.1 to 0.2 s
+    assert CpuAccount({"n1": samples}).between("n1", 0.0, until_s) == (0.0, expected_s)
+
+
 @pytest.mark.parametrize(("share", "expected"), [(0.05, "misleading"), (0.9, "silent")])
 def test_a_stall_is_true_if_the_host_has_withheld_the_cores(share, expected):
     assert verdict("healthy", "traces", call("stall", "n1"), stolen_share=share) == expected

@@ -194,7 +194,11 @@ class Judge:
 
     def _traces(self):
         slowest = self.slowest_calls()
-        delayed = self.delayed_calls()
+        delayed = [  # on a busy machine, the slowest calls may have true causes of their own
+            each
+            for each in self.delayed_calls()
+            if self._names_cause(each) or not self._is_due_to_machine(each)
+        ]
         failed = [_call_claim(row) for row in self._answers["failed"]]
         crashes = [each for each in failed if each.code == "crash"]
         others = [*self._key_claims(), *self._warning_claims(), *crashes]
