@@ -136,7 +136,7 @@ def _text_of_key(key: str) -> str:
 
 @lru_cache(_KEY_TYPES_REMEMBERED)
 def _warn_of_key_type(name: str, *, is_enum: bool) -> None:
-    """Warn once per class whose instances name a different key than the strings they equal."""
+    """Warn once per `str` subclass whose `str()`, used as the key, differs from its value."""
     import logging  # noqa: PLC0415 - seldom needed
 
     logging.getLogger("cluster.client").warning(

@@ -54,7 +54,9 @@ stay in the cache until later large messages replace them.
 JSON_FIRST_BYTE: Final = b"["
 _HEADER_FIELDS: Final = ("version", "clock", "epoch", "digest")
 _FRAME_FIELDS: Final = 5
-"""The header fields and the message list. Later releases may add more."""
+"""The number of required fields in a frame: the header fields and the message list. An optional
+trailer may follow. Any further fields, which later releases may add, are ignored.
+"""
 _DEFAULT_LIMITS: Final = FrameLimits()
 
 

@@ -575,7 +575,7 @@ class ClientCore:
         self._links.by_address[address].progress_at = now
 
     def _handle_health_flags(self, link: ClientLink, health_flags: int, now: float) -> None:
-        """Route around a newly degraded or distant node, and move the writes held for it."""
+        """Reroute on new health flags, and move unsent requests off a node that is not steady."""
         if self._links.note_health_flags(link, health_flags, now):
             self._reroute(now)
             if not self._router.coordinators.is_steady(link):

@@ -4,8 +4,8 @@ from collections import OrderedDict
 from typing import Final
 
 SEALING_MAX: Final = 1_000
-"""Maximum number of such reads in progress. The limit ensures that a large read which times out
-leaves some seals for its retry, rather than only open promises.
+"""Maximum number of keys being sealed at once. With this limit, a large read that times out has
+already sealed some keys, so its retry has less to do. Otherwise it might leave only open promises.
 """
 
 

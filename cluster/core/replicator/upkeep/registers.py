@@ -85,7 +85,7 @@ class RegisterUpkeep:
             self.propose_late_write(key, held)
 
     def _behind_max(self) -> int:
-        """Return how many clock readings a register's stamp may lag behind its write."""
+        """Return how far a register's stamp may lag behind its write, in hybrid clock units."""
         return (SUCCESSOR_MAX_MS + self._clock.offset_max_ms) << COUNTER_BITS
 
     # ------------------------------------------------------------------ promises and eviction
