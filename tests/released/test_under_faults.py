@@ -11,12 +11,14 @@ from collections import defaultdict
 from contextlib import suppress
 from fnmatch import fnmatchcase
 from functools import cache, partial
+from unittest.mock import patch
 
 import attrs
 import pytest
 import trio
 
 from cluster.client import connect
+from cluster.client.machine import health
 from cluster.client.machine.core import KEYS_BEFORE_DIRECT
 from cluster.core.telemetry.history import STEP_S
 from cluster.errors import ClusterError
@@ -167,8 +169,6 @@ async def send_direct_traffic(cluster):
     async with connect(*cluster.addresses, timeout=PATIENCE_S) as client:
         for number in range(8 * KEYS_BEFORE_DIRECT):  # the first calls are coordinated
             await client.delete(f"key:{number}")
-    # By default, one late answer would send the next calls to a coordinator too.
-    async with connect(*cluster.addresses, timeout=PATIENCE_S, direct=True) as client:
         for number in itertools.count():
             with suppress(ClusterError):  # the faults are not meant to spare it
                 await client.set(f"key:{number % 50}", number)
@@ -221,6 +221,8 @@ def answers_of(tmp_path_factory):
         return folder / "earlier"
 
     @cache
+    # On a busy machine, a late answer would hand calls over to a coordinator.
+    @patch.multiple(health, USUAL_MIN_S=health.USUAL_MAX_S, LATE_MIN_S=health.LATE_MAX_S)
     def observed(nodes):
         releases = (TODAY, LAST_RELEASE) if nodes in {TODAY, LAST_RELEASE} else (nodes,)
         return trio.run(observe, source_of(nodes), {each: source_of(each) for each in releases})

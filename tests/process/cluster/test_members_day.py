@@ -94,7 +94,7 @@ async def test_everybody_says_what_is_wrong_and_the_cluster_goes_on(local_cluste
 
             def named():
                 status, text = readyz(out)
-                is_explained = "'other'" in text and "management port" in text
+                is_explained = "'other'" in text and "--bind port" in text
                 return (status, text) if is_explained else None
 
             status, text = await until("both refusals are explained", named)

@@ -7,6 +7,7 @@ _NAME = re.compile(r"\b[nx]\d\b")
 CLAUSES = {
     r"fix the network (between .*): check firewalls.*": "mend_network",
     r"do not restart (.*): fix the network from here.*": "unhide",
+    r"do not restart (.*): fix the network from ([nx]\d), .*": "mend_links",
     r"do not stop .*, which may hold the last replicas of writes": None,
     r"(?:if none answers, )?check on (.*): if the process is running.*": "look_for",
     r"if it has exited, start it (.*)": "start_if_exited",

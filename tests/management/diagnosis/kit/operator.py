@@ -114,6 +114,9 @@ class Operator:
                 for fault in night.cuts.pop(pair, ()):
                     fault.stop()
 
+    async def mend_links(self, others, one):
+        await self.mend_network(f"between {one} and {others}")
+
     async def unhide(self, text):
         for name in names_in(text):
             if f"n{name[1:]}" not in self._night.running:

@@ -120,6 +120,9 @@ class Ward:
         case = self._case
         await self._apply("mend the link", case.sick if case.sick in names_in(text) else text)
 
+    async def mend_links(self, others, one):
+        await self.mend_network(f"between {one} and {others}")
+
     async def unhide(self, text):
         await self._apply("admit clients", text)
 
