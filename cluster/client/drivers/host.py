@@ -8,6 +8,7 @@ import mmap
 import os
 import random
 import sys
+import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -116,7 +117,7 @@ def _drop_unfinished_imports() -> None:
     """
     with suppress(AttributeError):  # if the private names change, only this rare case is affected
         machinery: Any = importlib._bootstrap  # noqa: SLF001
-        locks, this_thread = machinery._module_locks, machinery._thread.get_ident()  # noqa: SLF001
+        locks, this_thread = machinery._module_locks, threading.get_ident()  # noqa: SLF001
         for name, reference in list(locks.items()):
             lock = reference()
             if name.startswith("cluster.") and lock and lock.owner not in {None, this_thread}:
