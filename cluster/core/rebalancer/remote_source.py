@@ -199,7 +199,8 @@ class RemoteSource:
         if self._contact is _Contact.PROVEN:
             # The connection worked before, so the page may be too large for it.
             self.bytes_max = max(PAGE_BYTES_MIN, self.bytes_max // 2)
-        request = attrs.evolve(self.state.request, bytes_max=self.bytes_max)
+        bytes_max = min(self.bytes_max, self.state.request.bytes_max)  # it may be throttled
+        request = attrs.evolve(self.state.request, bytes_max=bytes_max)
         self.state = AwaitingPage(request, self.state.asked_at)
         self._schedule_resend(now)
         return request

@@ -44,6 +44,13 @@ def test_resends_shorten_the_page_only_if_the_source_has_answered_before():
     assert source.resend(2.0).bytes_max == PAGE_BYTES // 2
 
 
+def test_a_resend_keeps_the_size_of_a_throttled_page():
+    source = RemoteSource(PAGE_BYTES)
+    source.on_up(0.0)
+    source.ask(attrs.evolve(REQUEST, bytes_max=PAGE_BYTES // 8), 0.0)
+    assert source.resend(1.0).bytes_max == PAGE_BYTES // 8
+
+
 @pytest.mark.parametrize("middle_pages", [0, 1, 3])
 def test_a_source_that_recovers_after_the_first_page_counts_as_recovering(middle_pages):
     queue = SourceQueue()
