@@ -84,6 +84,7 @@ class SwimOutput:
         late: the members in `probe_times_s` that answered late; see `Prober.late`.
         queued: members whose probe was delayed by a large message.
         overdue: connected members whose probe has just passed its first timeout.
+        reached_indirectly: members whose probe has just failed, although a helper reached them.
         is_degraded: see `degradation`.
         distant: see `Prober.distant`.
         has_left: whether each connected member has acknowledged this node's departure or timed out.
@@ -96,6 +97,7 @@ class SwimOutput:
     late: Sequence[NodeId]
     queued: Sequence[NodeId]
     overdue: Sequence[NodeId]
+    reached_indirectly: Sequence[NodeId]
     is_degraded: bool
     distant: frozenset[NodeId]
     has_left: bool
@@ -393,6 +395,7 @@ class Swim:
         late, self._prober.late = self._prober.late, []
         queued, self._prober.queued = self._prober.queued, []
         overdue, self._prober.overdue = self._prober.overdue, []
+        reached_indirectly, self._prober.reached_indirectly = self._prober.reached_indirectly, []
         has_left = self._leave_pings is not None and not self._leave_pings
         is_degraded = self._prober.degradation.holds_at(own_now)
         distant = self._prober.distant
@@ -404,6 +407,7 @@ class Swim:
             late,
             queued,
             overdue,
+            reached_indirectly,
             is_degraded,
             distant,
             has_left,

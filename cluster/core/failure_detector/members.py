@@ -47,7 +47,7 @@ class ObservedState(enum.StrEnum):
 
     ALIVE = "alive"
     UNREACHABLE = "unreachable"
-    """Other nodes report that it is alive, but it does not answer this node."""
+    """It is alive, but has not answered this node's last probe."""
     SUSPECT = "suspect"
     DEAD = "dead"
     LEFT = "left"

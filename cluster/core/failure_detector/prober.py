@@ -53,6 +53,8 @@ class Prober:
         """Members whose probe was delayed by a large message."""
         self.overdue: list[NodeId] = []
         """Connected members whose probe has passed its first timeout since the last output."""
+        self.reached_indirectly: list[NodeId] = []
+        """Members whose probe has failed since the last output, although a helper reached them."""
         self.degradation: Final = Degradation(members, self._probes)
         self._round_trips: dict[NodeId, RoundTrips] = {}
         self._far: frozenset[NodeId] = frozenset()
@@ -237,6 +239,7 @@ class Prober:
         if probe.seen_by_others:
             members.counters.probes_indirect += 1
             members.unanswered(member)
+            self.reached_indirectly.append(member.node_id)
         elif member.can_refute:
             members.declare_suspect(member, own_now)
         self.degradation.review(own_now)

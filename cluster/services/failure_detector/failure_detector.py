@@ -57,7 +57,7 @@ _LEVELS: Final = {ObservedState.ALIVE: "info", ObservedState.LEFT: "info"}
 _TEXTS: Final = {
     ObservedState.ALIVE: "is alive",
     ObservedState.UNREACHABLE: "does not answer this node, but others reach it: check the network "
-    "between the two if this lasts",
+    "between the two",
     ObservedState.SUSPECT: "is suspected to be dead: no member reaches it",
     ObservedState.DEAD: "is dead: it did not refute the suspicion in time",
     ObservedState.LEFT: "has left: it was shut down cleanly",
@@ -97,6 +97,9 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._wake_at: float | None = None
         """The `wake_at` of the core's last output."""
         self._verdicts: Final[dict[NodeId, MemberChange]] = {}
+        self._unannounced: Final[set[NodeId]] = set()
+        """Unreachable members for which no probe has shown a broken link yet. A member that resumes
+        after a pause is also unreachable, from its refutation until its next answer."""
         self._heard_in: Final[dict[NodeId, int]] = {}
         """Each member's last boot from which a message has arrived."""
         self._is_degraded = False
@@ -190,6 +193,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
     def _on_forget(self, ctx: _Context, node: NodeId) -> None:
         self._links.pop(node, None)
         self._verdicts.pop(node, None)
+        self._unannounced.discard(node)
         self._heard_in.pop(node, None)
         self._metrics.forget(node)
         self._carry_out(ctx, self._swim.forget(node, ctx.now()))
@@ -204,6 +208,9 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._send(output.sends)
         for verdict in output.verdicts:
             self._report_verdict(ctx, verdict)
+        for node in output.reached_indirectly:
+            if node in self._unannounced:
+                self._announce(ctx, node, ObservedState.UNREACHABLE)
         self._metrics.count_probes(output)
         for node in output.overdue:
             self._node.refs.peers.tell(ReplyOverdue(node))
@@ -267,8 +274,13 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         ):
             self._metrics.crashes.add(node)
             record_decision(self._node.trace, ctx, "notes an unclean restart of", [node])
-        if before is None and state is ObservedState.ALIVE:
-            return  # `peers` already logs a member's first appearance
+        if state is ObservedState.UNREACHABLE:
+            self._unannounced.add(node)
+        elif before is not None or state is not ObservedState.ALIVE:  # `peers` logs a new member
+            self._announce(ctx, node, state)
+
+    def _announce(self, ctx: _Context, node: NodeId, state: ObservedState) -> None:
+        self._unannounced.discard(node)
         text = f"{node} {_TEXTS[state]}"
         level = _LEVELS.get(state, "warning")
         decision = Decision(_DECISIONS[state], [node])

@@ -60,3 +60,28 @@ def test_a_healthy_cluster_decides_nothing_after_its_start(tmp_path, capsys):
 
     lines = story_of(scenario, tmp_path, capsys, sync_interval="3s")
     assert [each for each in lines if each["until_s"] > lines[0]["since_s"] + 2] == []
+
+
+def test_a_node_that_resumes_after_a_pause_is_not_taken_for_a_broken_link(tmp_path, capsys):
+    async def scenario(world):
+        pause = world.pause("n3")
+        await world.sleep(12)
+        pause.stop()
+        await world.sleep(5)
+
+    lines = story_of(scenario, tmp_path, capsys)
+    verdicts = [each["kind"] for each in lines if each["actor"] == "failure_detector"]
+    assert verdicts == ["suspects", "declares_dead", "declares_alive"]
+
+
+def test_a_link_that_stays_cut_is_named_after_a_paused_node_resumes(tmp_path, capsys):
+    async def scenario(world):
+        pause = world.pause("n3")
+        await world.sleep(12)
+        world.partition("n1", "n3")
+        pause.stop()
+        await world.sleep(10)
+
+    lines = story_of(scenario, tmp_path, capsys)
+    cuts = [each for each in lines if each["kind"] == "needs_other_nodes_to_reach"]
+    assert sorted((*each["nodes"], *each["peers"]) for each in cuts) == [("n1", "n3"), ("n3", "n1")]
