@@ -1,8 +1,8 @@
 """Selects the findings of `hypercache doctor` that a node records in its story.
 
 A node runs the ordinary checks on its own report. Checks that need all nodes, such as headroom, are
-left out. So are those whose events are recorded as they happen, such as outages, evictions
-and long scripts.
+left out. So are those whose events are recorded as they happen, such as unreachable nodes,
+evictions and long scripts.
 
 `doctor` keeps reporting some problems for minutes, because it reads totals. The story needs their
 real end, so it records those only while new evidence arrives.
@@ -54,6 +54,9 @@ def _lacks_cpu(before: NodeAnswers, now: NodeAnswers) -> bool:
 _REFUSED: Final = "resp_refused_total"
 _OPTIONS: Final = _Rule("options_differ", "has different options", preposition="from")
 _RULES: Final = {
+    "keys can be read and written": _Rule(
+        "quorum_lost", "lacks a quorum", lambda _, now: now.has_ring
+    ),
     "probes are answered in time": _Rule(
         "late_probes", "gets late answers", _grows("member_recent_late_probes"), "from"
     ),

@@ -113,6 +113,22 @@ async def test_no_actor_is_blamed_directly_after_a_pause_of_the_process():
 
 
 @virtual()
+async def test_a_lost_quorum_is_recorded_on_the_node_that_is_cut_off_until_it_returns():
+    async with memory_cluster() as cluster, reviewing(cluster):
+        await trio.sleep(1)
+        began_s = now_s(cluster)
+        cuts = cluster.network.faults.partition("n3", ("n1", "n2"))
+        await trio.sleep(30)
+        for each in cuts:
+            each.stop()
+        await trio.sleep(30)
+        [row] = await rows_of(cluster, "quorum_lost")
+    assert (row["nodes"], row["times"]) == (["n3"], 1)
+    assert began_s < row["since_s"] <= began_s + 2 * STEP_S
+    assert row["until_s"] == pytest.approx(began_s + 30, abs=STEP_S)
+
+
+@virtual()
 async def test_a_disk_that_is_slow_three_times_takes_one_line():
     async with memory_cluster(data_dir="disk") as cluster, reviewing(cluster):
         syncs = cluster["n3"].node.registry.find("hypercache_dist_journal_sync_seconds").labels()
