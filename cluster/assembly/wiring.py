@@ -220,15 +220,21 @@ class Wiring:
         Returns:
             True if the message was logged, False if it was suppressed as a repeat.
         """
-        suffix = self._throttle.suffix(f"{level} {about or text}", self.environment.now())
+        now = self.environment.now()
+        suffix = self._throttle.suffix(f"{level} {about or text}", now, peer)
         if suffix is not None:
+            if peer:
+                self._log_late(self._throttle.held_about(peer, now))
             log = self.logger.bind(peer=peer) if peer else self.logger
             log.opt(depth=depth).log(level.upper(), "{}{}", text, suffix)
         return suffix is not None
 
     def log_suppressed(self) -> None:
         """Log the repeat counts of throttled messages that no longer recur. Called every minute."""
-        for line, suffix in self._throttle.held(self.environment.now()):
+        self._log_late(self._throttle.held(self.environment.now()))
+
+    def _log_late(self, lines: list[tuple[str, str]]) -> None:
+        for line, suffix in lines:
             level, _, text = line.partition(" ")
             self.logger.log(level.upper(), "{}{}", text, suffix)
 

@@ -3,10 +3,12 @@
 This is for lines triggered by other programs: a client that dials ten times a second, a scanner, an
 exceeded limit, a peer that refuses this node or keeps reconnecting. The first line is written at
 once. Repeats are then suppressed for one minute, then for two, and so on up to an hour. If the
-repeats stop, a caller that polls `held` writes the last suppressed one a minute or two later, so
-that the log ends with the current state.
+repeats stop, a caller that polls `held` writes the last suppressed one a minute or two later, with
+its age. Before it writes a line about a peer, that caller also writes the lines of `held_about`.
+The log therefore ends with the peer's current state.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 import attrs
@@ -26,6 +28,7 @@ class _SubjectState:
 
     written_at: float
     occurred_at: float
+    peer: str
     suppressed: int = 0
     """Number of repeats since the last written line."""
     later_lines: int = 0
@@ -51,12 +54,13 @@ class LogThrottle:
         self._all_matter: Final = all_matter
         self._subjects: dict[str, _SubjectState] = {}
 
-    def suffix(self, subject: str, now: float) -> str | None:
+    def suffix(self, subject: str, now: float, peer: str = "") -> str | None:
         """Return the suffix to append to the line, or None if the line should be suppressed.
 
         Args:
             subject: the topic of the line. Lines with the same subject count as repeats.
             now: the current time.
+            peer: the peer that the line is about, if any.
         """
         if subject not in self._subjects and len(self._subjects) >= SUBJECTS_MAX:
             self._forget(now)
@@ -67,7 +71,7 @@ class LogThrottle:
         state = self._subjects.get(subject)
         if state is None or now - state.occurred_at >= state.period_s:
             suppressed = 0 if state is None else state.suppressed
-            self._subjects[subject] = _SubjectState(now, now)
+            self._subjects[subject] = _SubjectState(now, now, peer)
             return _suffix_for(suppressed)
         state.occurred_at = now
         if now - state.written_at < state.period_s:
@@ -81,15 +85,26 @@ class LogThrottle:
         The result is ordered by last repeat. Callers that log state changes (up, down, up) call
         this every minute.
         """
-        stopped = {
+        return self._release(lambda state: now - state.occurred_at >= PERIOD.first_s, now)
+
+    def held_about(self, peer: str, now: float) -> list[tuple[str, str]]:
+        """Like `held`, but for all suppressed lines about a peer, however recent."""
+        return self._release(lambda state: state.peer == peer, now)
+
+    def _release(
+        self, is_due: Callable[[_SubjectState], bool], now: float
+    ) -> list[tuple[str, str]]:
+        due = {
             subject: state
             for subject, state in self._subjects.items()
-            if subject and state.suppressed and now - state.occurred_at >= PERIOD.first_s
+            if subject and state.suppressed and is_due(state)
         }
-        subjects = sorted(stopped, key=lambda subject: stopped[subject].occurred_at)
-        for state in stopped.values():
+        lines = []
+        for subject, state in sorted(due.items(), key=lambda each: each[1].occurred_at):
             state.suppressed -= 1  # the last repeat is the line that is now written
-        return [(subject, self._note_written(stopped[subject], now)) for subject in subjects]
+            age = f" ({now - state.occurred_at:.0f} s ago)"
+            lines.append((subject, age + self._note_written(state, now)))
+        return lines
 
     def _note_written(self, state: _SubjectState, now: float) -> str:
         """Record that a subject's line is being written, and return its suffix."""

@@ -37,7 +37,16 @@ def test_the_last_suppressed_lines_are_written_once_the_repeats_stop():
     (first, _), (last, more) = lines.held(111.0)
     assert (first, last) == ("up", "down")
     assert "(24 more" in more, "of 26 lines, the first and the last are written"
+    assert "(61 s ago)" in more
     assert lines.held(200.0) == []
+
+
+def test_the_suppressed_lines_about_one_peer_can_be_written_early():
+    lines = LogThrottle()
+    for now, subject in enumerate(["n2 up", "n2 down", "n3 down", "n2 down", "n2 up", "n3 down"]):
+        lines.suffix(subject, now, peer=subject[:2])
+    assert lines.held_about("n2", 10.0) == [("n2 down", " (7 s ago)"), ("n2 up", " (6 s ago)")]
+    assert lines.held(100.0) == [("n3 down", " (95 s ago)")]
 
 
 @pytest.mark.slow
