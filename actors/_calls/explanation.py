@@ -40,6 +40,7 @@ UNKNOWN: Final = "(cause unknown)"
 INSIDE: Final = "inside that node"
 ROUND_TRIP: Final = "the round trip from"
 NOT_SENT: Final = "nothing was sent yet"
+CONNECTION_LOST: Final = "the connection was lost"
 MISSING: Final = "its records are missing"
 OUTAGES: Final = frozenset({Cause.FAULT, Cause.STALL, Cause.CLIENT, Cause.NO_ANSWER, Cause.CRASH})
 VAGUE: Final = frozenset({Cause.WAIT, Cause.BUSY, Cause.NO_ANSWER, Cause.UNKNOWN})
@@ -364,7 +365,7 @@ class _CriticalPath:
                 at_peer = self.at_work(exchange.work, at_s, seen)
             blames += at_peer or [self._on_the_way(exchange, at_s, leg)]
         busy = self._conditions.busy(work.place, leg.begin_s, leg.end_s)
-        return blames or [busy or Blame.on(work.place, Cause.UNKNOWN, _why_no_request(work, at_s))]
+        return blames or [busy or _without_request(work, at_s)]
 
     def _is_blocked(self, client: str, at_s: float, until_s: float) -> bool:
         holds = self._holds_at(client, at_s, until_s)
@@ -552,8 +553,22 @@ def _contended_until(work: PlaceWork) -> float:
     return max(waits, default=-math.inf)
 
 
+def _without_request(work: PlaceWork, at_s: float) -> Blame:
+    """Explain a moment at which a place had no request in flight.
+
+    A write whose connection was lost waits for the same node, because no other can deduplicate it.
+    """
+    answers = [(x, each.peer) for each in work.exchanges.values() for x in each.answers]
+    earlier = [each for each in answers if each[0].end_s <= at_s]
+    if earlier:
+        answer, peer = max(earlier, key=lambda each: each[0].end_s)
+        if answer.record.type == "lost":
+            return Blame(Cause.NO_ANSWER, (work.place, peer), peer, CONNECTION_LOST)
+    return Blame.on(work.place, Cause.UNKNOWN, _why_no_request(work, at_s))
+
+
 def _why_no_request(work: PlaceWork, at_s: float) -> str:
-    """Explain a moment at which a place was not waiting for any peer."""
+    """Say where a moment passed for which no record shows a cause."""
     is_client = any(each.record.actor == work.place for each in work.events)
     if is_client:
         if all(at_s < each.sends[0].end_s for each in work.exchanges.values()):
@@ -569,7 +584,7 @@ def _unexplained(exchange: PeerExchange, *, is_watched: bool) -> Blame:
     """Say where the time passed. A watched peer would have kept the records of a slow request."""
     sender, peer = exchange.sends[0].place, exchange.peer
     if not exchange.is_answered and (exchange.answers or peer != sender):
-        why = "the connection was lost" if exchange.answers else f"no answer reached {sender}"
+        why = CONNECTION_LOST if exchange.answers else f"no answer reached {sender}"
         return Blame(Cause.NO_ANSWER, (*dict.fromkeys((sender, peer)),), peer, why)
     if exchange.work is None and not is_watched:
         return Blame.on(peer, Cause.UNKNOWN, MISSING)

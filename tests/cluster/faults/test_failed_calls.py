@@ -118,6 +118,26 @@ async def test_a_silent_link_and_a_killed_node_are_both_named(traces):
         assert "hears that" not in story  # it is no news that they miss a killed node
 
 
+@virtual()
+async def test_a_write_that_waits_for_its_killed_coordinator_names_that_node(traces):
+    async with traces.cluster(**QUIET) as cluster, warm_client(cluster) as cache:
+        cluster.network.faults.delay("n*", "client-1", 0.005, 0.005)
+
+        async def increment():
+            with pytest.raises(Timeout) as raised:
+                await cache.incr("count", timeout=2)
+            await trio.sleep(10)
+            row = traces.failed()[raised.value.chain]
+            assert row["cause"] == "no_answer"
+            assert "the connection was lost" in row["why"]
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(increment)
+            await trio.sleep(0.001)
+            cluster.kill("n1")
+            cluster.kill("n2")
+
+
 @BOTH_PATHS
 @virtual()
 async def test_full_memory_is_the_reason_and_a_part_of_the_story(traces, direct):

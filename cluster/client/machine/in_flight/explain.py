@@ -37,7 +37,9 @@ def no_answer(part: NodePart, why: str, failures: str, owners: Collection[str] =
     operation = part.operation
     unknown = "" if operation.moves_freely else f"; {_UNKNOWN}"
     unanswered = f"after the request was sent to node {part.link.node_id}, which gave no answer"
-    if others := _silent_nodes(operation, owners, but=part.link.node_id):
+    if not part.link.is_up:
+        unanswered += " before the connection was lost"
+    elif others := _silent_nodes(operation, owners, but=part.link.node_id):
         unanswered += f" and may have been waiting for {others}, which did not answer either"
     if type(failures) is NotAccepted:
         unanswered += f" ({failures})"

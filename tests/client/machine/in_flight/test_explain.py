@@ -89,3 +89,16 @@ def test_a_timeout_tells_the_coordinator_from_the_owners_that_it_may_wait_for():
     world.hold_replies = set(map(address_of, ("n1", "n2", "n3")))
     text = " ".join(map(str, errors_of(world)))
     assert "n1, which gave no answer and may have been waiting for n2, n3" in text, text
+
+
+def test_a_timeout_after_a_lost_connection_does_not_blame_other_owners():
+    world = World(cluster("n1", "n2", "n3"), [address_of("n1")])
+    world.hold_replies = set(map(address_of, ("n1", "n2", "n3")))
+    write = world.set(SECRET)
+    for address in sorted(world.hold_replies):
+        world.cut(address)
+    world.advance(3.0)
+    [error] = write.outcomes
+    assert isinstance(error, Timeout)
+    assert "connection was lost" in str(error)
+    assert "waiting for" not in str(error)
