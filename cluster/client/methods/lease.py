@@ -19,6 +19,7 @@ that a waiter has marked the lease (see `lock_line`). If a waiter is still there
 holder leaves a *reservation* for it: a short lease that no client holds.
 """
 
+import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
@@ -146,6 +147,7 @@ class Lease:
         self._body = body or lease_body(
             driver.rng.getrandbits(LEASE_OWNER_BITS) or 1
         )  # 0 denotes a reservation
+        self._process: Final = os.getpid()
         self._ends_at = -inf
         """When this client must stop using the lease, on the client's clock."""
         self._last_stamp = b""
@@ -181,8 +183,9 @@ class Lease:
 
     @property
     def is_held(self) -> bool:
-        """Whether the lease was taken and has not ended since."""
-        return not self._is_over and not self.lost and self._now() < self._ends_at
+        """Whether this process took the lease, and it has not ended since."""
+        is_ended = self._is_over or self.lost or os.getpid() != self._process
+        return not is_ended and self._now() < self._ends_at
 
     @property
     def is_in_doubt(self) -> bool:

@@ -69,8 +69,10 @@ from cluster.errors import WrongContext
 cache = connect(*sys.argv[1:], timeout=60)
 child = None
 try:
-    with cache.lock("job", ttl=60):
+    with cache.lock("job", ttl=60) as lock:
         child = os.fork()
+        if lock.is_held != bool(child):
+            os._exit(2)
         if child:
             assert os.waitpid(child, 0)[1] == 0
             assert cache.get("job:lock") is not None, "it was released by another process"
