@@ -13,7 +13,9 @@ def rounded(figure):
 def text_of(cell):
     if isinstance(cell, str):
         return cell
-    return f"{cell:,}" if isinstance(cell, int) else rounded(cell)
+    if isinstance(cell, int):
+        return f"{cell:,}"
+    return "< 0.01" if 0 < cell < 0.005 else rounded(cell)
 
 
 def line_of(cells):

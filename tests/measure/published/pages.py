@@ -73,6 +73,8 @@ def measurements(page):
 
 def roughly(number):
     """Format a number with two significant digits."""
+    if isinstance(number, float) and number < 9.95:
+        return f"{number:#.2g}"  # keeps the zero of 1.0
     return f"{float(f'{number:.2g}'):,g}"
 
 
