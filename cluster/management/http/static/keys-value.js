@@ -145,8 +145,19 @@ function button(label, click, className = null) {
 export function failure(error, what, silent) {
   if (error.status === 403) return [problem(`You may not ${what}: ${error.message}`)];
   if (error.status !== 503 && error.status !== 504) return [problem(`You cannot ${what}: ${error.message}`)];
-  const who = silent.length ? ` No answer from ${silent.join(", ")}.` : "";
-  return [problem(`You cannot ${what} now, because too few replicas answer.${who}`), details(error)];
+  const message = problem(`You cannot ${what} now, because too few replicas answer.`);
+  message.append(element("span", { class: "silent-owners" }));
+  nameSilentOwners(message, silent);
+  return [message, details(error)];
+}
+
+/** Updates the failures shown in `root`, because the overview can be older than a failure. */
+export function nameSilentOwners(root, silent) {
+  if (!silent.length) return;
+  const text = ` No answer from ${silent.join(", ")}.`;
+  for (const each of root.querySelectorAll(".silent-owners")) {
+    if (each.textContent !== text) fill(each, text); // screen readers announce every change
+  }
 }
 
 function refusal(error, silent) {

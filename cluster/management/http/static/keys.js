@@ -4,7 +4,7 @@ import { get, token } from "./api.js";
 import { element, fill } from "./dom.js";
 import { counted, databaseText, keyBase64, keyFrom, number } from "./format.js";
 import { KeyTree } from "./keys-tree.js";
-import { failure, KeyView } from "./keys-value.js";
+import { failure, KeyView, nameSilentOwners } from "./keys-value.js";
 import { field } from "./parts.js";
 
 const STEP = 200000; // keys that are listed until the user asks for more
@@ -62,6 +62,7 @@ class KeyBrowser {
     this.place = place;
     this.silent = overview.nodes.filter((each) => each.copies && each.error).map((each) => each.id);
     this.view.silent = this.silent;
+    nameSilentOwners(this.root, this.silent);
     this.tree.tick();
     if (place === before) return;
     this.root.classList.toggle("has-key", Boolean(place.chosen));
