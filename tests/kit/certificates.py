@@ -2,9 +2,10 @@
 
 import atexit
 import datetime as dt
+import shutil
 from functools import lru_cache
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from tempfile import mkdtemp
 
 import trustme
 
@@ -35,9 +36,8 @@ class Office:
 
 @lru_cache
 def local_files() -> TlsFiles:
-    """Return the certificate files of a node on this machine, the same for all tests of a
-    process.
-    """
-    directory = TemporaryDirectory(prefix="hypercache-test-tls-")
-    atexit.register(directory.cleanup)
-    return Office(Path(directory.name)).files()
+    """Return a local node's certificate files, which all tests in this process share."""
+    # A `TemporaryDirectory` would be deleted when a child of `multiprocessing` clears `atexit`.
+    directory = mkdtemp(prefix="hypercache-test-tls-")
+    atexit.register(shutil.rmtree, directory)
+    return Office(Path(directory)).files()
