@@ -40,6 +40,11 @@ def matcher(pattern: bytes) -> Callable[[bytes], bool]:
     return lambda key: found(key) is not None
 
 
+def escaped(text: bytes) -> bytes:
+    """Return a pattern that matches only this text."""
+    return re.sub(rb"[*?[\\]", rb"\\\g<0>", text)
+
+
 def fixed_prefix(pattern: bytes) -> bytes:
     """Return a literal prefix shared by all keys that match the pattern."""
     return re.split(rb"[*?[\\]", pattern, maxsplit=1)[0]

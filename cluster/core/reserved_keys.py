@@ -30,7 +30,8 @@ INNER_PREFIXES: Final = PREFIX, SCRIPT_PREFIX
 SCRIPT_KEY: Final = re.compile(SCRIPT_PREFIX + rb"[0-9a-f]{40}\Z")
 OTHER_DATABASE: Final = re.compile(rb"redis-db(1[0-5]|[1-9]):|" + SCRIPT_KEY.pattern)
 """Matches the keys hidden from Redis database 0: those of databases 1 to 15, and scripts."""
-_OF_REDIS: Final = b"redis-"
+REDIS_PREFIX: Final = b"redis-"
+"""The prefix that those keys share."""
 
 WHY_CLOSED: Final = (
     "keys that begin with \\xffordered: are the storage of the ordered databases: access them "
@@ -57,10 +58,10 @@ def without_reserved(keys: list[bytes], prefix: bytes) -> list[bytes]:
 
 def of_first_database(keys: Sequence[bytes]) -> Sequence[bytes]:
     """Return the keys that are visible in Redis database 0. Optimized for the case that all are."""
-    if _OF_REDIS not in b"".join(keys):
+    if REDIS_PREFIX not in b"".join(keys):
         return keys
     is_other = OTHER_DATABASE.match
-    return [key for key in keys if not (key.startswith(_OF_REDIS) and is_other(key))]
+    return [key for key in keys if not (key.startswith(REDIS_PREFIX) and is_other(key))]
 
 
 def reserved_prefix(key: bytes) -> bytes:

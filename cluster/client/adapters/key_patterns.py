@@ -6,12 +6,13 @@ from typing import Final
 from cluster.client.adapters.framework_store import FrameworkStore
 from cluster.client.drivers.background import result_of
 from cluster.client.methods.listing import CHECKED_AT_ONCE
+from cluster.core import globs
 from cluster.core.globs import fixed_prefix, matcher
 
 
 def escaped(text: str) -> str:
     """Return a pattern that matches only this text."""
-    return re.sub(r"[*?[\\]", r"\\\g<0>", text)
+    return globs.escaped(text.encode()).decode()
 
 
 class KeyPattern:

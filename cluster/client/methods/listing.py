@@ -25,6 +25,7 @@ from cluster.client.methods.error_log import warn
 from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.client.values import Key, encode_prefix
 from cluster.core.key_limits import LONG_PAGE_KEYS_MAX
+from cluster.core.reserved_keys import REDIS_PREFIX
 from cluster.core.storage.record import has_value
 from cluster.errors import (
     BatchError,
@@ -41,6 +42,29 @@ if TYPE_CHECKING:
 
 CHECKED_AT_ONCE: Final = 16
 """The number of keys per existence check. It is small because the check fetches the values."""
+
+
+def check_clearable(prefix: bytes, instead: str = "delete_many(keys(prefix))") -> None:
+    """Check that clearing a prefix cannot delete the keys of a neighbouring namespace.
+
+    Args:
+        prefix: the full prefix, including the client's. It is empty for all keys.
+        instead: how to delete by any prefix deliberately, for the error message.
+
+    Raises:
+        InvalidKey: the prefix does not end in a separator, or spans several Redis databases.
+    """
+    last = prefix[-1:]
+    if last.isalnum() or not last.isascii():
+        reason = "longer names that begin with it. End it with a separator such as ':'"
+    elif prefix == REDIS_PREFIX:
+        reason = "Redis databases 1 to 15 and scripts. Name one database, as in 'redis-db2:'"
+    else:
+        return
+    raise InvalidKey(
+        f"cannot clear the prefix {prefix.decode(errors='backslashreplace')!r}: it also matches "
+        f"{reason}, or delete all matching keys with {instead}"
+    )
 
 
 class KeyIterator(AsyncIterator[Any]):
