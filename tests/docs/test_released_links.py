@@ -10,7 +10,7 @@ import pytest
 ROOT = Path(__file__).parents[2]
 RELEASES = (
     "a095549", "b9e35eb", "35fed48b", "2d5185de", "09a92d19", "d251ea40", "9ba68ede", "68fb1495",
-    "2df046d5", "3d62ef34",
+    "2df046d5", "3d62ef34", "5791e9e5",
 )  # fmt: skip
 SHIPPED = "actors", "chaos", "cluster", "docs/deploy"
 FRONT_PAGES = "README.md", "CHANGELOG.md"

@@ -60,70 +60,15 @@ TIMEOUT_S = 3600
 HANG_S = 300
 """A test that takes this long ends the run with its traceback."""
 
-REWORDED = (
-    "client/methods/test_methods.py::test_bad_arguments_are_refused_before_anything_is_sent",
-    "client/methods/test_methods.py::test_of_a_batch_all_is_stored_but_what_is_too_large",
-    "cluster/requests/test_atomic.py::test_counters",
-    "cluster/requests/test_operations.py::test_invalid_keys_and_values_raise_and_store_nothing",
-    "management/http/test_actor.py::test_refusals[/internal/get?key=-400-InvalidKey-1 to 1024]",
-    (
-        "management/http/test_batch_endpoints.py::test_a_bad_batch_is_refused_as_a_whole"
-        "[get_many-body3-1 to 1024]"
-    ),
-    "management/http/test_data_endpoints.py::test_refusals[cache/-PUT---400-1 to 1024]",
-    "management/http/test_data_endpoints.py::test_refusals[path3-GET---400-1 to 1024]",
-    (
-        "management/http/test_data_endpoints.py::test_refusals"
-        "[cache/k?ttl=-PUT--v-400-ttl must be a number of 0.001 to 3153600000]"
-    ),
-)
 EXCEPTIONS = {
-    "3d62ef34": {
-        "actors/test_cli.py::test_bad_arguments_are_refused": (
-            "it expects `--slow FILE` to be refused, which now works"
-        ),
-        **dict.fromkeys(REWORDED, "it quotes an error message that has been reworded"),
-        "chaos/workers/test_workers.py::test_a_hanging_worker_fails_with_its_stack": (
-            "it expects two workers to hang on one `threading.Lock`, which each now has to itself"
-        ),
-        "chaos/workers/test_workers.py::test_code_that_did_not_run_cannot_pass": (
-            "it expects a worker's thread to be refused, which now runs"
-        ),
-        "chaos/workers/test_workers.py::test_what_cannot_be_simulated_is_refused": (
-            "it expects threads and asyncio to be refused, which now run"
-        ),
-        "client/methods/test_lock_line.py::test_slow_nodes_get_a_release_once": (
-            "it counts requests, and a long lock now takes one more to confirm itself"
-        ),
-        "client/methods/test_methods.py::test_the_deadline_is_kept_and_told": (
-            "it expects the error to say that the node had the request, which a client cannot know"
-        ),
-        "django/test_django_redis.py::test_a_failed_request_leaves_no_lock_behind": (
-            "it expects `Timeout` after one failed request, which the lock now retries"
-        ),
-        "local/test_plugin.py::test_a_project_has_the_fixtures_and_pays_only_if_it_uses_them": (
-            "it expects the import hook that kept pytest from rewriting our asserts, "
-            "which broke the import hooks of other packages"
-        ),
-    },
+    "5791e9e5": {},
 }
 """For each release, its tests that have to fail today, and why no correct program notices.
 
 A name without `[...]` stands for all parameters. A new release starts without exceptions.
 """
 LEFT_OUT = {
-    "3d62ef34": (
-        # It takes the lock's new stamp for a waiter's mark, which races with the real mark.
-        "client/methods/test_lock_line.py::test_every_kind_of_client_lets_a_waiter_go_first",
-        # Their fake driver refuses every `replace`, with which a lock now confirms itself.
-        "client/methods/test_lock.py::test_a_second_block_is_refused",
-        "client/methods/test_lock.py::test_each_call_of_a_decorated_function",
-        "client/methods/test_lock.py::test_wherever_a_signal_handler_raises",
-        # It writes right after a kill, and times out if the client happens to choose that node.
-        "cli/commands/test_story.py::test_it_is_the_story_of_the_trace_files",
-        # Depending on the order of tasks, it sends Ctrl-C twice, which ends pytest.
-        "cli/backups/test_backup.py::test_ctrl_c_ends_an_import_between_two_portions",
-    ),
+    "5791e9e5": (),
 }
 """For each release, prefixes of the tests that would hang or fail only sometimes, and why."""
 

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from tests.released.moved_modules import with_new_imports
+from tests.released.moved_modules import MOVED, with_new_imports
 from tests.released.own_tests import problems_of, run_suites
 
 FILES = {
@@ -65,9 +65,15 @@ def test_a_run_without_tests_is_reported(tmp_path):
     assert problems_of(run_suites(tmp_path, ["*"]), ["*"], {}) == ["no test ran: *"]
 
 
-def test_imports_of_moved_modules_are_redirected():
+def test_imports_of_moved_modules_are_redirected(monkeypatch):
+    moved = {
+        "chaos.table.illnesses": "chaos.table.failures",
+        "chaos.table": "chaos._selftest.failure_matrix",
+        "cluster.client.machine.silence": "cluster.client.machine.probing",
+    }
+    monkeypatch.setitem(MOVED, "release", moved)
     source = "from chaos.table.illnesses import A\nfrom cluster.client.machine import silence\n"
-    assert with_new_imports(source, "3d62ef34").splitlines() == [
+    assert with_new_imports(source, "release").splitlines() == [
         "from chaos._selftest.failure_matrix.failures import A",
         "from cluster.client.machine import probing as silence",
     ]

@@ -27,6 +27,7 @@ from cluster.management.control.overview import INTERVAL_S
 from tests.process.cluster.test_rolling_upgrade import (
     LAST_RELEASE,
     RELEASE_0_7,
+    RELEASE_0_8,
     ROOT,
     lay_out,
     python_with,
@@ -35,26 +36,14 @@ from tests.process.kit.breaking import ask_http, page, states_at, wait_until
 from tests.process.kit.raw import PATIENCE_S
 from tests.released.stored_output import fields_of
 
-RELEASE_0_8 = "3d62ef34"
 TODAY = "today"
 OPTIONS = ("--chaos", "--probe-interval", "3s", "--probe-timeout", "3s", "--request-timeout", "4s")
 NODES = ("n1", "n2", "n3")
 COMMANDS = ("status", "ring", "top", "doctor")
 STALLED = ("replicator", "hint_queue", "ring_keeper")
 STATUS_ROUTES = ("/dist/status", "/dist/report", "/dist/stats", "/cluster/members")
-DIAGNOSIS = "it timed out, and now gives a true answer without the stalled actor"
 EXCEPTIONS = {
-    RELEASE_0_7: {
-        "stalled *, /cluster/overview: code ?504? became ?200?": DIAGNOSIS,
-        "stalled *, top: code ?3? became ?0?": DIAGNOSIS,
-        "stalled replicator, doctor: code ?3? became ?1?": DIAGNOSIS,
-        "stalled hint_queue, status: *.error is missing": DIAGNOSIS,
-        "stalled hint_queue, status: *.seen_by_others is missing": DIAGNOSIS,
-    },
-    RELEASE_0_8: {
-        f"stalled *, {route}: code ?200? became ?504?": "200 hid that the node could not serve"
-        for route in STATUS_ROUTES
-    },
+    "5791e9e5": {},
 }
 """For each release, patterns of the lines of `changes` that are intended, and why."""
 
@@ -232,11 +221,9 @@ def answers_of(tmp_path_factory):
 
 @pytest.mark.process
 @pytest.mark.nightly
-@pytest.mark.parametrize("release", sorted({RELEASE_0_7, LAST_RELEASE}))
-def test_only_intended_answers_have_changed(answers_of, release):
-    """0.7.0 stays, since the last release has defects that a comparison with it would accept."""
-    lines = [*changes(answers_of(release), answers_of(TODAY))]
-    patterns = EXCEPTIONS.get(release, {})
+def test_only_intended_answers_have_changed(answers_of):
+    lines = [*changes(answers_of(LAST_RELEASE), answers_of(TODAY))]
+    patterns = EXCEPTIONS.get(LAST_RELEASE, {})
     assert [x for x in lines if not any(fnmatchcase(x, each) for each in patterns)] == []
     assert [each for each in patterns if not any(fnmatchcase(x, each) for x in lines)] == []
 

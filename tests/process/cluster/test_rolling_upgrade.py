@@ -33,7 +33,8 @@ RELEASE_WITH_CLAIMS = "d251ea40"
 RELEASE_WITH_VOID_MEMBERS = "9ba68ede"
 RELEASE_0_6 = "68fb1495"
 RELEASE_0_7 = "2df046d5"
-LAST_RELEASE = "3d62ef34"
+RELEASE_0_8 = "3d62ef34"
+LAST_RELEASE = "5791e9e5"
 CALLERS = 6
 TASK = b'{"properties": {"delivery_tag": "t"}}'
 QUEUE_DATABASE = 19
@@ -291,6 +292,7 @@ async def assert_this_release_imports(backup, node):
         pytest.param(RELEASE_WITH_VOID_MEMBERS, marks=pytest.mark.nightly),
         pytest.param(RELEASE_0_6, marks=pytest.mark.nightly),
         pytest.param(RELEASE_0_7, marks=pytest.mark.nightly),
+        pytest.param(RELEASE_0_8, marks=pytest.mark.nightly),
         LAST_RELEASE,
     ],
 )
