@@ -18,7 +18,7 @@ import numbers
 import operator
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from functools import cache, lru_cache
+from functools import cache
 from importlib import import_module
 from types import ModuleType
 from typing import Any, Final, Literal, TypeVar
@@ -60,7 +60,6 @@ _BASES: Final = (str, bytes, int, float, list, dict, set, frozenset)
 _ONLY_BYTES: Final = frozenset((bytes,))
 _ONLY_STR: Final = frozenset((str,))
 _SHOWN_CHARS: Final = 80
-_KEY_TYPES_REMEMBERED: Final = 256
 _SKIMMED_BYTES_MIN: Final = 16 * 1024
 """Values of at least this size are checked for forged list lengths before they are unpacked.
 
@@ -109,8 +108,10 @@ def encode_key(key: Key, prefix: bytes = b"") -> bytes:
             ) from None
     elif type(key) is bytes:
         data = key
-    elif isinstance(key, str | bytes):
-        return encode_key(_text_of_key(key) if isinstance(key, str) else bytes(key), prefix)
+    elif isinstance(key, str):  # `str(key)` is `Class.NAME` for a member of a `(str, Enum)`
+        return encode_key(str.__str__(key), prefix)
+    elif isinstance(key, bytes):
+        data = bytes(memoryview(key))
     else:
         raise InvalidKey(f"a key must be str or bytes, not {type_name(key)}{_unawaited(key)}")
     if not 0 < len(data) <= KEY_BYTES_MAX:
@@ -122,32 +123,6 @@ def encode_key(key: Key, prefix: bytes = b"") -> bytes:
     return data
 
 
-def _text_of_key(key: str) -> str:
-    """Return the key for an instance of a `str` subclass, which is its `str()`.
-
-    For a member of a `(str, Enum)`, that is `Class.NAME`, although the member equals a different
-    string. This is kept because programs have already stored such keys.
-    """
-    text = str.__str__(str(key))  # `str` alone may return the subclass again
-    if text != str.__str__(key):
-        _warn_of_key_type(type_name(key), is_enum=isinstance(key, enum.Enum))
-    return text
-
-
-@lru_cache(_KEY_TYPES_REMEMBERED)
-def _warn_of_key_type(name: str, *, is_enum: bool) -> None:
-    """Warn once per `str` subclass whose `str()`, used as the key, differs from its value."""
-    import logging  # noqa: PLC0415 - seldom needed
-
-    logging.getLogger("cluster.client").warning(
-        "a key or name of type %s is stored as its str(), so it names a different key or lock "
-        "than the string that it equals: pass %s in all programs, or its str() to keep the stored "
-        "keys",
-        name,
-        "its .value" if is_enum else "that text",
-    )
-
-
 def encode_prefix(prefix: Key, name: str = "a prefix") -> bytes:
     """Encode a possibly empty part of a key as bytes.
 
@@ -155,7 +130,7 @@ def encode_prefix(prefix: Key, name: str = "a prefix") -> bytes:
         InvalidKey: it cannot be part of a valid key.
     """
     try:
-        return b"" if type(prefix) in (str, bytes) and not prefix else encode_key(prefix)
+        return b"" if isinstance(prefix, str | bytes) and len(prefix) == 0 else encode_key(prefix)
     except InvalidKey as error:
         raise InvalidKey(f"{name} must be a valid key or empty: {error}") from None
 
@@ -227,7 +202,11 @@ def plain_number(given: Any) -> Any:
 
 def seconds_of(time: Duration) -> float:
     """Return a `timedelta` as seconds, a number as int or float, and anything else unchecked."""
-    seconds: float = time.total_seconds() if isinstance(time, dt.timedelta) else plain_number(time)
+    if isinstance(time, dt.timedelta):
+        return time.total_seconds()
+    number: Any = plain_number(time)
+    is_decimal = isinstance(number, numbers.Number) and not isinstance(number, numbers.Complex)
+    seconds: float = float(number) if is_decimal else number
     return seconds
 
 

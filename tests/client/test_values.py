@@ -10,6 +10,7 @@ import tracemalloc
 from collections import OrderedDict
 from dataclasses import dataclass
 from datetime import timedelta
+from decimal import Decimal
 from fractions import Fraction
 from types import SimpleNamespace
 
@@ -404,19 +405,25 @@ def test_a_signal_handlers_exception_passes_through_the_codec():
         signal.signal(signal.SIGUSR1, before)
 
 
-def test_a_key_that_differs_from_the_text_it_equals_stays_and_gets_one_warning(caplog):
-    job = enum.Enum("Job", {"MAIL": "secret", "BILL": "bill"}, type=str)
-    assert encode_keys([job.MAIL, job.BILL, job.MAIL]) == [b"Job.MAIL", b"Job.BILL", b"Job.MAIL"]
-    [line] = caplog.messages
-    assert re.search(r"of type \S+\.Job .* pass its \.value", line)
-    assert "secret" not in line
-
-
-def test_keys_that_are_their_text_get_no_warning(caplog):
+def test_equal_strings_name_the_same_key():
     safe = type("Safe", (str,), {"__str__": lambda self: self})  # as in Django
-    keys = [safe("a"), enum.StrEnum("Text", "A").A, enum.Enum("Raw", {"A": b"a"}, type=bytes).A]
-    assert encode_keys(keys) == [b"a"] * 3
-    assert not caplog.messages
+    keys = [
+        safe("a"),
+        enum.Enum("Job", {"MAIL": "a"}, type=str).MAIL,
+        enum.StrEnum("Text", "A").A,
+        enum.Enum("Raw", {"A": b"a"}, type=bytes).A,
+        type("Masked", (str,), {"__str__": lambda _: "***"})("a"),
+        type("MaskedBytes", (bytes,), {"__bytes__": lambda _: b"***"})(b"a"),
+    ]
+    assert encode_keys(keys) == [b"a"] * len(keys)
+
+
+def test_a_decimal_is_a_duration():
+    assert ttl_to_ms(Decimal("0.5")) == 500
+    assert repr(check_timeout(Decimal(2))) == "2.0"
+    for invalid in (Decimal("NaN"), Decimal(-1), 1j):
+        with pytest.raises(InvalidValue):
+            ttl_to_ms(invalid)
 
 
 @numbers.Integral.register
