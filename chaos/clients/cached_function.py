@@ -28,7 +28,7 @@ WRITTEN_TTL_S: Final = 0.3
 REDIS_TIMEOUT_S: Final = 1.0
 
 FLUSHED_DATABASE: Final = 8
-FLUSHED_KEY: Final = f"redis-db{FLUSHED_DATABASE}:cached"
+FLUSHED_KEY: Final = f"redis-db{FLUSHED_DATABASE}:cached:"
 """The only key of a Redis database, as Python clients and database 0 name it."""
 
 NAMED: Final = "named.report"
@@ -150,7 +150,7 @@ class CachedProgram:
         await self._change(key, "set", cache.set(key, WRITTEN, WRITTEN_TTL_S))
 
     async def clear(self, cache: Cache, key: str) -> None:
-        """Change the source, and clear all that begins with the key."""
+        """Change the source, and clear all that begins with the key, which ends in a separator."""
         await self._change(key, "clear", cache.clear(key))
 
     async def redis_delete(self, link: RedisLink, key: str) -> None:

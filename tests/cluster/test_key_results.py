@@ -39,7 +39,7 @@ def traces(tmp_path, capsys):
 )
 @virtual()
 async def test_expiry_delete_and_clear_are_told_apart(traces, options):
-    keys = "expired", "deleted", "cleared"
+    keys = "expired", "deleted", "cleared:"
     async with memory_cluster(**QUIET) as cluster, cluster.client(**options) as cache:
         await trio.sleep(1)
         await cache.get("first")
@@ -47,10 +47,10 @@ async def test_expiry_delete_and_clear_are_told_apart(traces, options):
             await cache.set_many(dict.fromkeys(keys, 1), ttl=2)
             await cache.get_many(keys)
             await cache.delete("deleted")
-            await cache.clear("clear")
+            await cache.clear("cleared:")
             await trio.sleep(5)
             assert await cache.get_many([*keys, "never"]) == {}
-    expected = {key: key for key in keys} | {"never": ""}
+    expected = {key: key.removesuffix(":") for key in keys} | {"never": ""}
     assert traces.reasons(*expected) == expected
     rows = [row for row in traces.rows(*keys) if row["result"]]
     assert [(x["result"], round(x["ttl_s"], 1)) for x in rows[2:4]] == [("stored", 2), ("hit", 2)]

@@ -22,7 +22,7 @@ from chaos.world import World
 from cluster.client import Cache
 from cluster.environment import random_stream
 
-KEYS: Final = ("cached", FLUSHED_KEY)
+KEYS: Final = ("cached:", FLUSHED_KEY)
 PROCESSES: Final = 2
 CALLERS: Final = 2
 """Tasks of each process."""

@@ -31,7 +31,7 @@ async def test_a_key_is_invalidated_while_it_is_loaded(world):
         by_python = (program.invalidate, program.delete, program.set, program.clear)
         client_by_method = dict.fromkeys(by_python, cache)
         for invalidate, client in (client_by_method | {program.redis_delete: link}).items():
-            key = invalidate.__name__
+            key = f"{invalidate.__name__}:"
             async with under_way(program.call, cache, key, 1.0, for_s=0.2):
                 await invalidate(client, key)
                 await world.sleep(0.4)

@@ -36,7 +36,7 @@ async def test_every_method_stays_behind_the_prefix(near):
         "set": ("k", 1), "get": ("k",), "get_entry": ("k",), "exists": ("k",), "ttl": ("k",),
         "touch": ("k", 99), "expire": ("k", 99), "replace": ("k", 2), "incr": ("k",),
         "update": ("k", lambda held: held + 1), "get_many": (["k", b"k", "x"],), "delete": ("k",),
-        "add": ("k", 5), "delete_many": (["k"],), "get_or_load": ("k", one), "clear": ("k",),
+        "add": ("k", 5), "delete_many": (["k"],), "get_or_load": ("k", one), "clear": ("",),
         "add_many": ({"k": 7},), "incr_many": ({"k": 1},), "set_many": ({b"x": 9},),
         "decr": ("k",),
     }  # fmt: skip

@@ -97,7 +97,7 @@ async def test_local_changes_show_at_once_and_others_within_the_age(is_local, cr
 
         writer = local if is_local else remote
         for number, (change, expected) in enumerate(CHANGES):
-            key = f"changed:{number}"
+            key = f"changed:{number}:"
             await check(key, None)
             await getattr(writer, create)(key, 1)
             await check(key, 1)
@@ -355,12 +355,12 @@ async def test_clear_also_ends_entries_that_another_client_has_just_deleted(is_s
         cluster.client(near=near, prefix="app:") as local,
         cluster.client(prefix="app:") as remote,
     ):
-        await remote.set("page", 1)
-        assert await reader.get("page") == 1
-        await remote.delete("page")
-        assert await reader.get("page") == 1
-        await (local if is_shared else reader).clear("p")
-        assert await reader.get("page") is None
+        await remote.set("page:1", 1)
+        assert await reader.get("page:1") == 1
+        await remote.delete("page:1")
+        assert await reader.get("page:1") == 1
+        await (local if is_shared else reader).clear("page:")
+        assert await reader.get("page:1") is None
 
 
 @pytest.mark.parametrize("is_shared", [True, False])
@@ -379,14 +379,14 @@ async def test_a_read_in_flight_during_clear_is_not_served_later(is_shared, monk
         cluster.client(near=near) as reader,
         cluster.client() as remote,
     ):
-        await remote.set("page", 1)
+        await remote.set("page:1", 1)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(reader.get, "page")
+            nursery.start_soon(reader.get, "page:1")
             await answered.wait()
-            await remote.delete("page")
-            await reader.clear("p")
+            await remote.delete("page:1")
+            await reader.clear("page:")
             cleared.set()
-        assert await reader.get("page") is None
+        assert await reader.get("page:1") is None
 
 
 @pytest.mark.parametrize("call", ["get", "delete"])
