@@ -6,7 +6,6 @@ on the simulated Redis when the run starts. Any other command fails the test.
 
 import time
 from collections.abc import Sequence
-from fnmatch import fnmatchcase
 from typing import Any, Final
 
 import pytest
@@ -18,6 +17,7 @@ from chaos.simulated.workers.redis.commands import SentCommand, take_values
 from chaos.simulated.workers.redis.redis_py import replace_sockets
 from chaos.simulated.workers.redis.sockets import RedisEndpoint
 from chaos.simulated.world import SimulatedWorld
+from cluster.core.globs import matcher
 from cluster.core.types import MS_PER_S
 from cluster.redis.core.commands.answers import OK, RESP3, Answer, encoded
 from cluster.redis.core.commands.calls import execute
@@ -90,8 +90,9 @@ class FixtureRedis:
         arguments = command.words[1:]
         options = dict(zip(arguments[1::2], arguments[2::2], strict=False))
         pattern = arguments[0] if command.name == "keys" else options.get(b"MATCH", b"*")
+        matches = matcher(pattern)
         stored = (each for each, cell in self._cells.items() if cell.body is not None)
-        keys = [key for number, key in stored if number == database and fnmatchcase(key, pattern)]
+        keys = [key for number, key in stored if number == database and matches(key)]
         return keys if command.name == "keys" else [b"0", keys]
 
 

@@ -104,8 +104,8 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
         _CURSOR,
         _whole("limit", "maximum number of keys", 1, LONG_PAGE_KEYS_MAX),
         *_PREFIX,
-        Parameter("match", "only keys that match this glob: * ? [a-z]"),
-        Parameter("match_b64", "the glob in base64", schema=BASE64),
+        Parameter("match", "only keys that match this Redis pattern: * ? [a-z] [^a-z]"),
+        Parameter("match_b64", "the pattern in base64", schema=BASE64),
         Parameter("claims", "include missing keys that a client is loading", "boolean"),
     ),
     "key_counts": (

@@ -121,16 +121,6 @@ async def test_a_timeout_in_place_of_a_ttl_is_reported(town):
 
 
 @in_time
-async def test_redis_patterns_are_reported(town):
-    async with town.client("a") as cache:
-        cache.keys(b"a*b", match="[!a][*]")
-        assert warnings() == 0
-        for arguments in ({"prefix": "user:*:name"}, {"match": "[^a]"}, {"match": r"a\*"}):
-            cache.keys(**arguments)
-            assert warnings() == 1
-
-
-@in_time
 async def test_other_guesses_raise(town):
     async with town.client("a") as cache:
         for guess in (
@@ -144,6 +134,7 @@ async def test_other_guesses_raise(town):
             lambda: cache.get_many("ab"),
             lambda: cache.incr("k", 1.5),
             lambda: cache.clear("user:*"),
+            lambda: cache.clear("user:*:"),
             lambda: cache.lock("k", blocking=False).__aenter__(),
             lambda: cache.lock("k", timeout=None).__aenter__(),
             lambda: cache.lock("k").acquire(),

@@ -41,7 +41,7 @@ from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.output import write
 from cluster.cli.terminal.progress import Show, shown_progress
-from cluster.cli.terminal.quoting import unquoted
+from cluster.cli.terminal.quoting import unquoted_prefix
 from cluster.config.redis_ports import PortKind
 from cluster.core.journal.frames import Stored
 from cluster.core.reserved_keys import DATABASES
@@ -154,7 +154,7 @@ def add_commands(commands: Commands) -> None:
     )
     for each in (export, load, restore):
         text = "only keys with this prefix"
-        each.add_argument("--prefix", type=unquoted, metavar="TEXT", default=b"", help=text)
+        each.add_argument("--prefix", type=unquoted_prefix, metavar="TEXT", default=b"", help=text)
 
 
 # ------------------------------------------------------------------ export

@@ -17,8 +17,9 @@ from cluster.cli.exits import DONE, NOT_FOUND
 from cluster.cli.parsing import Command, Commands, checked
 from cluster.cli.shell import Shell, seconds
 from cluster.cli.terminal.output import json_text, readable
-from cluster.cli.terminal.quoting import quoted, quoted_key, split_pair, unquoted
+from cluster.cli.terminal.quoting import quoted, quoted_key, split_pair, unquoted, unquoted_prefix
 from cluster.client import Stamp
+from cluster.client.methods.listing import check_clearable
 from cluster.client.values import Packed, PassOn
 from cluster.core.reserved_keys import DATABASES, OTHER_DATABASE, PREFIX
 from cluster.core.storage.integers import count_of_body
@@ -114,7 +115,8 @@ def _add_clear(commands: Commands) -> None:
     clear.add_argument(
         "--prefix",
         metavar="TEXT",
-        help="only keys with this prefix; redis-db2: selects database 2 of the cache port",
+        help="only keys with this prefix, which ends in a separator; redis-db2: selects database 2 "
+        "of the cache port",
     )
     clear.add_argument(
         "--all",
@@ -333,12 +335,6 @@ async def _clear(shell: Shell, arguments: argparse.Namespace) -> int:
     async with shell.cache() as cache:
         # The client's `clear` counts nothing: it also deletes keys that may not exist.
         total, by_database = await _count_keys(cache, prefix)
-        if by_database and not (arguments.all or OTHER_DATABASE.match(prefix)):
-            number = min(by_database)
-            raise ConfigError(
-                f"clear: nothing was deleted, since {quoted_key(prefix)} also matches all keys of "
-                f"Redis database {number}; write a longer prefix, or redis-db{number}: for those"
-            )
         with _trace_id_shown(shell, arguments, cache):
             await cache.clear(prefix)
     shown = {"prefix": prefix, "keys": total, "redis_databases": by_database}
@@ -353,19 +349,19 @@ def _prefix_to_clear(arguments: argparse.Namespace) -> bytes:
 
     Raises:
         ConfigError: the command line may not mean what it would do.
+        InvalidKey: the prefix also matches the keys of a neighbouring namespace.
     """
     text: str | None = arguments.prefix
     if arguments.all == (text is not None):
         raise ConfigError("clear: give either --prefix TEXT, or --all to delete every key")
     if text is None:
         return b""
-    prefix = unquoted(text)
+    prefix = unquoted_prefix(text)
     if not prefix:  # as from a variable of the shell that is not set
         raise ConfigError("clear: --prefix is empty; to delete every key, write --all")
-    if text.endswith("*"):
-        raise ConfigError("clear: --prefix is not a pattern; leave out the * at its end")
     if prefix.startswith(_ORDERED_PREFIXES):
         raise ConfigError(f"clear: {ORDERED_STAY}")
+    check_clearable(prefix, "hypercache keys --prefix TEXT | hypercache del -")
     return prefix
 
 

@@ -18,11 +18,12 @@ from cluster.cli.exits import DONE, NOT_FOUND, UNAVAILABLE
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.quoting import quoted_key
 from cluster.client.control.answers import bytes_of, replicas_per_key
+from cluster.core.globs import matcher, mistake_in, portable
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.reserved_keys import without_reserved
 from cluster.core.types import Level
 from cluster.core.values import quorum
-from cluster.errors import ClusterError, Forbidden, Unauthorized
+from cluster.errors import ClusterError, ConfigError, Forbidden, Unauthorized
 
 READ_AT_ONCE: Final = 64
 """Keys that are read together to see whether they exist; their values may be large."""
@@ -31,10 +32,13 @@ READ_AT_ONCE: Final = 64
 async def list_keys(shell: Shell, arguments: argparse.Namespace) -> int:
     """Run the command."""
     filters: dict[str, str] = bytes_argument("prefix", arguments.prefix)
-    if arguments.match:
-        filters |= bytes_argument("match", os.fsencode(arguments.match))
+    pattern = os.fsencode(arguments.match)
+    if mistake := mistake_in(pattern):
+        raise ConfigError(f"keys: {mistake}")
+    if sent := portable(pattern):
+        filters |= bytes_argument("match", sent)
     ring = await find_ring(shell)
-    found = _Found(shell, ring, arguments.limit)
+    found = _Found(shell, ring, arguments.limit, b"*" if sent == pattern else pattern)
     silent = list[str]()
     next_pages = deque((member, "") for member in await find_members(shell))
     while next_pages and found.room:
@@ -82,10 +86,11 @@ class _Found:
         failure: why keys could not be read; from then on all listed ones count as existing.
     """
 
-    def __init__(self, shell: Shell, ring: Mapping[str, Any], limit: int) -> None:
+    def __init__(self, shell: Shell, ring: Mapping[str, Any], limit: int, pattern: bytes) -> None:
         self._shell = shell
         self._ring = ring
         self._limit = limit
+        self._matches = matcher(pattern)
         self._doubtful = Counter[bytes]()
         """Keys that too few owners have listed so far, with the number of these."""
         self.keys: Final[dict[bytes, None]] = {}
@@ -104,7 +109,7 @@ class _Found:
         is_witness = is_of_owner and not (is_moving or page.get("recovering"))
         votes = 1 if is_witness else 0
         for key in without_reserved([*map(bytes_of, page["keys"])], b""):  # 0.1.0 lists them
-            if key not in self.keys:
+            if key not in self.keys and self._matches(key):
                 self._doubtful[key] += votes
                 if self._doubtful[key] >= majority:
                     self._print(key)

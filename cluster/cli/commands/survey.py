@@ -11,7 +11,7 @@ from cluster.cli.commands.replicas import show_replicas
 from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
-from cluster.cli.terminal.quoting import unquoted
+from cluster.cli.terminal.quoting import unquoted, unquoted_prefix
 from cluster.core.ring.waiting import void_text, waiting_advice, waiting_text
 from cluster.management.diagnosis.answers import (
     Answer,
@@ -57,13 +57,16 @@ def add_commands(commands: Commands) -> None:
     keys.instead = "to list keys that match a pattern: --match 'user:*'"
     keys.add_argument(
         "--prefix",
-        type=unquoted,
+        type=unquoted_prefix,
         metavar="TEXT",
         default=b"",
         help="only keys with this prefix",
     )
     keys.add_argument(
-        "--match", metavar="GLOB", default="", help="only keys matching this glob: * ? [a-z]"
+        "--match",
+        metavar="GLOB",
+        default="",
+        help="only keys matching this Redis pattern: * ? [a-z] [^a-z]",
     )
     keys.add_argument(
         "--limit",

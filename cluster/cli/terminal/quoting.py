@@ -69,6 +69,19 @@ def unquoted(text: str) -> bytes:
     return _ESCAPE.sub(meaning, os.fsencode(match[1]))
 
 
+def unquoted_prefix(text: str) -> bytes:
+    """Return the bytes of `--prefix`. A `*` must be quoted, because it looks like a wildcard.
+
+    Raises:
+        ConfigError: the argument has an unquoted `*`, or an unknown escape.
+    """
+    if "*" in text and not _QUOTED.fullmatch(text):
+        raise ConfigError(
+            r"""--prefix is not a pattern: leave out the *, or write "\$'a*b'" for a literal one"""
+        )
+    return unquoted(text)
+
+
 def split_pair(text: str) -> tuple[str, str] | None:
     """Split `KEY=VALUE`; a quoted key stays quoted. Returns None if there is no `=`."""
     match = _QUOTED.match(text)

@@ -1,13 +1,12 @@
 """Finds and deletes keys by a Redis pattern, for Django's `keys` and `delete_pattern`."""
 
-import re
 from typing import Final
 
 from cluster.client.adapters.framework_store import FrameworkStore
 from cluster.client.drivers.background import result_of
 from cluster.client.methods.listing import CHECKED_AT_ONCE
 from cluster.core import globs
-from cluster.core.globs import fixed_prefix, matcher
+from cluster.core.globs import fixed_prefix, matcher, portable
 
 
 def escaped(text: str) -> str:
@@ -16,14 +15,13 @@ def escaped(text: str) -> str:
 
 
 class KeyPattern:
-    """A Redis pattern for whole keys."""
+    """A pattern for whole keys. Unlike `Cache.keys`, it accepts every spelling that Redis does."""
 
     def __init__(self, pattern: str) -> None:
         encoded = pattern.encode()
         self._matches: Final = matcher(encoded)
         self._prefix: Final = fixed_prefix(encoded)
-        # Nodes have a different syntax for `[` and `\`, so they get only the part before those.
-        self._filter: Final = re.sub(rb"(?s)[\[\\].*", b"*", encoded)
+        self._filter: Final = portable(encoded)
 
     def find(self, store: FrameworkStore) -> list[str]:
         """Return the matching keys."""

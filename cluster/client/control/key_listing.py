@@ -112,7 +112,7 @@ class KeyListing:
         control: sends control requests to any node.
         poll: queries the owners.
         prefix: the key prefix to list.
-        match: a glob that keys must match, or empty for all keys.
+        match: a pattern that keys must match (see `globs.portable`), or empty for all keys.
         with_claims: whether to include absent keys whose value a client is loading.
     """
 

@@ -5,7 +5,6 @@ therefore works for threads too. The duration grows with the number of keys in t
 other operations are not slowed down.
 """
 
-import re
 from collections import Counter, deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
@@ -21,9 +20,9 @@ from cluster.client.control.key_listing import (
 from cluster.client.entry import Consistency
 from cluster.client.machine.links import FIRST_DIAL
 from cluster.client.machine.operation import ReadOperation
-from cluster.client.methods.error_log import warn
 from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.client.values import Key, encode_prefix
+from cluster.core.globs import escaped, matcher, mistake_in, portable
 from cluster.core.key_limits import LONG_PAGE_KEYS_MAX
 from cluster.core.reserved_keys import REDIS_PREFIX
 from cluster.core.storage.record import has_value
@@ -76,7 +75,7 @@ class KeyIterator(AsyncIterator[Any]):
         timeout_s: the timeout for each request, and for retrying a failed page.
         front: the client's prefix.
         prefix: the prefix to list, which follows `front`.
-        match: a glob that keys must match, or empty for all keys.
+        match: a Redis pattern that keys must match, or empty for all keys.
         with_claims: whether to include keys that are being loaded, as `delete` requires.
 
     Raises:
@@ -94,28 +93,25 @@ class KeyIterator(AsyncIterator[Any]):
         *,
         with_claims: bool = False,
     ) -> None:
-        if isinstance(prefix, str) and prefix.endswith("*"):
+        if isinstance(prefix, str) and "*" in prefix:
             raise InvalidKey(
-                "a prefix is not a pattern: leave out the * at its end, or give the prefix as "
-                "bytes if keys have a * there"
+                "a prefix is not a pattern: leave out the * or use keys(match=...), or pass the "
+                "prefix as bytes if keys contain a *"
             )
+        pattern = encode_prefix(match, "a pattern")
+        if mistake := mistake_in(pattern):
+            raise InvalidKey(mistake)
+        if pattern:
+            pattern = escaped(front) + pattern
+        sent = portable(pattern)
+        self._matches = None if sent == pattern else matcher(pattern)
+        """Tests the listed keys, unless the nodes apply the exact pattern."""
         self._driver, self._timeout_s, self._front = driver, timeout_s, front
         self._as_text = isinstance(prefix, str)
-        glob = encode_prefix(match, "a pattern")
-        if isinstance(prefix, str) and "*" in prefix:
-            warn(
-                "a * in a key prefix is not a wildcard: use keys(match=...), or pass the prefix as "
-                "bytes if keys contain a *"
-            )
-        if re.search(rb"\[\^|\\[*?\[]", glob):
-            warn(r"`match` is not a Redis pattern: write [!a] for [^a], and [*] for \*")
-        if glob:
-            escaped_front = re.sub(rb"[*?\[]", rb"[\g<0>]", front)
-            glob = escaped_front + glob
         poll = InTurn(partial(_away, driver))
         asking = partial(control, timeout=timeout_s)
         self.full_prefix = front + encode_prefix(prefix)
-        self._listing = KeyListing(asking, poll, self.full_prefix, glob, with_claims=with_claims)
+        self._listing = KeyListing(asking, poll, self.full_prefix, sent, with_claims=with_claims)
         self._cursor: str | None = ""
         """Where the next page begins. Empty at the start, and None after the last page."""
         self._ahead: dict[bytes, tuple[Place, bool]] = {}
@@ -144,7 +140,7 @@ class KeyIterator(AsyncIterator[Any]):
         ahead, found = dict(self._ahead), list[bytes]()
         counts = Counter(key for keys in page.lists for key in keys)
         for keys, end in zip(page.lists, page.ends, strict=True):
-            for key in keys:
+            for key in filter(self._matches, keys):
                 until, was_found = ahead.get(key, (end, False))
                 is_sure = counts[key] >= page.witnesses
                 ahead[key] = min(until, end), was_found or is_sure
@@ -222,7 +218,7 @@ class KeyIterator(AsyncIterator[Any]):
                 page = await self._listing.page(self._cursor, LONG_PAGE_KEYS_MAX, allows_gap=True)
                 self._cursor = page.after
                 failure = failure or page.gap
-                keys = self._without_prefix(page.keys)
+                keys = self._without_prefix([*filter(self._matches, page.keys)])
                 await delete_many(keys)
             except PASSING as error:
                 failure = failure or str(error)

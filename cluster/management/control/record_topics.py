@@ -1,7 +1,6 @@
 """The control topics about the records of this node."""
 
 import base64
-import fnmatch
 import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final, TypeVar
@@ -10,6 +9,7 @@ import attrs
 import trio
 
 from actors import Askable
+from cluster.core.globs import matcher, portable
 from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
 from cluster.core.storage import record as records
 from cluster.core.storage.counting import KeySelection
@@ -130,7 +130,12 @@ class RecordTopics:
         """A page of this node's own keys: `cursor`, `limit`, `prefix`, `match` (a glob)."""
         limit = given.whole("limit", KEYS_LIMIT_DEFAULT, 1, LONG_PAGE_KEYS_MAX)
         prefix, match = given.raw("prefix"), given.raw("match")
-        matches = matcher_of(match)
+        if portable(match) != match:
+            raise InvalidValue(
+                "keys: this pattern has different meanings in different releases; use only *, ? "
+                "and sets such as [a-z], or upgrade the client or node that sent it"
+            )
+        matches = matcher(match)
         literal = literal_of(match)
         # An identity that may see only some keys gets the keys of one permitted prefix after the
         # other. So not even a cursor reveals another key.
@@ -239,20 +244,8 @@ def parse_cursor(given: Arguments, prefix_count: int) -> tuple[int, str]:
     return valid_indexes.index(index), position
 
 
-def matcher_of(pattern: bytes) -> Callable[[bytes], bool]:
-    """A function that tells whether a key matches a glob: `*`, `?`, `[a-z]`, `[!a-z]`.
-
-    An empty glob matches every key.
-    """
-    if not pattern:
-        return lambda _: True
-    # Latin-1 maps each byte to one character, so that this works on any bytes.
-    found = re.compile(fnmatch.translate(pattern.decode("latin-1"))).match
-    return lambda key: found(key.decode("latin-1")) is not None
-
-
 def literal_of(pattern: bytes) -> bytes:
-    """The longest text before the first `[` of a glob that each matching key contains.
+    """The longest text before the first `[` of a portable glob that each matching key contains.
 
     The table searches its keys for it many times faster than they are matched with the glob.
     """

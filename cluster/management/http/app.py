@@ -78,6 +78,7 @@ from cluster.management.http.endpoints import DELETE_ALIAS, ENDPOINTS, SET_ALIAS
 from cluster.management.http.event_stream import CONTENT_TYPE as EVENT_STREAM
 from cluster.management.http.event_stream import STREAMS_MAX, EventStreams
 from cluster.management.http.in_flight import PORT, HttpInFlight, Page
+from cluster.management.http.key_patterns import keys_of_node
 from cluster.management.http.openapi import openapi
 from cluster.management.http.principal import (
     is_known,
@@ -254,11 +255,13 @@ class _ControlEndpoints:
             posted = endpoint.method == "POST"
             given = await arguments_of(request) if posted else query_of(request)
 
-            async def ask(limit_s: float, **more: int) -> Any:
+            async def ask(limit_s: float, arguments: Mapping[str, Any] = given) -> Any:
                 return await self._control.answer_to(
-                    request.state.principal, endpoint.topic, {**given, **more}, limit_s
+                    request.state.principal, endpoint.topic, arguments, limit_s
                 )
 
+            if endpoint.topic == "keys":
+                return JSONResponse(await keys_of_node(given, partial(ask, timeout_s)))
             try:
                 return JSONResponse(await ask(timeout_s))
             except ClusterError as error:
@@ -266,7 +269,7 @@ class _ControlEndpoints:
                     raise
                 known: Mapping[str, Any] = {}
                 with suppress(ClusterError):  # the first error names the cause
-                    known = await ask(timeout_s, partial=1)
+                    known = await ask(timeout_s, {**given, "partial": 1})
                     return JSONResponse(await ask(timeout_s * SLOW_ACTOR_SHARE / DELAYED_SHARE))
                 return _error(error, known)
 

@@ -21,6 +21,7 @@ from cluster.client.control.answers import bytes_of
 from cluster.client.control.key_listing import KeyListing
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.client.values import Packed
+from cluster.core.globs import portable
 from cluster.core.identity.identity import Scope
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.types import CoreError, check_key
@@ -43,6 +44,7 @@ from cluster.management.control.record_topics import (
     parse_cursor,
 )
 from cluster.management.http.data_endpoints import DataEndpoints, level_of, ttl_of
+from cluster.management.http.key_patterns import checked_pattern, matching
 from cluster.management.http.request import arguments_of, query_of
 from cluster.management.http.value_bodies import as_json, checked
 
@@ -99,7 +101,8 @@ class BatchEndpoints:
         given = Arguments("keys", query_of(request), principal.identity)
         given.allow("cursor", "limit", "prefix", "prefix_b64", "match", "match_b64")
         limit = given.whole("limit", KEYS_LIMIT_DEFAULT, 1, LISTED_KEYS_MAX)
-        page = await self.page(given, given.raw("prefix"), given.raw("match"), limit, limit)
+        match = checked_pattern(given.raw("match"))
+        page = await self.page(given, given.raw("prefix"), match, limit, limit)
         keys = [text_or_b64(key) for key in page.keys]
         return JSONResponse({"keys": keys, "cursor": page.cursor, "silent": page.silent})
 
@@ -120,11 +123,13 @@ class BatchEndpoints:
         prefix_index, cursor = parse_cursor(given, len(prefixes))
         if not prefixes:
             return ClusterKeys(keys=[], cursor=None, silent={}, done=1.0)
-        page = await KeyListing(self._ask, self._poll, prefixes[prefix_index], match).page(
-            cursor, limit
-        )
+        sent = portable(match)
+        listing = KeyListing(self._ask, self._poll, prefixes[prefix_index], sent)
+        page = await listing.page(cursor, limit)
         counts = page.counts()
         keys = sorted(counts, key=page.place)
+        if sent != match:
+            keys = await matching(keys, match)
         after = page.after
         partition = page.partition
         if len(keys) > keys_max:

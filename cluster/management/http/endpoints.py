@@ -322,7 +322,7 @@ ENDPOINTS: Final = (
         "For the console: a page of keys from one or all databases.",
         parameters=(
             _DATABASE,
-            Parameter("search", "a key prefix or glob"),
+            Parameter("search", "a key prefix or Redis pattern"),
             Parameter("cursor", "the cursor from the previous page"),
         ),
         failures=(400, 503),

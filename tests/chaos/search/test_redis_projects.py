@@ -26,7 +26,7 @@ def clean():
     store.set("old", 1)
     store.flushdb()
     assert store.pipeline().mset({"a": 1, "b": 2}).sadd("other", 1).execute() == [True, 1]
-    assert store.delete(*store.scan_iter("o*")) == len(store.keys("b")) == 1
+    assert store.delete(*store.scan_iter("[^ab]*")) == len(store.keys("b")) == 1
     assert (store.incr("a"), store.delete("b", "c"), store.mget("a", "b")) == (2, 1, [b"2", None])
     asyncio.run(redis.asyncio.from_url(URL).hset("h", "field", 3))
     yield

@@ -25,11 +25,6 @@ async def test_a_prefix_then_a_redis_database_then_all():
     async with memory_cluster(1) as cluster, cluster.client() as cache:
         await cache.set_many(dict.fromkeys(KEYS, 1))
 
-        ran = await run(cluster, "clear", "--prefix", "re")
-        assert ran.code == 2
-        assert "also matches all keys of Redis database 2" in ran.err
-        assert await left(cache) == KEYS
-
         ran = await run(cluster, "clear", "--prefix", "tmp:")
         assert (ran.code, ran.out) == (0, b"deleted 2 keys with the prefix tmp:\n")
 
@@ -52,6 +47,10 @@ async def test_a_prefix_then_a_redis_database_then_all():
         (["--prefix", ""], "--prefix is empty"),
         (["--prefix", "$''"], "--prefix is empty"),
         (["--prefix", "user:*"], "is not a pattern"),
+        (["--prefix", "user:*:"], "is not a pattern"),
+        (["--prefix", "re"], "hypercache del -"),
+        (["--prefix", "user:1"], "separator"),
+        (["--prefix", "redis-"], "Name one database"),
         (["--prefix", "redis-db16:"], "send it FLUSHDB"),
         (["--prefix", r"$'\xffordered:'"], "send it FLUSHDB"),
     ],

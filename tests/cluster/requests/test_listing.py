@@ -61,13 +61,13 @@ async def test_keys_are_chosen_by_prefix_and_pattern():
         assert await listed(cache, b"b") == [b"b:1", b"b\xff"]
         with pytest.raises(InvalidKey, match="ask for bytes"):
             await listed(cache, "b")
-        for bad in ("a:*", None, 0, "x" * 1025):
+        for bad in ("a:*", "a*:", None, 0, "x" * 1025):
             with pytest.raises(InvalidKey, match="a prefix"):
                 cache.keys(bad)
             with pytest.raises(InvalidKey, match="a prefix"):
                 await cache.clear(bad)
         with pytest.raises(InvalidValue):
-            await cache.clear("a", consistency="MOST")
+            await cache.clear("a:", consistency="MOST")
         await cache.clear("a:")
         assert await listed(cache, b"") == [b"a*", b"b:1", b"b\xff", "ä".encode()]
         await cache.clear("")
@@ -128,16 +128,16 @@ async def test_a_listing_goes_on_after_it_was_cancelled_or_has_failed():
 @virtual()
 async def test_a_dead_node_delays_nothing_and_two_are_an_error():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
-        await cache.set_many(dict.fromkeys(names("k", 9), 1))
+        await cache.set_many(dict.fromkeys(names("k:", 9), 1))
         cluster.kill("n1")
         await trio.sleep(5)
         with trio.fail_after(0.5):
-            assert await listed(cache) == names("k", 9)
+            assert await listed(cache) == names("k:", 9)
         cluster.kill("n2")
         with pytest.raises(Unavailable, match="may be left"):
-            await cache.clear("k")
+            await cache.clear("k:")
         with pytest.raises(Unavailable, match="may be left"):
-            await cache.clear("k", consistency="ONE")
+            await cache.clear("k:", consistency="ONE")
         assert (await cluster.ask("n3", "keys"))["keys"] == [], "the keys that were found are gone"
 
 
@@ -156,10 +156,10 @@ async def test_a_node_that_dies_just_before_a_listing_delays_nothing(node):
 @virtual()
 async def test_a_failed_delete_is_reported_as_keys_that_may_be_left():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
-        await cache.set("k", 1)
+        await cache.set("k:1", 1)
         cluster.kill("n3")
         with pytest.raises(Unavailable, match=r"may be left.*1 of 1 keys failed"):
-            await cache.clear("k", consistency=ALL)
+            await cache.clear("k:", consistency=ALL)
 
 
 @pytest.mark.slow

@@ -261,7 +261,7 @@ async def test_keys_by_prefix_and_pattern():
         assert await keys(prefix="user:") == ["user:1", "user:22"]
         assert await keys(match="*:1", prefix="user:") == ["user:1"]
         assert await keys(match="user:??") == ["user:22"]
-        assert await keys(match="[!uj]*") == ["{'b64': '/wA6MQ=='}"]
+        assert await keys(match="???1") == ["{'b64': '/wA6MQ=='}"]
         assert await keys(prefix_b64="/w==") == ["{'b64': '/wA6MQ=='}"]
         assert await keys(limit="2", prefix="nothing") == []
 
@@ -272,7 +272,7 @@ async def test_a_rare_pattern_does_not_scan_without_end(monkeypatch):
     async with fake_node() as node:
         for number in range(300):
             put(node, f"k{number}".encode())
-        body = await node.control.answer("keys", {"match": "[!k]*", "limit": 1}, 1)
+        body = await node.control.answer("keys", {"match": "[a-j]*", "limit": 1}, 1)
         assert body["keys"] == []
         assert body["cursor"]
 

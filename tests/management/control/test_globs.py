@@ -1,11 +1,10 @@
 """Globs in searches for keys."""
 
-import fnmatch
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from cluster.core.globs import matcher, portable
 from cluster.management.control.record_topics import literal_of
 
 PATTERNS = st.text("ab*?[]!-", max_size=12)
@@ -15,8 +14,9 @@ KEYS = st.text("ab*?[]!-", max_size=12)
 @pytest.mark.slow
 @given(PATTERNS, KEYS)
 def test_every_matching_key_contains_the_literal(pattern, key):
-    if fnmatch.fnmatchcase(key, pattern):
-        assert literal_of(pattern.encode()) in key.encode()
+    sent = portable(pattern.encode())
+    if matcher(sent)(key.encode()):
+        assert literal_of(sent) in key.encode()
 
 
 @pytest.mark.parametrize(

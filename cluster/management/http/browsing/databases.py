@@ -13,16 +13,18 @@ import trio
 from cluster.client import Consistency
 from cluster.client.machine.operation import ReadOperation
 from cluster.client.values import encode_key
+from cluster.core.globs import escaped, matcher
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.reserved_keys import DATABASES as ORDERED
 from cluster.core.storage.record import has_value
 from cluster.errors import ClusterError
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import text_or_b64
-from cluster.management.control.record_topics import KEYS_AT_ONCE, matcher_of
+from cluster.management.control.record_topics import KEYS_AT_ONCE
 from cluster.management.http.batch_endpoints import BatchEndpoints
 from cluster.management.http.browsing.ordered import BrowsedOrdered
 from cluster.management.http.data_endpoints import DataEndpoints
+from cluster.management.http.key_patterns import checked_pattern
 from cluster.redis.port.keyspace import database_of, prefix_of
 
 PAGE_KEYS_MAX: Final = 3 * LISTED_KEYS_MAX
@@ -65,7 +67,7 @@ class BrowsedDatabases:
             given: has the cursor, and the identity that asks.
         """
         is_glob = bool(_PATTERN.search(search))
-        glob = search if is_glob else search + b"*"
+        glob = checked_pattern(search) if is_glob else escaped(search) + b"*"
         if ordered := _ORDERED_CURSOR.fullmatch(given.text("cursor")):
             cursor_database, position = ordered.groups()
             return await self._ordered_page(int(cursor_database), position, glob, given, database)
@@ -81,7 +83,7 @@ class BrowsedDatabases:
             prefix = prefix_of(database) + search
             match = b""
         page = await self._batches.page(given, prefix, match, LISTED_KEYS_MAX, PAGE_KEYS_MAX)
-        matches = matcher_of(glob)
+        matches = matcher(glob)
         found = dict[str, list[Any]]()
         for at, key in enumerate(page.keys):
             if is_glob and at % KEYS_AT_ONCE == 0:

@@ -3,14 +3,12 @@
 from collections.abc import Sequence
 from typing import Any, Final
 
-import trio
-
 from cluster.core.identity.identity import Identity
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.gateway.bodies import text_or_b64
-from cluster.management.control.record_topics import KEYS_AT_ONCE, matcher_of
 from cluster.management.http.browsing.readable import SHOWN_BYTES_MAX, content_of
+from cluster.management.http.key_patterns import matching
 from cluster.redis.core.commands.packed import Collection, Hash, Set, SortedSet, body_of_collection
 from cluster.redis.core.ordered.pieces import STREAM, STRING, KeyPiece
 from cluster.redis.core.ordered.snapshots import Loading, Snapshot
@@ -42,17 +40,10 @@ class BrowsedOrdered:
         """Some keys that match a glob, and the cursor of the next ones; None: there are none."""
         start = cursor_in(cursor)
         may_see = seen_by(asker, database, b"")
-        matches = matcher_of(glob)
         page = await self._reader.at_last_commit(
             database, lambda snapshot: snapshot.keys(start, may_see), self._timeout_s
         )
-        found = []
-        for at, key in enumerate(page.keys):
-            if at % KEYS_AT_ONCE == 0:
-                await trio.lowlevel.checkpoint()
-            if matches(key):
-                found.append(text_or_b64(key))
-        return found, page.cursor
+        return [*map(text_or_b64, await matching(page.keys, glob))], page.cursor
 
     async def samples(
         self, database: int, keys: Sequence[bytes], bytes_max: int
