@@ -29,7 +29,7 @@ REDIS_TIMEOUT_S: Final = 1.0
 
 FLUSHED_DATABASE: Final = 8
 FLUSHED_KEY: Final = f"redis-db{FLUSHED_DATABASE}:cached:"
-"""The only key of a Redis database, as Python clients and database 0 name it."""
+"""Has the only result in a Redis database, as Python clients and database 0 name its keys."""
 
 NAMED: Final = "named.report"
 """The name of a function that has no `key`. In the history, it stands for all of its keys."""
@@ -70,6 +70,11 @@ def _result_of(data: _Data, release: int) -> Any:
     added = ["EUR"] * release
     results = (_REPORTS[release](data, _State.READY, *added), [tuple(data)], list(data))
     return results[data.version % len(results)]
+
+
+def result_key(key: str) -> str:
+    """Return where the result for a key of the source is stored."""
+    return f"{key}report({key})"
 
 
 def _data_in(result: Any) -> _Data:
@@ -127,7 +132,8 @@ class CachedProgram:
             return _result_of(data, release)
 
         report.__annotations__["return"] = _REPORTS[release] | list | str
-        keys: dict[str, Any] = {"name": NAMED} if key == NAMED else {"key": lambda _: _KEY.get()}
+        custom = {"name": f"{key}report", "key": lambda _: _KEY.get()}
+        keys: dict[str, Any] = {"name": NAMED} if key == NAMED else custom
         return cached(cache, self._ttl_s, refresh=self._refresh_s, **keys)(report)
 
     async def invalidate(self, cache: Cache, key: str, argument: object = 7) -> None:
@@ -143,11 +149,11 @@ class CachedProgram:
 
     async def delete(self, cache: Cache, key: str) -> None:
         """Change the source, and delete the key."""
-        await self._change(key, "delete", cache.delete(key))
+        await self._change(key, "delete", cache.delete(result_key(key)))
 
     async def set(self, cache: Cache, key: str) -> None:
         """Change the source, and overwrite the key for a moment."""
-        await self._change(key, "set", cache.set(key, WRITTEN, WRITTEN_TTL_S))
+        await self._change(key, "set", cache.set(result_key(key), WRITTEN, WRITTEN_TTL_S))
 
     async def clear(self, cache: Cache, key: str) -> None:
         """Change the source, and clear all that begins with the key, which ends in a separator."""
@@ -155,7 +161,7 @@ class CachedProgram:
 
     async def redis_delete(self, link: RedisLink, key: str) -> None:
         """Change the source, and delete the key as a Redis client."""
-        await self._change(key, "DEL", _send(link, 0, ("DEL", key)))
+        await self._change(key, "DEL", _send(link, 0, ("DEL", result_key(key))))
 
     async def redis_flush(self, link: RedisLink) -> None:
         """Change the source of `FLUSHED_KEY`, and flush its database as a Redis client."""

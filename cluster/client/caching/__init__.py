@@ -18,36 +18,24 @@ answer, or if no unambiguous key can be built for the call. Callers get `Contend
 
 import functools
 import inspect
-import weakref
 from collections.abc import Callable, Coroutine, Iterable
+from contextlib import suppress
 from typing import Any, Final, ParamSpec, Protocol, TypeVar, cast, overload
 
 import attrs
 
 from cluster.client.adapters.runtimes import CacheSource, cache_from, is_awaited, run_with
 from cluster.client.caching.invalidation import delete_all_results, delete_results
-from cluster.client.caching.keys.cached_methods import (
-    CachedMethod,
-    ignored_class_of,
-    is_of_subclass,
-    lacks_receiver,
-    may_be_method,
-)
+from cluster.client.caching.keys.cached_methods import CachedMethod, lacks_receiver, may_be_method
 from cluster.client.caching.keys.call_keys import CallKeys, UnknownDefault
+from cluster.client.caching.keys.custom_keys import CustomKeys
 from cluster.client.caching.keys.names import name_of
 from cluster.client.caching.keys.wrappers import functions_inside
 from cluster.client.caching.results.codec import ResultCodec
 from cluster.client.methods import cache as _cache
 from cluster.client.methods.error_log import kind_of, warn
 from cluster.client.methods.loading.load_request import Loading
-from cluster.client.values import (
-    Duration,
-    Key,
-    check_timeout,
-    encode_key,
-    optional_seconds,
-    seconds_of,
-)
+from cluster.client.values import Duration, Key, check_timeout, optional_seconds, seconds_of
 from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue, WrongContext
 
 __all__ = ["CachedFunction", "cached"]
@@ -89,10 +77,12 @@ class CachedFunction(Protocol[P, R_co]):
     def invalidate(self, *args: Any, **kwargs: Any) -> Any:
         """Delete the results of calls with equal arguments. Await it if the function is async.
 
-        Calls already in progress will not store their results.
+        Calls already in progress will not store their results. For a method, this covers all
+        classes.
 
         Raises:
             ClusterError: the result may remain, for example after a `Timeout`.
+            InvalidKey: an argument cannot be part of a key.
             TypeError: the function does not take these arguments.
         """
 
@@ -112,7 +102,6 @@ class CachedFunction(Protocol[P, R_co]):
 
         Raises:
             ClusterError: some results may remain.
-            InvalidValue: the function has a `key` but no `name`, so its keys cannot be found.
         """
 
     @overload
@@ -164,12 +153,13 @@ def cached(
             recomputed in the background; 0 disables this. The function must then avoid
             request-scoped resources such as database sessions.
         name: identifies the function in its keys, such as `"reports.sales"`. Functions with the
-            same name share results, whatever their module, decorators, closure or bound object.
-            At most 200 characters, without `(` or `<`. None: the identity is inferred.
+            same name share results, whatever their module, decorators, closure or bound object,
+            but methods of different classes do not. At most 200 characters, without `(` or `<`.
+            None: the identity is inferred.
         ignore: parameters that the result does not depend on, such as `("self", "db")`. They are
             left out of the key.
-        key: builds the key from arguments that are not plain data. With `name`, the key is
-            `name(key)`. Incompatible with `ignore`.
+        key: builds the key from arguments that are not plain data. The result is stored under
+            `name(key)`, so `name` is required. Incompatible with `ignore`.
         store_if: a synchronous predicate that selects the results to store, such as `lambda user:
             user is not None`. By default, all are stored.
         timeout: seconds to wait for another caller's computation before raising `Contended`
@@ -177,7 +167,8 @@ def cached(
             `timeout` minus 5 s if that is longer.
 
     Raises:
-        InvalidValue: an argument is invalid, or `ignore` names an unknown parameter.
+        InvalidValue: an argument is invalid, `key` is given without `name`, or `ignore` names an
+            unknown parameter.
     """
     ttl_s, refresh_s = optional_seconds(ttl), seconds_of(refresh)
     if refresh_s and (ttl_s is None or not 0 <= refresh_s < ttl_s):
@@ -186,6 +177,7 @@ def cached(
     wait_s = None if timeout is None else check_timeout(timeout)
     ignored = (ignore,) if isinstance(ignore, str) else tuple(ignore)
     fresh_s = ttl_s if ttl_s is None else ttl_s - refresh_s
+    name = str.__str__(name) if isinstance(name, str) else name  # the value of a subclass
     options = _Options(fresh_s, refresh_s, wait_s, name, ignored, key, store_if)
 
     def decorate(function: Callable[P, R_co]) -> CachedFunction[P, R_co]:
@@ -214,8 +206,10 @@ def cached(
             invalidate_all = made.invalidate_all
 
         vars(call).update(key_of=made.key_of, invalidate=invalidate, invalidate_all=invalidate_all)
-        is_method = may_be_method(function)
-        return cast("CachedFunction[P, R_co]", CachedMethod(call) if is_method else call)
+        if not may_be_method(function):
+            return cast("CachedFunction[P, R_co]", call)
+        vars(call)["_set_owner"] = made.set_owner
+        return cast("CachedFunction[P, R_co]", CachedMethod(call))
 
     return decorate
 
@@ -244,6 +238,12 @@ class _Options:
             )
         if self.ignore and self.key is not None:
             raise InvalidValue("give either `key` or `ignore`: `key` decides which arguments count")
+        if self.key is not None and name is None:
+            raise InvalidValue(
+                '`key` needs a `name` that identifies the function: add name="..." to `cached`. '
+                "Results are stored under `name(key)`, so delete them with the function's "
+                "`invalidate`, not with `cache.delete`"
+            )
         if store_if is not None and (not callable(store_if) or _is_async(store_if)):
             raise InvalidValue(
                 f"store_if must be a plain function of the result, not {store_if!r:.80}"
@@ -265,56 +265,44 @@ class _Results:
         self._function = function
         self._cache = cache
         self._options = options
-        self._ignored_class = ignored_class_of(function, options.ignore)
-        """The class whose `self` or `cls` is ignored. Cleared after the subclass warning."""
         self._codec = ResultCodec(function)
-        self._keys: CallKeys | None = None
-        self.key_of: Callable[..., Key]
-        if options.key is None:
-            self._keys = CallKeys(function, options.name, options.ignore)
-            self.key_of = self._keys.key_of
-        elif options.name is None:
-            self.key_of = options.key
-        else:
-            self.key_of = functools.partial(self._named_key, options.key)
+        self._keys = (
+            CallKeys(function, options.name, options.ignore)
+            if options.key is None
+            else CustomKeys(function, self._name, options.key)
+        )
 
-    def _named_key(self, key_of: Callable[..., Key], /, *args: Any, **kwargs: Any) -> Key:
-        key = key_of(*args, **kwargs)
-        named = b"%b(%b)" % (self._name.encode(), encode_key(key))
-        return named.decode() if isinstance(key, str) else named
+    def set_owner(self, owner: type) -> None:
+        """Record the class whose body holds the function."""
+        if self._keys.classes is not None:
+            self._keys.classes.owner = owner
+
+    def key_of(self, /, *args: Any, **kwargs: Any) -> Key:
+        """Return the key of a call."""
+        self._check_receiver("key_of", args, kwargs)
+        return self._keys.key_of(*args, **kwargs)
 
     def get(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         """Return the result of a call, or an awaitable of it if the function is async."""
         client = self._client()
-        if self._ignored_class and args and is_of_subclass(args[0], self._ignored_class):
-            self._ignored_class = ""
-            warn(
-                f"{self._name} ignores its object, so all subclasses share its results. Use "
-                "cached(..., key=...) instead of `ignore`, with the class in the key if it matters"
-            )
         return run_with(client, functools.partial(self._get, args, kwargs, is_awaited(client)))
 
     def invalidate(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         """Delete a call's result, or return an awaitable that does so if the function is async."""
-        if lacks_receiver(self._function, args, kwargs, self._options.ignore):
-            raise TypeError(
-                f"{self._name}.invalidate does not know its object or class, since another "
-                "decorator hides it or it was taken from the class: pass that as the first argument"
-            )
+        self._check_receiver("invalidate", args, kwargs)
         return run_with(self._client(), functools.partial(self._delete, args, kwargs))
 
     def invalidate_all(self) -> Any:
         """Delete all results, or return an awaitable that does so if the function is async."""
-        if self._keys is None and self._options.name is None:
-            raise InvalidValue(
-                f"{self._name}.invalidate_all cannot find the keys that `key` makes: add "
-                'name="..." to `cached`'
-            )
-        return run_with(self._client(), functools.partial(delete_all_results, names=self._names))
+        names = self._keys.identity.aliases
+        return run_with(self._client(), functools.partial(delete_all_results, names=names))
 
-    @property
-    def _names(self) -> list[str]:
-        return [self._name] if self._keys is None else self._keys.identity.aliases
+    def _check_receiver(self, action: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+        if lacks_receiver(self._function, args, kwargs, self._options.ignore):
+            raise TypeError(
+                f"{self._name}.{action} does not know the method's object or class: pass that as "
+                "the first argument"
+            )
 
     def _client(self) -> Any:
         """Return the client, or raise `WrongContext` if it does not suit the function."""
@@ -327,22 +315,19 @@ class _Results:
     async def _delete(
         self, args: tuple[Any, ...], kwargs: dict[str, Any], cache: _cache.Cache
     ) -> None:
+        names = self._keys.identity.aliases
         try:
-            if self._keys is None:
-                keys = [self.key_of(*args, **kwargs)]
-            else:
-                keys = [*self._keys.keys_to_delete(*args, **kwargs)]
+            keys: list[Key] = [*self._keys.keys_to_delete(*args, **kwargs)]
         except UnknownDefault as error:
             warn(f"{self._name}.invalidate scans for all results of the function: {error}")
-            await delete_all_results(cache, self._names)
-            return
-        except InvalidKey as error:
-            warn(f"{self._name} has no result to invalidate: {error}")
-            return
-        try:
-            await delete_results(cache, keys, self._name)
-        except InvalidKey as error:  # such a call is never cached
-            warn(f"{self._name} has no result to invalidate for such arguments", error)
+            await delete_all_results(cache, names)
+        except InvalidKey as error:  # a call with equal arguments of another type may be cached
+            raise InvalidKey(f"{self._name}.invalidate cannot build its key: {error}") from None
+        else:
+            if self._keys.classes is not None:  # so that `key_of` shows no invalidated result
+                with suppress(InvalidKey, TypeError):  # ignored arguments may be missing
+                    keys.append(self._keys.key_of(*args, **kwargs))
+            await delete_results(cache, keys, names)
 
     async def _get(
         self, args: tuple[Any, ...], kwargs: dict[str, Any], is_async: bool, cache: _cache.Cache
@@ -362,8 +347,6 @@ class _Results:
         wanted = self._wanted(args, kwargs, load)
         if wanted is None:
             return await call()
-        if self._keys is None and self._options.name is None:
-            self._warn_if_key_is_shared(cache, wanted.encoded)
         try:
             return await cache._loads.get(wanted)  # noqa: SLF001 - of this package
         except _OwnError as raised:
@@ -375,26 +358,12 @@ class _Results:
             return await call()
         raise own.error.with_traceback(own.trace)
 
-    def _warn_if_key_is_shared(self, cache: _cache.Cache, key: bytes) -> None:
-        """Warn if two functions use one key, as can happen with a `key` written for cachetools."""
-        users = _users_of(weakref.ref(cache), key)
-        if self._name not in users:
-            users.append(self._name)
-            if users[0] != self._name:
-                warn(
-                    f"{self._name} gets the results of {users[0]}, because `key` returns the same "
-                    "key for both. Give each a `name`, or the same one if that is intended"
-                )
-
     def _wanted(
         self, args: tuple[Any, ...], kwargs: dict[str, Any], load: Callable[[], Any]
     ) -> Loading | None:
         """Return the load request for a call, or None if it has no valid, unambiguous key."""
         try:
-            if self._keys is None:
-                key, group = self.key_of(*args, **kwargs), None
-            else:
-                key, group = self._keys.keys_to_load(*args, **kwargs)
+            key, group = self._keys.keys_to_load(*args, **kwargs)
         except InvalidKey as error:
             warn(f"{self._name} is called without its cache: {error}")
             return None
@@ -428,18 +397,12 @@ class _Results:
     def _check_key(self, key: Key, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
         """Abort a refresh whose result would belong to a different key."""
         keys = self._keys
-        is_same = self.key_of(*args, **kwargs) == key  # filling a `cached_property` is tolerated
-        if not is_same and (keys is None or keys.keys_to_load(*args, **kwargs)[0] != key):
+        is_same = keys.key_of(*args, **kwargs) == key  # filling a `cached_property` is tolerated
+        if not is_same and keys.keys_to_load(*args, **kwargs)[0] != key:
             raise RuntimeError(
                 f"{self._name} has a different key in the background: its arguments were changed, "
                 "or its key depends on a threading.local. Use a ContextVar, or leave out `refresh`"
             )
-
-
-@functools.lru_cache(maxsize=1024)
-def _users_of(_client: object, _key: bytes) -> list[str]:
-    """Return the mutable list of functions that have recently used a key."""
-    return []
 
 
 class _OwnError(Exception):

@@ -1,40 +1,52 @@
 """Deletes the keys of a cached function, under its own name and under its aliases.
 
-A client with `key_prefixes` may have no access to the aliases. It then deletes the function's own
-keys, and logs a warning.
+A client with `key_prefixes` may have no access to the aliases, so its invalidation raises.
 """
 
-import glob
 from collections.abc import Sequence
+from contextlib import suppress
 
 from cluster.client.entry import Consistency
 from cluster.client.methods.cache import Cache
-from cluster.client.methods.error_log import warn
-from cluster.client.values import Key
+from cluster.client.values import Key, encode_key
+from cluster.core.globs import escaped
 from cluster.errors import BatchError, Forbidden, InvalidKey
 
 
-async def delete_results(cache: Cache, keys: Sequence[Key], name: str) -> None:
-    """Delete keys, the first of which is the call's own. Errors are raised as by `delete`."""
+async def delete_results(cache: Cache, keys: Sequence[Key], names: Sequence[str]) -> None:
+    """Delete keys of the function with these names. Errors are raised as by `delete`."""
+    valid = []
+    for key in keys:
+        with suppress(InvalidKey):  # nothing is stored under a key that is too long
+            encode_key(key, cache._prefix)  # noqa: SLF001 - of this package
+            valid.append(key)
     try:
-        await _delete(cache, keys)
-    except (Forbidden, InvalidKey):  # an alias may also make a key too long
-        own = [key for key in keys[1:] if str(key).startswith(_prefixes([name]))]
-        await _delete(cache, [keys[0], *own])
-        _warn_of_aliases(name)
+        await _delete(cache, valid)
+    except Forbidden as error:
+        if len(names) == 1:
+            raise
+        for key in valid:  # a caller that survives the error should not read its own old result
+            with suppress(Forbidden):
+                await _delete(cache, [key])
+        raise Forbidden(
+            f"{error}. Results may remain under one of the function's names ({', '.join(names)}). "
+            'Add name="..." to `cached`, with a prefix that this client may use'
+        ) from None
 
 
 async def delete_all_results(cache: Cache, names: Sequence[str]) -> None:
     """Delete all keys of a function in one scan, including the claims of running loaders."""
-    prefixes = tuple(prefix.encode() for prefix in _prefixes(names))
+    prefixes = tuple(f"{name}{bracket}".encode() for name in names for bracket in "(<")
 
     async def delete_page(keys: list[bytes]) -> None:
         own = [key for key in keys if key.startswith(prefixes)]
         await cache.delete_many(own, consistency=_level_of(cache))
 
     start = _common_prefix(names).encode()
-    pattern = f"*{glob.escape(names[0].rpartition('.')[2])}[(<]*"
+    pattern = b"*%b[(<]*" % escaped(names[0].rpartition(".")[2].encode())
     await cache._clear(start, pattern, None, delete_page)  # noqa: SLF001 - of this package
+    # A scan silently omits the keys that the client may not use, but deleting one is refused.
+    await delete_results(cache, prefixes, names)
 
 
 async def _delete(cache: Cache, keys: Sequence[Key]) -> None:
@@ -55,14 +67,3 @@ def _common_prefix(names: Sequence[str]) -> str:
     while not all(name.startswith(prefix) for name in names):
         prefix = prefix[:-1]
     return prefix
-
-
-def _prefixes(names: Sequence[str]) -> tuple[str, ...]:
-    return tuple(name + bracket for name in names for bracket in "(<")
-
-
-def _warn_of_aliases(name: str) -> None:
-    warn(
-        f"{name}.invalidate cannot reach the results of processes that run this module as a "
-        f'script, or import it by another name. Use cached(..., name="{name}")'
-    )

@@ -52,7 +52,7 @@ def invalidations_that_spare_absent_keys():
     real_delete = caching._Results._delete
 
     async def delete(results, args, kwargs, cache):
-        if results._keys is not None or await cache.exists(results.key_of(*args, **kwargs)):
+        if results._name == NAMED or await cache.exists(results.key_of(*args, **kwargs)):
             await real_delete(results, args, kwargs, cache)
 
     return patch.object(caching._Results, "_delete", delete)

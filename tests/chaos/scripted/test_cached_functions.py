@@ -7,7 +7,7 @@ that property as violated. Without a bug, they have to report nothing.
 import pytest
 
 from chaos.checkers import cached_results
-from chaos.clients.cached_function import FLUSHED_KEY, NAMED, RELEASES, CachedProgram
+from chaos.clients.cached_function import FLUSHED_KEY, NAMED, RELEASES, CachedProgram, result_key
 from chaos.history.violation import CACHED_RESULTS
 from tests.chaos.cached import bugs
 from tests.chaos.scripted.kit import REDIS, shows, under_way
@@ -82,7 +82,7 @@ async def test_results_are_stored_after_all_clocks_were_set_back(world):
         for _ in range(3):
             await program.delete(cache, "key")
             await program.call(cache, "key", 0.0)
-            assert await cache.exists("key")
+            assert await cache.exists(result_key("key"))
 
 
 @shows({bugs.invalidations_of_all_results_that_leave_claims: CACHED_RESULTS})

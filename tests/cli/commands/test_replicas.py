@@ -70,7 +70,7 @@ async def test_cached_and_serialized_values_are_shown():
         cluster.client(serializer=pickle) as pickling,
     ):
 
-        @cached(cache, ttl=60, key=lambda: "users")
+        @cached(cache, ttl=60, name="users")
         async def users() -> list[User]:
             return [User("Ada", {(1, 2): ("a",)})]
 
@@ -78,7 +78,7 @@ async def test_cached_and_serialized_values_are_shown():
         await users()
         await pickling.set("pickled", [1])
         expected = [{f"{__name__}.User": {"name": "Ada", "seats": {"[1, 2]": ["a"]}}}]
-        assert json.loads((await shell.run("get", "users")).out) == expected
-        ran = await shell.run("mget", "users", "--json")
-        assert json.loads(ran.out) == {"users": expected}
+        assert json.loads((await shell.run("get", "users()")).out) == expected
+        ran = await shell.run("mget", "users()", "--json")
+        assert json.loads(ran.out) == {"users()": expected}
         assert (await shell.run("get", "pickled")).out == pickle.dumps([1])

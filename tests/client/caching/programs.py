@@ -47,6 +47,7 @@ T = TypeVar("T")
 RUNS = []
 CLIENTS = []
 PROGRAMS = {}
+NAMED = {"name": "result"} if "name" in cached.__kwdefaults__ else {}  # 0.5.0 has no names
 keep = cached(lambda: CLIENTS[0], 600)
 
 
@@ -242,7 +243,7 @@ def returning(name, make, annotation=Any):
         return value
 
     function.__annotations__["return"] = annotation
-    return [functools.partial(cached(CLIENTS[0], 600, key=lambda: name)(function))]
+    return [functools.partial(cached(CLIENTS[0], 600, key=lambda: name, **NAMED)(function))]
 
 
 for _name, _make in VALUES.items():

@@ -71,7 +71,7 @@ async def test_a_result_in_use_is_renewed_before_it_ends_and_nobody_waits(town):
             await trio.sleep(2)
             return len(calls)
 
-        keep = {"ttl": 12, "refresh": 4, "key": lambda: "n"}
+        keep = {"ttl": 12, "refresh": 4, "name": "n"}
         functions = [cached(cache, **keep)(count) for cache in (one, other)]
         assert await functions[0]() == 1
         for _ in range(50):
@@ -117,7 +117,7 @@ async def test_a_slow_function_is_called_once_if_its_timeout_covers_it(town):
             await trio.sleep(100)
             return "slow"
 
-        keep = {"ttl": 60, "key": lambda: "n"}
+        keep = {"ttl": 60, "name": "n"}
         functions = [cached(cache, **keep, timeout=120)(slow) for cache in (one, other)]
         hasty = [cached(cache, **keep, timeout=5)(slow) for cache in (one, other)]
 
@@ -149,7 +149,7 @@ def test_one_caller_takes_over_from_a_call_that_hangs(is_same_process):
 
     async def check(town):
         async with town.client("a") as a, town.client("b") as b, town.client("c") as c:
-            functions = [cached(cache, ttl=5, key=lambda: "n")(rates) for cache in (a, b, c)]
+            functions = [cached(cache, ttl=5, name="n")(rates) for cache in (a, b, c)]
             async with trio.open_nursery() as hung:
                 hung.start_soon(functions[0])
                 await trio.sleep(1)
@@ -262,7 +262,7 @@ async def test_methods_name_their_objects_themselves(town):
             def __init__(self, name):
                 self.name = name
 
-            @cached(cache, ttl=60, key=lambda self, item: f"price:{self.name}:{item}")
+            @cached(cache, ttl=60, name="price", key=lambda self, item: f"{self.name}:{item}")
             async def price(self, item):
                 await trio.lowlevel.checkpoint()
                 return [self.name, item]
@@ -274,7 +274,7 @@ async def test_methods_name_their_objects_themselves(town):
 
         assert await Shop("a").price(1) == await Shop("a").price(item=1) == ["a", 1]
         assert await Shop("b").price(1) == ["b", 1]
-        assert await cache.get("price:b:1") == ["b", 1]
+        assert await cache.get(Shop.price.key_of(Shop("b"), 1)) == ["b", 1]
         with logged() as lines:
             assert [await Shop(name).nameless() for name in "aba"] == ["a", "b", "a"]
         (line,) = lines
@@ -316,13 +316,14 @@ async def test_functions_that_use_one_that_is_made_after_them(town):
 async def test_keys_that_are_too_long_are_told_about_once(town):
     async with town.client("a") as cache:
 
-        @cached(cache, ttl=60, key=lambda words: f"search:{words}")
+        @cached(cache, ttl=60, name="search", key=str)
         async def search(words):
             await trio.lowlevel.checkpoint()
             return len(words)
 
         with logged() as lines:
             assert [await search("x" * length) for length in (2000, 2001)] == [2000, 2001]
+            await search.invalidate("x" * 2000)
     (line,) = lines
     assert "search is called without its cache: InvalidKey. A key is empty, longer than" in line
 
@@ -393,7 +394,7 @@ class Slow:
 
 def renewed_in_threads(addresses, slow):
     with blocking.connect(*addresses, timeout=PATIENCE_S) as cache:
-        count = cached(cache, ttl=20, refresh=15, key=lambda: "n")(slow)
+        count = cached(cache, ttl=20, refresh=15, name="n")(slow)
         assert count() == 1
         slow.may_end.clear()
         slow.wall_ms += 6_000  # 14 s of the ttl are left, so a refresh is due
@@ -408,7 +409,7 @@ def renewed_in_threads(addresses, slow):
 async def renewed_in_a_loop(addresses, slow):
     async with on_asyncio.connect(*addresses, timeout=PATIENCE_S) as cache:
 
-        @cached(cache, ttl=20, refresh=15, key=lambda: "n")
+        @cached(cache, ttl=20, refresh=15, name="n")
         async def count():
             return await asyncio.to_thread(slow)
 

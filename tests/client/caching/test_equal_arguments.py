@@ -14,13 +14,21 @@ from zoneinfo import ZoneInfo
 
 import attrs
 import pytest
+import tenacity
 import trio
 
 from actors.testing import virtual
 from cluster.client.caching import cached
 from cluster.client.caching.keys.call_keys import CallKeys
 from cluster.core.messages.operations import Delete
-from tests.client.caching.keys.test_call_keys import KEYS, Celsius, Filter, Safe, is_deleted, rows
+from tests.client.caching.keys.test_call_keys import (
+    KEYS,
+    Celsius,
+    Filter,
+    Safe,
+    checking,
+    is_deleted,
+)
 from tests.client.kit.fake_cluster import in_time
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.kit.waiting import until
@@ -106,14 +114,40 @@ def without_wraps(function):
     return lambda *args, **kwargs: function(*args, **kwargs)  # noqa: PLW0108 - as people write them
 
 
-@pytest.mark.parametrize("function", [rows, without_wraps(rows)])
-def test_all_spellings_are_invalidated_below_a_decorator_that_inserts_an_argument(function):
-    keys = CallKeys(function)
-    calls = [((7,), {}), ((), {"user": 7}), ((7, 10), {}), ((7,), {"offset": 0, "limit": 10})]
+def fetch(user, page, limit=10):
+    """Not called."""
+
+
+def reporting(function, report=five):
+    return lambda *args, **kwargs: report and function(*args, **kwargs)
+
+
+@pytest.mark.parametrize("decorate", [checking, tenacity.retry, without_wraps])
+def test_behind_a_decorator_invalidate_covers_all_spellings_and_refuses_wrong_ones(decorate):
+    keys = CallKeys(decorate(fetch), "fetch")
+    calls = [((7, 2), {}), ((), {"page": 2, "user": 7}), ((7, 2, 10), {}), ((7,), {"page": 2})]
     for (args, kwargs), (others, named) in product(calls, repeat=2):
         loaded = keys.keys_to_load(*args, **kwargs)
         assert is_deleted(loaded, keys.keys_to_delete(*others, **named))
-        assert not is_deleted(loaded, keys.keys_to_delete(8))
+        assert not is_deleted(loaded, keys.keys_to_delete(8, 2))
+    for args, kwargs in (((), {}), ((7,), {}), ((7, 2), {"limt": 5}), ((7, 2, 5, 6), {})):
+        with pytest.raises(TypeError, match="key="):
+            keys.keys_to_delete(*args, **kwargs)
+
+
+def test_invalidate_covers_calls_with_an_argument_that_the_decorator_consumes():
+    keys = CallKeys(checking(fetch))
+    assert is_deleted(keys.keys_to_load("token", 7, 2, 5), keys.keys_to_delete(7, 2, 5))
+
+
+def test_invalidate_covers_all_calls_if_the_decorated_function_is_unknown():
+    keys = CallKeys(reporting(fetch))
+    assert is_deleted(keys.keys_to_load(7, 2), keys.keys_to_delete(7))
+
+
+def test_invalidate_covers_a_call_that_names_an_ignored_argument():
+    keys = CallKeys(checking(fetch), "fetch", ["user"])
+    assert is_deleted(keys.keys_to_load(user="ada", page=2), keys.keys_to_delete("ada", 2))
 
 
 class Prices:

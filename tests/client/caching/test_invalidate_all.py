@@ -5,8 +5,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.client.caching import cached
-from cluster.errors import InvalidValue
-from tests.client.caching.test_caching import logged
+from cluster.errors import Forbidden
 from tests.client.caching.test_equal_arguments import SEVENS, Prices
 from tests.cluster.faults.test_identities import identities, scopes  # noqa: F401 - a fixture
 from tests.cluster.kit.memory_cluster import memory_cluster
@@ -38,22 +37,19 @@ async def test_it_ends_stored_results_and_runs_in_flight_of_one_function(options
         assert [await function(8) for function in others] == [["8", 1]] * 3
 
 
-def test_a_key_function_needs_a_name():
-    with pytest.raises(InvalidValue):
-        cached(None, 60, key=str)(len).invalidate_all()
-
-
 @pytest.mark.slow
 @virtual()
-async def test_a_client_that_may_use_only_its_package_invalidates_its_own_results(identities):  # noqa: F811
+async def test_a_client_that_may_use_only_its_package_cannot_reach_the_aliases(identities):  # noqa: F811
     path = identities(job=scopes("read", "write") + '\nkey_prefixes = ["tests."]')
     async with memory_cluster(1, auth_file=path) as cluster, cluster.client(token="job") as cache:
         source = Prices()
         price = cached(cache, 60, ignore="self")(source.price)
-        with logged() as lines:
-            for invalidate in (lambda: price.invalidate(7), price.invalidate_all):
-                await price(7.0)
-                source.version += 1
+        for invalidate in (lambda: price.invalidate(7), price.invalidate_all):
+            await price(7.0)
+            source.version += 1
+            with pytest.raises(Forbidden, match='name="'):
                 await invalidate()
-                assert await price(7.0) == ["7.0", source.version]
-        assert 'name="' in lines[0]
+            assert await price(7.0) == ["7.0", source.version]
+        named = cached(cache, 60, name="tests.price")(source.price)
+        await named.invalidate(7)
+        await named.invalidate_all()

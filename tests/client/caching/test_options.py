@@ -42,9 +42,9 @@ def test_a_name_replaces_the_identity_of_any_callable():
 
 @pytest.mark.parametrize("decorate", [lambda function: function, passing, tenacity.retry])
 def test_ignored_parameters_are_left_out(decorate):
-    def load(self, db, user, *, request=None): ...
+    def load(shop, db, user, *, request=None): ...
 
-    key = key_of(decorate(load), name="load", ignore=("self", "db", "request"))
+    key = key_of(decorate(load), name="load", ignore=("shop", "db", "request"))
     assert key(object(), object(), 7) == key(1, 2, 7, request=object()) == "load(7)"
     assert key(object(), user=7, db=object()) == key(user=7) != key(user=8)
 
@@ -61,8 +61,9 @@ def test_functions_that_ignore_different_parameters_share_no_key():
 def test_data_is_not_taken_for_an_ignored_argument_that_a_decorator_inserts():
     key = key_of(rows, ignore=("database",))
     assert key(user=7) != key(user=8)
-    with pytest.raises(InvalidKey):
-        key(7, 5)
+    for args in ((7, 5), (object(),), (object(), 5)):
+        with pytest.raises(InvalidKey):
+            key(*args)
 
 
 @pytest.mark.parametrize(
@@ -70,7 +71,8 @@ def test_data_is_not_taken_for_an_ignored_argument_that_a_decorator_inserts():
     [
         *({"name": name} for name in ("", "a(b", "a<b", "x" * 201, b"a", "\ud800")),
         {"ignore": ("usr",)},
-        {"ignore": ("user",), "key": str},
+        {"name": "a", "ignore": ("user",), "key": str},
+        {"key": str},
         {"store_if": True},
         {"store_if": trio.sleep},
     ],

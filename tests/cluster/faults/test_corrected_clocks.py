@@ -42,7 +42,7 @@ async def check_refresh(cache, name):
     """Check that a cached result is fresh for 3 s, and is then refreshed once."""
     runs = []
 
-    @cached(cache, ttl=300, refresh=297, key=lambda: name)
+    @cached(cache, ttl=300, refresh=297, name=name)
     async def report():
         runs.append(1)
         return "text"

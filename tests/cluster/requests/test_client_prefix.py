@@ -79,7 +79,7 @@ async def test_locks_loads_limits_and_the_near_cache_are_behind_the_prefix():
         cluster.client(prefix=b"p:", near=60) as shop,
     ):
 
-        @cached(shop, 60, key=lambda: "f")
+        @cached(shop, 60, name="f")
         async def function():
             return await listed(plain)
 
@@ -87,13 +87,13 @@ async def test_locks_loads_limits_and_the_near_cache_are_behind_the_prefix():
             assert lock.name == "l"
             with pytest.raises(Contended):
                 await plain.lock("p:l", timeout=0.1).__aenter__()
-        assert await function() == await function() == ["p:f:load"]
+        assert await function() == await function() == ["p:f():load"]
         assert shop.statistics().near.hits == 1
         assert (await RateLimit(shop, "r", 1, 60).hit("me")).is_allowed
-        assert await listed(plain) == ["p:f", "p:r:me:rate"]
-        await plain.set("p:f", "new")
+        assert await listed(plain) == ["p:f()", "p:r:me:rate"]
+        await plain.set("p:f()", "new")
         await trio.sleep(1)
-        assert await shop.get("f") == "new", "the invalidation has found the entry"
+        assert await shop.get("f()") == "new", "the invalidation has found the entry"
 
 
 @virtual()

@@ -28,7 +28,7 @@ def result(name) -> Price | State | list | dict:
     return RESULTS[name]
 
 with connect(sys.argv[1], timeout=20, near=30) as cache:
-    function = cached(cache, 600, key=str, timeout=20)(result)
+    function = cached(cache, 600, name="result", key=str, timeout=20)(result)
     for name in [*RESULTS] * 2:
         assert repr(function(name)) == repr(RESULTS[name])
     for name in sys.argv[2:]:

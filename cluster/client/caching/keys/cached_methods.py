@@ -33,10 +33,10 @@ def _method_inside(function: Any) -> Any:
     layers = functions_inside(function)
     if parts_of(function)[1] or any(map(inspect.ismethod, layers)):
         return None
-    return layers[-1] if inspect.isfunction(layers[-1]) and _owner_name(layers[-1]) else None
+    return layers[-1] if inspect.isfunction(layers[-1]) and owner_name(layers[-1]) else None
 
 
-def _receiver_of(method: Any) -> str:
+def receiver_of(method: Any) -> str:
     """Return the name of the first parameter if it is `self` or `cls`, and "" otherwise."""
     code = method.__code__
     first = code.co_varnames[0] if code.co_argcount else ""
@@ -48,7 +48,7 @@ def lacks_receiver(
 ) -> bool:
     """Return whether the function is a method and the arguments lack its instance or class."""
     method = _method_inside(function)
-    receiver = method and _receiver_of(method)
+    receiver = method and receiver_of(method)
     if not receiver or receiver in kwargs:
         return False
     if not args or args[0] is None:
@@ -56,22 +56,10 @@ def lacks_receiver(
     bases = args[0].__class__.__mro__
     if isinstance(args[0], type):
         bases += args[0].__mro__
-    return all(base.__qualname__ != _owner_name(method) for base in bases)
+    return all(base.__qualname__ != owner_name(method) for base in bases)
 
 
-def ignored_class_of(function: Any, ignored: Collection[str]) -> str:
-    """Return the class name of a method whose `self` or `cls` is ignored, else an empty string."""
-    method = _method_inside(function) if ignored else None
-    return _owner_name(method) if method and _receiver_of(method) in ignored else ""
-
-
-def is_of_subclass(receiver: Any, class_name: str) -> bool:
-    """Whether an object or class inherits from the named class."""
-    kind = receiver if isinstance(receiver, type) else type(receiver)
-    return any(base.__qualname__ == class_name for base in kind.__mro__[1:])
-
-
-def _owner_name(function: Any) -> str:
+def owner_name(function: Any) -> str:
     """Return the name of the class in which a function was defined, or "" if there is none."""
     name: str = function.__qualname__.rpartition(".")[0]
     return "" if name.endswith("<locals>") else name
@@ -119,6 +107,9 @@ class CachedMethod(_StandIn):
             return lambda _protocol: _reduced(self)
         return getattr(function, name)
 
+    def __set_name__(self, owner: type, _name: str) -> None:
+        _target_of(self)._set_owner(owner)  # noqa: SLF001 - of this package
+
     def __get__(self, instance: object, owner: type | None = None) -> Any:
         """Return the function on class access, and a bound method on instance access."""
         function = _target_of(self)
@@ -149,28 +140,5 @@ class _BoundMethod(_StandIn):
     def __getattribute__(self, name: str) -> Any:
         method = _target_of(self)
         if name == "invalidate":
-            is_async = inspect.iscoroutinefunction(method.invalidate)
-            return partial(_invalidate_async if is_async else _invalidate, method)
+            return partial(method.invalidate, method.__self__)
         return getattr(method, name)
-
-
-def _invalidate(method: Any, /, *args: Any, **kwargs: Any) -> Any:
-    """Delete the result of a bound method.
-
-    Earlier releases did not bind the instance for every method, so old programs may also pass it.
-    """
-    instance = method.__self__
-    if args and args[0] is instance and not _was_always_bound(method.__wrapped__):
-        return method.invalidate(*args, **kwargs)
-    return method.invalidate(instance, *args, **kwargs)
-
-
-def _was_always_bound(function: Any) -> bool:
-    inner = inspect.unwrap(function)
-    is_function = inspect.isfunction(function) and inspect.isfunction(inner)
-    return is_function and bool(_owner_name(function)) and _receiver_of(inner) == "self"
-
-
-async def _invalidate_async(method: Any, /, *args: Any, **kwargs: Any) -> Any:
-    """Like `_invalidate`, but a coroutine function, so that frameworks know to await it."""
-    return await _invalidate(method, *args, **kwargs)

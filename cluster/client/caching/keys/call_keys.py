@@ -12,13 +12,15 @@ equal call can compute that key. `report(7.0)` is stored under `shop.report(7.0)
 keys with a suffix.
 
 A decorator may add, drop or change arguments. Unless it merely forwards them (`wrappers`), each
-spelling of a call has its own result key, and the group depends only on the values.
+spelling of a call has its own result key, and the group depends only on the values. Calls that do
+not fit the function's parameters form one group, which every invalidation deletes. An invalidation
+that does not fit them is refused, since it looks the same as one with a missing argument.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from inspect import Parameter, unwrap
-from itertools import combinations, product
+from itertools import product
 from typing import Any, Final
 
 from cluster.client.caching.keys.definitions import digest
@@ -26,12 +28,15 @@ from cluster.client.caching.keys.descriptions import Details, text_of
 from cluster.client.caching.keys.equality import canonical_text
 from cluster.client.caching.keys.identity import FunctionIdentity
 from cluster.client.caching.keys.names import parts_of
+from cluster.client.caching.keys.receivers import receiver_classes_of
 from cluster.client.caching.keys.signatures import (
     Arguments,
     IgnoredParameters,
     positional_names,
+    signature_behind,
     signature_of,
     signature_of_wrapper,
+    without,
 )
 from cluster.client.caching.keys.wrappers import functions_inside, hidden_functions_of
 from cluster.errors import InvalidKey
@@ -44,7 +49,8 @@ group. Each doubles the number of keys that `invalidate` deletes.
 """
 
 _FLAGS: Final = {"0": ("0", "False"), "1": ("1", "True")}
-_DEFAULTS_MAX_IN_0_6: Final = 8
+_UNMATCHED: Final = ["*"]
+"""Names the group of the calls that do not fit the parameters. No argument has this text."""
 
 
 class UnknownDefault(InvalidKey):
@@ -70,37 +76,41 @@ class CallKeys:
             ignore = [*ignore, *positional_names(shown)[: len(self._first)]]
         self._ignored = IgnoredParameters(ignore, inner) if ignore else None
         self._tail = f"; without {', '.join(sorted(ignore))}" if ignore and not name else ""
-        kept = [each for each in shown.parameters.values() if each.name not in ignore]
-        self._signature = shown.replace(parameters=kept)
+        hides_receiver = self._ignored is not None and self._ignored.covers(0)
+        self.classes: Final = receiver_classes_of(function, name) if hides_receiver else None
+        self._signature = without(shown, ignore)
         self._positional = positional_names(self._signature)
         is_opaque = self._wrapper is not None or hidden_functions_of(unwrap(inner))
         self._defaults = _texts_of_defaults(inner) if is_opaque else None
         """The defaults' canonical texts, or None if arguments can be mapped to parameters."""
+        behind = signature_behind(inner, self._wrapper) if is_opaque else shown
+        self._behind = None if behind is None else without(behind, ignore)
         self._remaining_values: dict[int, tuple[Any, ...]] = {}
         """Defaults for the remaining parameters, by the number of positional arguments."""
 
     def key_of(self, /, *args: Any, **kwargs: Any) -> str:
         """Return a call's result key, ignoring any filled `cached_property` values."""
-        key, _, _ = self._result_key(self._completed(self._first + args, kwargs))
+        key, _, _ = self._result_key(*self._call_and_suffix(args, kwargs))
         return key
 
     def keys_to_load(self, /, *args: Any, **kwargs: Any) -> tuple[str, str | None]:
         """Return the result key of a call, and its group key if it needs one."""
         self.identity.freeze()
-        call = self._completed(self._first + args, kwargs)
-        key, values, details = self._result_key(call)
+        call, class_suffix = self._call_and_suffix(args, kwargs)
+        key, values, details = self._result_key(call, class_suffix)
         if self.identity.flaw:
             raise InvalidKey(self.identity.flaw)
         try:
             key += details.memo_suffix()
         except InvalidKey as error:
             raise InvalidKey(
-                f"a cached_property of an argument {error}. Use cached(..., key=...)"
+                f"a cached_property of an argument {error}. Use cached(..., name=..., key=...)"
             ) from None
         texts = self._canonical_texts(call, values)
         if key in self._ungrouped_keys(self.identity.name, texts):
             return key, None
-        return key, _group_key(self.identity.group_name, texts)
+        is_matched = self._behind is not None and not self._mismatch(*call)
+        return key, group_key(self.identity.group_name, texts if is_matched else _UNMATCHED)
 
     def keys_to_delete(self, /, *args: Any, **kwargs: Any) -> list[str]:
         """Return the keys that invalidate a call and all equal ones.
@@ -112,7 +122,7 @@ class CallKeys:
         keys, errors = [], []
         for reading in (args, *(self._ignored.readings_of(args) if self._ignored else ())):
             try:
-                keys += self._keys_to_delete(self._completed(reading, kwargs))
+                keys += self._keys_to_delete(self._kept(*self._completed(reading, kwargs)))
             except UnknownDefault:
                 raise
             except (TypeError, InvalidKey) as error:
@@ -122,20 +132,40 @@ class CallKeys:
         return list(dict.fromkeys(keys))
 
     def _keys_to_delete(self, call: Arguments) -> list[str]:
+        if mismatch := self._mismatch(*call):
+            raise TypeError(
+                f"{self.identity.group_name}.invalidate: {mismatch}. If a decorator supplies or "
+                "consumes arguments, use cached(..., name=..., key=...)"
+            )
         key, values, _ = self._result_key(call)
         texts = self._canonical_texts(call, values)
-        keys = [key, *self._keys_of_release_0_6(call, values)]
+        keys = [key]
         for name in self.identity.aliases:
-            keys += [_group_key(name, texts), *self._ungrouped_keys(name, texts)]
+            keys += [group_key(name, texts), *self._ungrouped_keys(name, texts)]
+            if self._defaults is not None:
+                keys.append(group_key(name, _UNMATCHED))
         return keys
+
+    def _mismatch(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
+        """Return why a call does not fit the parameters behind a decorator, or "" if it may."""
+        if self._defaults is None or self._behind is None:
+            return ""
+        own = self._wrapper.parameters.keys() - self._behind.parameters if self._wrapper else ()
+        try:
+            self._behind.bind(*args, **{name: kwargs[name] for name in kwargs if name not in own})
+        except TypeError as error:
+            return str(error)
+        return ""
 
     def _key(self, name: str, text: str) -> str:
         text += self._tail
         return f"{name}({digest(text) if len(text) > TEXT_CHARS_MAX else text})"
 
-    def _result_key(self, call: Arguments) -> tuple[str, tuple[Any, ...], Details]:
+    def _result_key(
+        self, call: Arguments, class_suffix: str = ""
+    ) -> tuple[str, tuple[Any, ...], Details]:
         """Return the key, the parameter values if known, and the `Details` that the key omits."""
-        name = self.identity.name + self.identity.suffix()
+        name = self.identity.name + self.identity.suffix() + class_suffix
         values = self._values_of(*call) if self._wrapper is None else ()
         with Details() as details:
             if self._wrapper is None:
@@ -157,7 +187,9 @@ class CallKeys:
                 return list(map(canonical_text, values))
             return sorted(set(map(_unquoted_text, (*args, *kwargs.values()))) - self._defaults)
         except RecursionError:
-            raise InvalidKey("an argument is nested too deeply. Use cached(..., key=...)") from None
+            raise InvalidKey(
+                "an argument is nested too deeply. Use cached(..., name=..., key=...)"
+            ) from None
 
     def _ungrouped_keys(self, name: str, texts: list[str]) -> Iterator[str]:
         """Yield the result keys that follow from the canonical texts of a call."""
@@ -166,29 +198,25 @@ class CallKeys:
             choices = [_FLAGS[text] if at in flags else [text] for at, text in enumerate(texts)]
             yield from (self._key(name, ", ".join(each)) for each in product(*choices))
 
-    def _keys_of_release_0_6(self, call: Arguments, values: Iterable[Any]) -> Iterator[str]:
-        """Yield the keys that 0.6.0 clients, which do not support groups, read for a call."""
-        if self._is_named or self._ignored:
-            return
-        name = self.identity.name + self.identity.code_suffix
-        if self._wrapper is None:
-            yield self._key(name, ", ".join(map(text_of, values)))
-            return
-        text, defaults, given = self._describe(*call)
-        most = len(defaults) if len(defaults) <= _DEFAULTS_MAX_IN_0_6 else 0
-        for count in range(most + 1):
-            for spelled_out in combinations(defaults, count):
-                leading = self._count_positional(given.difference(defaults).union(spelled_out))
-                for named in range(leading + 1):
-                    yield self._key(name, text + _text_of_spelling(named, spelled_out))
+    def _call_and_suffix(
+        self, args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> tuple[Arguments, str]:
+        """Return the non-ignored arguments of a call, and the key suffix for its class."""
+        call = self._completed(self._first + args, kwargs)
+        if self._ignored:
+            self._ignored.check_positions(*call)
+        return self._kept(*call), self.classes.suffix(*call) if self.classes else ""
 
     def _completed(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Arguments:
-        """Return the non-ignored arguments, made positional where the wrapper allows it."""
+        """Return all arguments, made positional where the wrapper allows it."""
         kwargs = self._options | kwargs
-        if self._wrapper is not None:
-            bind = self._wrapper.bind_partial if self._ignored else self._wrapper.bind
-            call = bind(*args, **kwargs)
-            args, kwargs = call.args, call.kwargs
+        if self._wrapper is None:
+            return args, kwargs
+        bind = self._wrapper.bind_partial if self._ignored else self._wrapper.bind
+        call = bind(*args, **kwargs)
+        return call.args, call.kwargs
+
+    def _kept(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Arguments:
         return self._ignored.remove(args, kwargs) if self._ignored else (args, kwargs)
 
     def _values_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, ...]:
@@ -237,7 +265,8 @@ class CallKeys:
         return f"*{_text_of_argument(None, args)}, **{_text_of_argument(None, by_name)}"
 
 
-def _group_key(name: str, texts: list[str]) -> str:
+def group_key(name: str, texts: list[str]) -> str:
+    """Return the key of the group of calls with these canonical texts."""
     return f"{name}({digest(str(texts))}):group"
 
 
@@ -254,15 +283,15 @@ def _text_of_argument(parameter: Parameter | None, value: Any) -> str:
     except RecursionError:
         why = "contains itself, or is nested too deeply"
     if parameter is None or parameter.kind in (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD):
-        raise InvalidKey(f"an argument {why}. Use cached(..., key=...)")
+        raise InvalidKey(f"an argument {why}. Use cached(..., name=..., key=...)")
     name = parameter.name
     if is_default:
         raise UnknownDefault(
-            f"the default of {name!r} {why}. Pass a value, or use cached(..., key=...)"
+            f"the default of {name!r} {why}. Pass a value, or use cached(..., name=..., key=...)"
         )
     raise InvalidKey(
         f'the argument {name!r} {why}. Use cached(..., ignore=("{name}",)) if the result '
-        "does not depend on it, or else cached(..., key=...)"
+        "does not depend on it, or else cached(..., name=..., key=...)"
     )
 
 

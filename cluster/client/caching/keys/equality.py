@@ -20,6 +20,7 @@ import attrs
 
 from cluster.client.caching.keys.descriptions import NAMED_TYPES, bases_of, text_of
 from cluster.client.caching.keys.hashes import attributes_of
+from cluster.errors import InvalidKey
 
 _ANY: Final = "?"
 """The text for all values with unknown equality semantics."""
@@ -34,6 +35,11 @@ def canonical_text(value: Any) -> str:
     if kind is int or kind is bool:
         return _text_of_number(value)
     if _has_custom_equality(kind):
+        if issubclass(kind, str | bytes):  # `invalidate` could not find the plain strings it equals
+            raise InvalidKey(
+                f"an argument of type {kind.__name__} is a string with its own `__eq__`. Pass a "
+                "plain string, or use cached(..., name=..., key=...)"
+            )
         return _ANY
     if issubclass(kind, str | bytes):
         return str.__repr__(value) if issubclass(kind, str) else bytes.__repr__(value)

@@ -43,7 +43,6 @@ class FunctionIdentity:
         name: the prefix of its result keys.
         group_name: the prefix of its group keys.
         aliases: the names under which it is invalidated, one for each way to run or import it.
-        code_suffix: the part of the suffix that describes its code and variables.
         flaw: why no suffix can identify the function, or empty if one can. This may be known only
             after `suffix` has been called.
     """
@@ -51,7 +50,7 @@ class FunctionIdentity:
     def __init__(self, function: Callable[..., Any], name: str | None) -> None:
         self.name = self.group_name = name or name_of(function)
         self.aliases = [self.name]
-        self.flaw = self.code_suffix = ""
+        self.flaw = ""
         self._suffix = ""
         self._is_final = bool(name)
         if name:
@@ -85,10 +84,10 @@ class FunctionIdentity:
     def _find_suffix(self) -> None:
         try:
             with Details() as details:
-                self.code_suffix = _suffix_of(self._function)
+                code_suffix = _suffix_of(self._function)
             if self._script:
                 details.scripts.add(self._script)
-            self._suffix = self.code_suffix + details.script_suffix() + details.memo_suffix()
+            self._suffix = code_suffix + details.script_suffix() + details.memo_suffix()
             self.flaw = ""
         except (InvalidKey, RecursionError) as error:
             why = f"a value {error}" if str(error).startswith("of type") else error

@@ -7,14 +7,18 @@ from inspect import Parameter, Signature
 from typing import Any, Final
 
 from cluster.client.caching.keys.definitions import only_caches
-from cluster.client.caching.keys.descriptions import text_of
 from cluster.client.caching.keys.names import layers_of
-from cluster.client.caching.keys.wrappers import only_passes_on
+from cluster.client.caching.keys.wrappers import (
+    hidden_function_of,
+    hidden_functions_of,
+    only_passes_on,
+)
 from cluster.errors import InvalidKey, InvalidValue
 
 Arguments = tuple[tuple[Any, ...], dict[str, Any]]
 
 _POSITIONAL: Final = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
+_VARIADIC: Final = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 _KEEP_POSITIONS: Final = ("backoff", "pydantic", "tenacity")
 """Packages whose decorators look at the arguments, but insert none."""
 _ANY: Final = Signature(
@@ -50,19 +54,25 @@ class IgnoredParameters:
         self._more_args = by_kind.get(Parameter.VAR_POSITIONAL, "")
         self._more_kwargs = by_kind.get(Parameter.VAR_KEYWORD, "")
 
-    def remove(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Arguments:
-        """Return the arguments without the ignored ones, or raise `InvalidKey` if ambiguous."""
-        kept = []
+    def covers(self, position: int) -> bool:
+        """Return whether the argument at a position is ignored."""
+        return self._positions.get(position, self._more_args) in self._names
+
+    def check_positions(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+        """Raise `InvalidKey` if an ignored argument may really belong to the next parameter."""
         for at, value in enumerate(args):
             name = self._positions.get(at, self._more_args)
-            if name not in self._names:
-                kept.append(value)
-            elif name not in self._certain and self._may_be_shifted(value, args, kwargs):
+            is_doubtful = name in self._names and name not in self._certain and value is not None
+            if is_doubtful and self._has_room(args, kwargs):
                 raise InvalidKey(
                     f"its decorator may insert arguments, so argument {at + 1} may not be the "
-                    f"ignored {name!r}. Pass it as {name}=..., or use cached(..., key=...)"
+                    f"ignored {name!r}. Pass it as {name}=..., or use "
+                    "cached(..., name=..., key=...)"
                 )
-        return tuple(kept), {
+
+    def remove(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Arguments:
+        """Return the arguments without the ignored ones."""
+        return tuple(value for at, value in enumerate(args) if not self.covers(at)), {
             name: value
             for name, value in kwargs.items()
             if (name if name in self._known else self._more_kwargs) not in self._names
@@ -78,14 +88,13 @@ class IgnoredParameters:
                     reading.insert(at, None)
             yield tuple(reading)
 
-    def _may_be_shifted(self, value: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
-        """Whether a value is plain data, in a call that has room for an inserted argument."""
+    def _has_room(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+        """Whether a call has room for an inserted argument."""
         try:
             self._shown.bind_partial(None, *args, **kwargs)
-            text_of(value)
-        except (TypeError, InvalidKey, RecursionError):
+        except TypeError:
             return False
-        return value is not None
+        return True
 
 
 def _keeps_positions(wrapper: Any) -> bool:
@@ -105,6 +114,21 @@ def signature_of_wrapper(function: Any, shown: Signature) -> Signature | None:
             own = signature_of(wrapper, follow_wrapped=False)
             return None if _is_alike(own, shown) else own
     return None
+
+
+def signature_behind(function: Any, wrapper: Signature | None) -> Signature | None:
+    """Return the parameters of a decorated function, or None if they cannot be found."""
+    if wrapper and not any(each.kind in _VARIADIC for each in wrapper.parameters.values()):
+        return wrapper
+    inside = hidden_function_of(function)
+    is_unknown = inside is function and hidden_functions_of(inspect.unwrap(function))
+    return None if is_unknown else signature_of(inside)
+
+
+def without(signature: Signature, names: Collection[str]) -> Signature:
+    """Return a signature without the named parameters."""
+    kept = [each for each in signature.parameters.values() if each.name not in names]
+    return signature.replace(parameters=kept)
 
 
 def _is_alike(one: Signature, other: Signature) -> bool:

@@ -599,8 +599,8 @@ def test_each_spelling_of_a_call_has_its_own_key_below_a_wrapper_that_may_change
         calls += [(bound, values[:count], dict(given[count:])) for count in counts]
     assert len({keys.key_of(*args, **kwargs) for _, args, kwargs in calls}) == len(calls)
     for values, args, kwargs in calls:
-        alike = {keys.key_of(*each[1], **each[2]) for each in calls if each[0] == values}
-        assert alike <= set(keys.keys_to_delete(*args, **kwargs)), "for clients of 0.6.0"
+        alike = [keys.keys_to_load(*each[1], **each[2]) for each in calls if each[0] == values]
+        assert all(is_deleted(loaded, keys.keys_to_delete(*args, **kwargs)) for loaded in alike)
     assert keys.key_of(5, 5) == f"{__name__}.span(5, 5, 0)"
 
 
@@ -715,10 +715,10 @@ def test_invalidate_knows_the_object_of_a_method_whatever_its_parameter_is_calle
     )
     till = Till()
     till.price.invalidate(7)
-    till.price.invalidate(till, 7)  # as programs of 0.5.0 do
+    till.price.invalidate(till)
     till.rate.invalidate(7)
     till.owner.invalidate(Till, 7)
-    assert calls == [(till, 7), (till, 7), (7,), (Till, 7)]
+    assert calls == [(till, 7), (till, till), (7,), (Till, 7)]
 
 
 def test_all_kinds_of_methods_can_be_pickled():

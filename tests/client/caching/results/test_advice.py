@@ -77,7 +77,7 @@ def returning(cache, result, annotation=Any):
         return result
 
     function.__annotations__["return"] = annotation
-    return cached(cache, 60, key=lambda: f"result {id(function)}")(function)
+    return cached(cache, 60, name=f"result {id(function)}")(function)
 
 
 def check_advice(refused, advice, *advised):
@@ -185,7 +185,7 @@ def test_a_class_that_takes_over_a_name_gets_its_own_results(monkeypatch):
     @in_time
     async def check(town):
         async with town.client("a") as cache:
-            function = cached(cache, 60, key=lambda: "tax")(tax)
+            function = cached(cache, 60, name="tax")(tax)
             assert await runs_of(function) == (1, [])
             made.append(run(source.format(19), "Tax"))
             assert await runs_of(function) == (1, [])
@@ -272,7 +272,7 @@ def test_the_advised_argument_has_a_key(refused, advice, advised):
             assert runs == 2
             assert advice in line
             assert await runs_of(functools.partial(function, advised)) == (1, [])
-            with_key = cached(cache, 60, key=lambda _value: "echo")(echo)
+            with_key = cached(cache, 60, name="echo", key=lambda _value: "echo")(echo)
             assert await runs_of(functools.partial(with_key, refused)) == (1, [])
             ignoring = cached(cache, 60, ignore=("_value",))(echo)
             assert await runs_of(functools.partial(ignoring, refused)) == (1, [])
@@ -319,4 +319,6 @@ async def test_calls_below_another_decorator_are_kept_and_invalidated_as_the_man
             assert [await runs_of(call) for call in calls] == [(1, [])] * len(calls)
             await searched.invalidate(0)
             await searched.invalidate(1)
-            await named.invalidate(7)
+            with pytest.raises(TypeError, match="key="):  # it looks like a missing argument
+                await named.invalidate(7)
+            await named.invalidate(None, 7)

@@ -21,7 +21,6 @@ from cluster.client.caching import cached
 from cluster.core.messages.operations import Delete, Read
 from cluster.core.types import Level
 from cluster.errors import Unavailable
-from tests.client.caching.test_caching import logged
 from tests.client.kit.fake_cluster import PATIENCE_S, in_time
 from tests.client.kit.threaded_nodes import nodes_beside
 from tests.kit.waiting import until
@@ -74,7 +73,7 @@ async def all_at_once(functions):
 async def test_all_callers_get_objects_of_their_own_from_one_run(town):
     async with town.client("a") as one, town.client("b") as other:
         source = Source(1.0)
-        functions = [cached(cache, 60, key=str)(source.baskets) for cache in (one, other)]
+        functions = [cached(cache, 60, name="f", key=str)(source.baskets) for cache in (one, other)]
         results = await all_at_once(functions * 3)
         assert results == [result_of_first_run(7)] * 6
         assert len({id(result[0].rows) for result in results}) == 6
@@ -89,7 +88,7 @@ async def test_processes_that_do_not_know_a_class_wait_for_one_run_and_then_know
     async with AsyncExitStack() as stack:
         clients = [await stack.enter_async_context(town.client(name)) for name in "abcd"]
         source = Source(5.0)
-        functions = [cached(cache, 60, key=str)(source.unannotated) for cache in clients]
+        functions = [cached(cache, 60, name="f", key=str)(source.unannotated) for cache in clients]
         with trio.fail_after(2 * 5.0 + 1):
             await all_at_once(functions * 2)
         await all_at_once(functions)
@@ -99,7 +98,7 @@ async def test_processes_that_do_not_know_a_class_wait_for_one_run_and_then_know
 @in_time
 async def test_the_near_cache_serves_a_copy_of_a_model_until_it_is_invalidated(town):
     async with town.client("a", near=30) as cache:
-        baskets = cached(cache, 60, key=str)(Source().baskets)
+        baskets = cached(cache, 60, name="f", key=str)(Source().baskets)
         await baskets(7)
         (await baskets(7)).clear()
         reads = len(town.requests(Read))
@@ -116,7 +115,7 @@ async def test_the_near_cache_serves_a_copy_of_a_model_until_it_is_invalidated(t
 @in_time
 async def test_a_model_is_refreshed_in_the_background(town):
     async with town.client("a") as cache:
-        baskets = cached(cache, 60, refresh=50, key=str)(Source(1.0).baskets)
+        baskets = cached(cache, 60, refresh=50, name="f", key=str)(Source(1.0).baskets)
         await baskets(7)
         await trio.sleep(11)
         assert await baskets(7) == result_of_first_run(7)
@@ -128,7 +127,9 @@ async def test_a_model_is_refreshed_in_the_background(town):
 async def test_an_earlier_run_does_not_undo_an_invalidation(town):
     async with town.client("a") as one, town.client("b", consistency="ONE") as other:
         source = Source(1.0)
-        here, there = (cached(cache, 60, key=str)(source.baskets) for cache in (one, other))
+        here, there = (
+            cached(cache, 60, name="f", key=str)(source.baskets) for cache in (one, other)
+        )
         async with trio.open_nursery() as nursery:
             nursery.start_soon(here, 7)
             await until(lambda: source.runs)
@@ -140,10 +141,8 @@ async def test_an_earlier_run_does_not_undo_an_invalidation(town):
 @in_time
 async def test_an_invalidation_that_may_have_failed_raises(town):
     async with town.client("a") as cache:
-        baskets = cached(cache, 60, key=str)(Source().baskets)
-        with logged() as lines:
-            await baskets.invalidate("x" * 2000)
-        assert "has no result to invalidate" in lines[0]
+        baskets = cached(cache, 60, name="f", key=str)(Source().baskets)
+        await baskets.invalidate("x" * 2000)  # such a call is never cached
         for node in town.nodes:
             town.stop(node)
         await trio.sleep(1)
@@ -165,7 +164,7 @@ def hidden(method):
 def test_methods_are_invalidated_through_their_objects():
     runs = []
     with nodes_beside() as town, blocking.connect(*town.addresses, timeout=PATIENCE_S) as cache:
-        remembered = cached(cache, 60, key=lambda self, item=0: f"{self.name}:{item}")
+        remembered = cached(cache, 60, name="f", key=lambda self, item=0: f"{self.name}:{item}")
 
         class Shop(pydantic.BaseModel):
             name: str
@@ -219,7 +218,9 @@ def test_frameworks_can_see_whether_invalidate_has_to_be_awaited():
     class Shop:
         baskets = cached(None, 60)(Source.baskets)
 
-    assert inspect.iscoroutinefunction(cached(None, 60, key=str)(source.baskets).invalidate)
+    assert inspect.iscoroutinefunction(
+        cached(None, 60, name="f", key=str)(source.baskets).invalidate
+    )
     assert inspect.iscoroutinefunction(Shop().baskets.invalidate)
     assert not inspect.iscoroutinefunction(cached(None, 60)(result_of_first_run).invalidate)
 
@@ -229,19 +230,19 @@ async def test_a_method_of_a_metaclass_is_invalidated_through_its_class(town):
     async with town.client("a") as cache:
 
         class Registry(type):
-            @cached(cache, 60, key=lambda self: self.__name__)
+            @cached(cache, 60, name="f", key=lambda self: self.__name__)
             async def count(self):  # noqa: N804 - programs write it
                 return 1
 
         shop = Registry("Shop", (), {})
         await shop.count()
         await shop.count.invalidate()
-        assert not await cache.exists("Shop")
+        assert not await cache.exists(Registry.count.key_of(shop))
 
 
 def test_an_argument_named_self_may_be_given_by_name():
     key_of = cached(None, 60)(Source.baskets).key_of
-    assert key_of(self=1, user=7) == key_of(1, 7)
+    assert key_of(self=Source, user=7) == key_of(Source, 7)
 
 
 def test_models_and_invalidation_on_asyncio():
@@ -250,7 +251,7 @@ def test_models_and_invalidation_on_asyncio():
     async def use(addresses):
         async with on_asyncio.connect(*addresses, timeout=PATIENCE_S) as cache:
 
-            @cached(cache, 60, key=str)
+            @cached(cache, 60, name="f", key=str)
             async def baskets(user) -> list[Basket]:
                 runs.append(user)
                 return result_of_first_run(user)
