@@ -278,8 +278,8 @@ class MemoryLimit:
         if self.evicts:
             more = f"{grows:,} bytes" if grows else "memory"
             return (
-                f"{full} and cannot free {more} fast enough for this write: write less at once, "
-                "increase the timeout, or raise --memory-max"
+                f"{full} and cannot free {more} for this write: raise --memory-max, write less at "
+                "once, or hold fewer locks, which are not evicted"
             )
         return f"{full} and eviction is off: delete keys, raise --memory-max, or set --eviction lfu"
 
