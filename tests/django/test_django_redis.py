@@ -116,6 +116,7 @@ def outcomes(cache, seed):
     for step in range(600):
         key, version, lock = pick(KEYS[:-1]), pick([None, None, 7]), pick(locks)
         timeout = pick([None, 0, -1, 1000, 2000, 5000])
+        unrenewed = {} if lock.timeout else {"token": f"step {step}"}  # redis-py renews no lock
         call, args, kwargs = pick(
             [
                 *[(cache.set, (key, [step], timeout, version), {"nx": pick([True, False])})] * 5,
@@ -127,7 +128,11 @@ def outcomes(cache, seed):
                 *[(cache.keys, (pick(PATTERNS), version), {})] * 3,
                 (cache.delete_pattern, (pick(PATTERNS), version), {"itersize": 100}),
                 (cache.delete_pattern, (pick(PATTERNS),), {"prefix": pick(["own", "*"])}),
-                (lock.acquire, (), pick([{}, {"blocking": True, "blocking_timeout": 0}])),
+                (
+                    lock.acquire,
+                    (),
+                    unrenewed | pick([{}, {"blocking": True, "blocking_timeout": 0}]),
+                ),
                 (lock.acquire, (0, False, None, token := pick(["a", b"a", "b" * 500, 7])), {}),
                 (lock.do_acquire, (token,), {}),
                 (lock.do_release, (token,), {}),
@@ -281,7 +286,7 @@ def test_a_lost_reply_leaves_no_lock_behind(backend, monkeypatch, failing, error
 
     monkeypatch.setattr(session, "_decide", fail_once)
     with nullcontext() if isinstance(error, Timeout) else pytest.raises(KeyboardInterrupt):
-        assert enter(cache.lock("job"))
+        assert enter(cache.lock("job", timeout=600))
     assert not failures
     assert not cache.lock("job").locked()
 

@@ -1,5 +1,6 @@
 """The Django backend's lock: the interface of redis-py's `Lock`, on top of a `FixedLease`."""
 
+import os
 import threading
 from collections.abc import Callable
 from math import inf
@@ -9,6 +10,7 @@ import attrs
 
 from cluster.client.blocking import Cache
 from cluster.client.drivers.background import result_of
+from cluster.client.methods.cache import LOCK_TTL_S
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.fixed_lease import FixedLease
 from cluster.client.near.fresh_reads import FreshReads
@@ -33,12 +35,19 @@ class _Hold:
     lease: FixedLease
     reads: FreshReads
 
+    def end(self) -> None:
+        """Stop the work that this process does for the holder."""
+        self.lease.stop_renewing()
+        self.reads.__exit__()
+
 
 class _Local:
     """The state of a lock object. Programs may set `token` to take over another holder's lock."""
 
     token: Token | None = None
     hold: _Hold | None = None
+    entered_by: int | None = None
+    """The id of the process that last entered the lock's `with` block."""
 
 
 class _ThreadLocal(_Local, threading.local):
@@ -65,15 +74,21 @@ class DjangoLock:
     def __enter__(self) -> Self:
         if not self.acquire():
             raise self._error(LockError, "the lock is held by another caller")
+        self.local.entered_by = os.getpid()
         return self
 
     def __exit__(self, *_: object) -> None:
+        hold = self.local.hold
         try:
-            self.release()
+            if self.local.entered_by in (None, os.getpid()):  # a forked child releases nothing
+                self.release()
         except LockError:
             if self.raise_on_release_error:
                 raise
             warn("a lock was no longer held at the end of its block")
+        finally:
+            if hold is not None:  # even if the block has replaced `local.token`
+                hold.end()
 
     def acquire(
         self,
@@ -85,22 +100,25 @@ class DjangoLock:
         """Acquire the lock, and return whether that succeeded.
 
         `sleep`, `blocking` and `blocking_timeout` override the lock's settings. Any process that
-        knows the `token` can release or extend the lock. By default it is random.
+        knows the `token` can release or extend the lock, so a lock with a `token` outlives this
+        process. With neither a `token` nor a `timeout`, it is renewed until this process ends.
         """
         blocking = self.blocking if blocking is None else blocking
         wait_s = self.blocking_timeout if blocking_timeout is None else blocking_timeout
-        wait_s = inf if wait_s is None else wait_s
+        wait_s = inf if wait_s is None else seconds_of(wait_s)
+        sleep_s = seconds_of(self.sleep if sleep is None else sleep)
+        is_renewed = token is None and not self.timeout
         if token is None:
             token = self._client()._driver.rng.randbytes(16).hex()
         token = _encoded(token)
-        if not self._take(token, wait_s if blocking else 0, self.sleep if sleep is None else sleep):
+        if not self._take(token, wait_s if blocking else 0, sleep_s, is_renewed=is_renewed):
             return False
         self.local.token = token
         return True
 
     def do_acquire(self, token: Token) -> bool:
         """Try once to acquire the lock, without setting `local.token`."""
-        return self._take(_encoded(token), wait_s=0, sleep_s=0)
+        return self._take(_encoded(token), wait_s=0, sleep_s=0, is_renewed=False)
 
     def release(self) -> None:
         """Release the lock, or raise `LockNotOwnedError` if it has expired or was deleted."""
@@ -153,11 +171,11 @@ class DjangoLock:
             raise self._error(LockError, "a lock without a timeout cannot be extended")
         return seconds_of(self.timeout)
 
-    def _take(self, token: bytes, wait_s: float, sleep_s: float) -> bool:
-        ttl_s = seconds_of(self.timeout) if self.timeout else inf
+    def _take(self, token: bytes, wait_s: float, sleep_s: float, *, is_renewed: bool) -> bool:
+        ttl_s = seconds_of(self.timeout) if self.timeout else LOCK_TTL_S if is_renewed else inf
         ttl_to_ms(self.timeout or None, "a lock's timeout")
         lease = FixedLease.new(self._client()._session, encode_key(self.name), token, ttl_s)
-        if not result_of(lease.acquire(wait_s, sleep_s)):
+        if not result_of(lease.acquire(wait_s, sleep_s, is_renewed=is_renewed)):
             return False
         self.local.hold = hold = _Hold(token, lease, FreshReads())
         hold.reads.__enter__()
@@ -178,8 +196,10 @@ class DjangoLock:
             if own is not None:
                 own.release_soon()
             raise
-        if own is not None and self.local.hold is hold:
-            self.local.hold = None
+        if own is not None:
+            own.stop_renewing()
+            if self.local.hold is hold:
+                self.local.hold = None
         return was_owned
 
     def _find(self, token: bytes, *, to_release: bool = False) -> FixedLease | None:
@@ -194,7 +214,8 @@ class DjangoLock:
     def _check(self, is_owned: bool) -> None:
         if not is_owned:
             text = (
-                "the lock is not held with this token: it has expired, or was released or deleted"
+                "the lock is not held with this token: it has expired, or was released or deleted. "
+                "If it must outlive a process that stalls or ends, give it a `timeout`"
             )
             raise self._error(LockNotOwnedError, text)
 

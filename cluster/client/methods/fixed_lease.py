@@ -1,32 +1,37 @@
-"""A lease with the semantics of a redis-py lock: it is not renewed, and need not expire.
+"""A lease with the semantics of a redis-py lock. It need not expire, and is renewed on request.
 
-Invariant: while the client is open, an attempt that does not return True leaves no lasting lock.
+Invariants: while the client is open, an attempt that does not return True leaves no lasting lock.
+An extension that returns True has taken effect exactly once, and no renewal shortens it.
 
 Example: a caller wants a lock without an expiry. `Lease` adds it for five seconds, but the request
 that removes this expiry gets no answer, and neither do its retries. The caller gets the error. A
 background task then deletes the lock as soon as the nodes answer, however long that takes.
 
-The value holds a random acquisition id and a digest of the caller's token. Any process that knows
-the token can release or extend the lock. Tokens may be reused: a delayed request cannot affect a
-later acquisition, because it is conditional on the acquisition id too.
+The value holds a random acquisition id, the random id of the last extension, and a digest of the
+caller's token. Any process that knows the token can release or extend the lock. Tokens may be
+reused: a delayed request cannot affect a later acquisition, because it is conditional on the stamp
+or the whole value. The extension id tells a caller whose request got no answer whether it took
+effect. Clients of release 0.9.0 omit that id, or leave it unchanged.
 """
 
 import hashlib
 from collections.abc import Awaitable, Callable
 from functools import partial
 from math import inf
-from typing import Final, Self, TypeVar
+from typing import Any, Final, Self, TypeVar
 
 from cluster.client.drivers.time_check import check_time
 from cluster.client.entry import Stamp
 from cluster.client.methods.calls import Calls, cluster_time_s
 from cluster.client.methods.error_log import warn
-from cluster.client.methods.lease import Lease
+from cluster.client.methods.lease import RENEWAL_ANSWER_S, Lease
 from cluster.client.methods.retry_pauses import PASSING, PAUSE_MAX_S, Waiting
-from cluster.client.values import ttl_to_ms
+from cluster.client.values import TTL_S_MAX, has_stamp
+from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage import record as rec
+from cluster.core.storage.clock import wall_ms_of
 from cluster.core.types import MS_PER_S
-from cluster.errors import Unavailable
+from cluster.errors import ClusterError, Effect, InvalidValue, Timeout, Unavailable
 
 # ruff: noqa: SLF001 - the internals of `Calls` belong to this package
 
@@ -45,6 +50,7 @@ background task alone is not enough, because the process may exit right afterwar
 
 _DIGEST_BYTES: Final = 16
 _HEAD: Final = bytes((rec.BYTES,)) + rec.FIXED_LEASE_PREFIX
+_ACQUISITION_END: Final = len(_HEAD) + rec.LEASE_OWNER_BITS // 4
 
 
 class FixedLease(Lease):
@@ -58,18 +64,20 @@ class FixedLease(Lease):
     """
 
     def __init__(self, calls: Calls, key: bytes, ttl_s: float, body: bytes) -> None:
-        super().__init__(calls._decide, calls._driver, key, ttl_s, calls._timeout_s, body)
+        super().__init__(self._keep_extension, calls._driver, key, ttl_s, calls._timeout_s, body)
         self.calls: Final = calls
+        self._over: Final = calls._driver.new_event()
         self._expiry_ms = rec.NO_EXPIRY
-        """The expiry that `find` has read, or the one that `extend` is writing."""
-        self._added_ms: int | None = None
-        """What `extend` adds to the expiry of a newer record; None if it replaces the TTL."""
+        """The expiry of the last record that this client has read."""
+        self._is_extended = False
+        """Whether the lock may last longer than a renewal would make it."""
 
     @classmethod
     def new(cls, calls: Calls, key: bytes, token: bytes, ttl_s: float) -> Self:
         """Prepare an attempt to acquire a lock."""
-        acquisition = calls._driver.rng.getrandbits(rec.LEASE_OWNER_BITS)
-        return cls(calls, key, ttl_s, b"%b%016x:%b" % (_HEAD, acquisition, _digest(token)))
+        # The value has its final size from the start, so that a full node accepts extensions.
+        ids = _new_id(calls), _new_id(calls)
+        return cls(calls, key, ttl_s, b"%b%b:%b:%b" % (_HEAD, *ids, _digest(token)))
 
     @staticmethod
     async def read(calls: Calls, key: bytes) -> bytes | None:
@@ -91,8 +99,10 @@ class FixedLease(Lease):
         lease.token, lease._ends_at = Stamp(lease._last_stamp), inf
         return lease
 
-    async def acquire(self, wait_s: float, sleep_s: float) -> bool:
+    async def acquire(self, wait_s: float, sleep_s: float, *, is_renewed: bool = False) -> bool:
         """Try to take the lock every `sleep_s` for up to `wait_s`. Return whether it is held.
+
+        With `is_renewed`, a background task renews it until it is gone, or until `stop_renewing`.
 
         Raises:
             ClusterError: the nodes did not answer, even after retries.
@@ -103,10 +113,21 @@ class FixedLease(Lease):
                 if not wait_s or self._now() + sleep_s > deadline:
                     return False
                 await self._driver.new_event().wait(sleep_s)  # this ends when the client closes
+            if is_renewed:
+                self._driver.start_soon(self._keep_renewed)
         except BaseException:
+            self.stop_renewing()
             await self.leave()
             raise
         return True
+
+    async def _keep_renewed(self) -> None:
+        await self._renew_until(self._over, inf)
+
+    def stop_renewing(self) -> None:
+        """Let the lock expire, unless it is released first."""
+        if not self.is_inherited:  # a thread of the parent may have held the event's lock
+            self._over.set()
 
     async def release(self) -> bool:
         """Delete the lock. Return False if it had already expired or been deleted.
@@ -123,6 +144,7 @@ class FixedLease(Lease):
 
     def release_soon(self) -> None:
         """Release the lock in the background, unless a release is finished or in progress."""
+        self.stop_renewing()
         if not (self._is_released or self._has_begun_release):
             self._may_be_released = True  # if the caller retries, the lock may already be gone
             self._release_later()
@@ -134,37 +156,86 @@ class FixedLease(Lease):
 
     async def extend(self, seconds: float, *, is_added: bool) -> bool:
         """Change the TTL of a `find` result, once. Return False if it is gone or has none."""
-        if self._expiry_ms == rec.NO_EXPIRY:
-            return False
-        if is_added and seconds > 0:  # the client's estimate of the nodes' time may be wrong
-            self._added_ms = ttl_to_ms(seconds)
-            self._expire_at(self._expiry_ms + self._added_ms)
-        elif is_added:
+        return self._expiry_ms != rec.NO_EXPIRY and await self.reset(seconds, is_added=is_added)
+
+    async def reset(self, seconds: float, *, is_added: bool = False) -> bool:
+        """Set the TTL of a `find` result, or add to it. Return False if it is gone.
+
+        Raises:
+            InvalidValue: the new TTL would exceed `TTL_S_MAX`.
+            ClusterError: the nodes did not answer, or the outcome is unknown.
+        """
+        digest = self._body.rpartition(b":")[2]
+        body = b"%b:%b:%b" % (self._body[:_ACQUISITION_END], _new_id(self.calls), digest)
+        while True:
+            if is_added and self._expiry_ms == rec.NO_EXPIRY:
+                return False
+            if seconds <= 0:
+                await check_time(self._driver)
+            left_s = self._expiry_ms / MS_PER_S - cluster_time_s(self._driver) if is_added else 0
+            if seconds <= 0 and left_s + seconds <= 0:  # as in redis-py
+                return True
+            if not left_s + seconds <= TTL_S_MAX:
+                raise InvalidValue(
+                    f"cannot extend a lock by {seconds!r} s: its TTL must not exceed {TTL_S_MAX} s"
+                )
+            # Add to the stored expiry, because the estimate of the nodes' time may be wrong.
+            added_ms = round(seconds * MS_PER_S)
+            end = {"expiry_ms": self._expiry_ms + added_ms} if is_added else {"ttl": seconds}
+            stamp, record = await _retried(self.calls, partial(self._try_extend, body, end))
+            if stamp or record is None or not self._is_own(record):
+                return bool(stamp)
+            if rec.body_of(record) == body:  # an attempt succeeded without an answer
+                return True
+            if self._in_doubt and rec.body_of(record) != self._body:
+                raise Timeout(
+                    "the lock may or may not have been extended, because a request got no answer "
+                    "and another caller has extended it since: check its TTL, or extend it again"
+                )
+            self._in_doubt = False  # the stamp that the attempts required is gone
+            self._note_change(record)
+
+    async def _try_extend(self, body: bytes, end: dict[str, Any]) -> tuple[bytes, bytes | None]:
+        """Write an extension if the stamp is unchanged. This is safe to repeat."""
+        condition = has_stamp(self._last_stamp)
+        try:
+            return await self.calls._decide(
+                self.key, AtomicKind.REPLACE, body=body, condition=condition, **end
+            )
+        except ClusterError as error:
+            self._in_doubt |= error.effect is not Effect.NONE
+            if self._in_doubt:
+                error.after(Effect.UNKNOWN)
+            raise
+
+    async def _renew(self, limit_s: float = inf) -> bool:
+        if self.token is not None:
+            limit_s = max(RENEWAL_ANSWER_S, 2 * self._latency_s)  # leave time to try other nodes
+            if self._is_extended:
+                # The write with this old stamp fails, and its answer carries the nodes' time.
+                self._last_stamp = self.token
+        return await super()._renew(limit_s)
+
+    async def _keep_extension(
+        self, key: bytes, kind: AtomicKind, **options: Any
+    ) -> tuple[bytes, bytes | None]:
+        """Run an operation of `Lease`, but never let a renewal shorten an extension."""
+        if self._is_extended and kind is AtomicKind.REPLACE and options["ttl"]:
             await check_time(self._driver)
-            seconds += self._expiry_ms / MS_PER_S - cluster_time_s(self._driver)
-        return await self.reset(seconds)
+            renewed_ms = round((cluster_time_s(self._driver) + options["ttl"]) * MS_PER_S)
+            options["expiry_ms"] = max(self._expiry_ms, renewed_ms)
+        return await self.calls._decide(key, kind, **options)
 
-    async def reset(self, seconds: float) -> bool:
-        """Set the TTL of a `find` result, even if it has none. Return False if it is gone."""
-        if seconds <= 0:  # as in redis-py
-            return True
-        self._ttl_s = seconds
-        return await _retried(self.calls, self._try_extend)
-
-    async def _try_extend(self) -> bool:
-        if self._added_ms and self._may_be_renewed:
-            self._added_ms = 0  # a newer record may be from the failed attempt: do not add twice
-        return await self._renew()
+    def _is_own(self, record: bytes) -> bool:
+        return rec.body_of(record).startswith(self._body[:_ACQUISITION_END])
 
     def _note_change(self, record: bytes) -> None:
-        """Build on a concurrent extension, so that adding time never shortens the lock."""
         super()._note_change(record)
-        if self._added_ms is not None:
-            self._expire_at(max(self._expiry_ms, rec.expiry_of(record) + self._added_ms))
-
-    def _expire_at(self, expiry_ms: int) -> None:
-        self._expiry_ms = expiry_ms
-        self._decide = partial(self.calls._decide, expiry_ms=expiry_ms)
+        body, self._expiry_ms = rec.body_of(record), rec.expiry_of(record)
+        # `touch`, and clients of release 0.9.0, change only the expiry.
+        is_longer = (self._expiry_ms - wall_ms_of(record)) / MS_PER_S > self._ttl_s
+        self._is_extended |= is_longer or body != self._body
+        self._body = body
 
     @property
     def _is_fresh(self) -> bool:
@@ -181,6 +252,10 @@ class FixedLease(Lease):
         await super()._delete_later()
         if self._last_stamp and not self._is_released:
             warn("a lock could not be released, and may remain until it expires or is deleted")
+
+
+def _new_id(calls: Calls) -> bytes:
+    return b"%016x" % calls._driver.rng.getrandbits(rec.LEASE_OWNER_BITS)
 
 
 def _digest(token: bytes) -> bytes:

@@ -184,8 +184,13 @@ class Lease:
     @property
     def is_held(self) -> bool:
         """Whether this process took the lease, and it has not ended since."""
-        is_ended = self._is_over or self.lost or os.getpid() != self._process
+        is_ended = self._is_over or self.lost or self.is_inherited
         return not is_ended and self._now() < self._ends_at
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether this is a forked child's copy. Only the parent renews and releases the lease."""
+        return os.getpid() != self._process
 
     @property
     def is_in_doubt(self) -> bool:
@@ -236,12 +241,13 @@ class Lease:
         is_provisional = self._first_ttl_s < self._ttl_s
         if stamp:
             self._ends_at = -inf if is_provisional else self._end_of(asked_at)
-        elif record is None or body_of(record) != self._body:
+        elif record is None or not self._is_own(record):
             self._in_doubt = False
             self.other = record
             return False
         else:  # an earlier attempt took it, at an unknown time
-            stamp, self._may_be_marked = stamp_of(record), True
+            self._note_change(record)
+            stamp = stamp_of(record)
         self._last_stamp = stamp
         if not self._is_fresh and not await self._renew():
             self._in_doubt = False
@@ -271,6 +277,8 @@ class Lease:
         signal handler raised just before or after the block that holds the lease.
         """
         self._is_over = True
+        if self.is_inherited:
+            return
         if self._in_doubt:
             self._ends_at = self._now() + self._ttl_s
         elif self.token is None:
@@ -301,7 +309,7 @@ class Lease:
             finally:
                 self._is_over = True
                 over.set()
-                if not self.lost:
+                if not (self.lost or self.is_inherited):
                     await self._release()
         finally:
             over.set()  # in case Ctrl-C interrupted the thread just before the first `set`
@@ -400,12 +408,16 @@ class Lease:
         """
         condition = has_stamp(self._last_stamp)
         stamp, record = await self._ask(kind, body=body, condition=condition, limit_s=limit_s)
-        if not stamp and record is not None and body_of(record) == self._body:
+        if not stamp and record is not None and self._is_own(record):
             assert has_stamp(stamp_of(record)) != condition, "otherwise the condition was met"
             self._note_change(record)
             return None
         self._last_stamp = stamp or self._last_stamp
         return stamp
+
+    def _is_own(self, record: bytes) -> bool:
+        """Return whether a record belongs to this lease."""
+        return body_of(record) == self._body
 
     def _note_change(self, record: bytes) -> None:
         """Make the next write conditional on this newer record of the same lease."""
@@ -413,8 +425,11 @@ class Lease:
 
     async def _if_held(self, kind: AtomicKind, body: bytes, limit_s: float) -> bytes:
         """Replace or delete the lease. Return the new stamp, or empty bytes if it is gone."""
-        stamp, _ = await self._ask(kind, body=body, condition=self._body, limit_s=limit_s)
-        return stamp
+        while True:
+            stamp, record = await self._ask(kind, body=body, condition=self._body, limit_s=limit_s)
+            if stamp or record is None or not self._is_own(record):
+                return stamp
+            self._note_change(record)  # an extension has changed the value of a `FixedLease`
 
     async def _release(self) -> None:
         """Delete the lease if this client still holds it.

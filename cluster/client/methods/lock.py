@@ -23,7 +23,7 @@ from contextlib import (
     asynccontextmanager,
 )
 from types import TracebackType
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NoReturn
 
 import attrs
 
@@ -71,6 +71,12 @@ class LockBlock(AbstractAsyncContextManager[Lock], AsyncContextDecorator):
         self._hold = hold
         self.held: Final = hold()
         self._is_entered = False
+
+    def __bool__(self) -> NoReturn:
+        raise TypeError(
+            "`cache.lock(...)` has no truth value, because it has not acquired the lock yet: enter "
+            "it as a `with` or `async with` block, and catch `Contended`"
+        )
 
     def begin(self) -> AbstractAsyncContextManager[Lock]:
         """Mark the block as entered, and return the underlying context manager.

@@ -64,7 +64,6 @@ import os
 import sys
 import traceback
 from cluster.client.blocking import connect
-from cluster.errors import WrongContext
 
 cache = connect(*sys.argv[1:], timeout=60)
 child = None
@@ -76,13 +75,11 @@ try:
         if child:
             assert os.waitpid(child, 0)[1] == 0
             assert cache.get("job:lock") is not None, "it was released by another process"
-except WrongContext as error:
-    assert "parent process" in str(error)
-    os._exit(0 if child == 0 else 1)
 except BaseException:
     traceback.print_exc()
     os._exit(1)
-assert child
+if not child:
+    os._exit(0)
 assert cache.get("job:lock") is None
 print("fine")
 """
@@ -233,17 +230,14 @@ import ctypes
 import os
 import sys
 from cluster.client.blocking import connect
-from cluster.errors import WrongContext
 
 cache = connect(*sys.argv[1:], timeout=60)
-try:
-    with cache.lock("job", 600):
-        child = ctypes.PyDLL(None).fork()
-        assert not child or os.waitpid(child, 0)[1] == 0
-except WrongContext:
-    os._exit(0)
+with cache.lock("job", 600):
+    if child := ctypes.PyDLL(None).fork():
+        assert os.waitpid(child, 0)[1] == 0
+        assert cache.exists("job:lock")
 if not child:
-    os._exit(1)  # it has released the lock of its parent
+    os._exit(0)
 print("fine")
 """
 

@@ -569,6 +569,11 @@ async def test_waiting_for_a_lock_raises_when_the_client_is_closed(town):
         assert told_at[0] - closed_at < 1
 
 
+def test_a_lock_that_was_not_entered_has_no_truth_value():
+    with pytest.raises(TypeError, match="async with"):
+        bool(LockBlock(nullcontext))
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("how", ["crash", "silence"])
 @pytest.mark.parametrize(("ttl", "timeout"), [(10, 2), (3, 2), (10, 10)])
