@@ -41,3 +41,26 @@ async def test_the_clients_are_cut_off_while_they_hold_locks(world):
     await world.sleep(10)
     for load in loads:
         await load.judge()
+
+
+@shows(
+    {
+        bugs.blocks_hold_locks_without_an_expiry: LIVENESS,
+        bugs.locks_are_not_renewed: EXCLUSION,
+        bugs.renewals_shorten_extensions: EXCLUSION,
+        bugs.any_extension_counts_as_ones_own: EXCLUSION,
+    }
+)
+async def test_holders_extend_their_locks_while_requests_are_lost(world):
+    loads = [DjangoLockLoad(world=world, lock=f"job{n}", clients=1, rate=20) for n in range(8)]
+    async with trio.open_nursery() as nursery:
+        for load in loads:
+            nursery.start_soon(load.run)
+        for _ in range(6):
+            await world.sleep(2)
+            with world.drop("c*", "n*", 1.0, message="Atomic"):
+                await world.sleep(1.5)
+        nursery.cancel_scope.cancel()
+    await world.sleep(10)
+    for load in loads:
+        await load.judge()

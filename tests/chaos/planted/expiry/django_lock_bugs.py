@@ -2,11 +2,12 @@
 
 import math
 from contextlib import contextmanager
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 from cluster.client.machine.links import ClientLink
 from cluster.client.methods import lease
 from cluster.client.methods.fixed_lease import FixedLease
+from cluster.core.storage.record import stamp_of
 
 
 @contextmanager
@@ -27,7 +28,7 @@ def failed_releases_are_not_retried():
 def locks_stay_provisional():
     """A holder takes its lock for confirmed without asking the nodes."""
 
-    async def renew(lease):
+    async def renew(lease, _limit_s=None):
         lease._ends_at = math.inf
         return True
 
@@ -39,3 +40,40 @@ def any_holder_counts_as_oneself():
     return patch.object(
         FixedLease, "new", lambda calls, key, _, ttl_s: FixedLease(calls, key, ttl_s, b"\1same")
     )
+
+
+def blocks_hold_locks_without_an_expiry():
+    """A lock without a timeout outlives its process, as in release 0.9.0."""
+    acquire = FixedLease.acquire
+
+    def acquire_for_good(lease, wait_s, sleep_s, *, is_renewed=False):
+        if is_renewed:
+            lease._ttl_s = math.inf
+        return acquire(lease, wait_s, sleep_s)
+
+    return patch.object(FixedLease, "acquire", acquire_for_good)
+
+
+def locks_are_not_renewed():
+    """The renewal task ends at once."""
+    return patch.object(FixedLease, "_keep_renewed", AsyncMock())
+
+
+def renewals_shorten_extensions():
+    """A renewal always writes the lease's own TTL."""
+
+    def decide(lease, key, kind, **options):
+        return lease.calls._decide(key, kind, **options)
+
+    return patch.object(FixedLease, "_keep_extension", decide)
+
+
+def any_extension_counts_as_ones_own():
+    """After an unanswered attempt, a newer record counts as its result, as in release 0.9.0."""
+    try_extend = FixedLease._try_extend
+
+    async def guess(lease, body, end):
+        stamp, record = await try_extend(lease, body, end)
+        return (stamp_of(record) if record and lease._in_doubt else stamp), record
+
+    return patch.object(FixedLease, "_try_extend", guess)
