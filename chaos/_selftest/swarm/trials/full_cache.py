@@ -179,7 +179,7 @@ class FullCache:
         """Read the sessions while a cached function replaces all pages."""
         world = self._world
 
-        @cached(cache, ttl=PAGE_TTL_S, name="page", key=str)
+        @cached(cache, ttl=PAGE_TTL_S, name="page:rendered", key=str)
         async def render(_key: str) -> str:
             return PAGE
 
