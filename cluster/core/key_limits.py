@@ -1,4 +1,4 @@
-"""Limits on the number of keys per message. Senders must stay within what nodes accept."""
+"""Limits on what one message may carry. Senders must stay within what nodes accept."""
 
 from typing import Final
 
@@ -20,6 +20,8 @@ LISTED_KEYS_MAX: Final = 1000
 """Keys per page of a key listing. With maximum-length keys, a page is 1 MiB."""
 LONG_PAGE_KEYS_MAX: Final = 5000
 """Keys per page of a listing if the keys are short. Nodes of release 0.2.0 refuse this limit."""
+DEADLINE_SLOT_S: Final = 0.05
+"""Writes that cannot be separated later are combined only if their deadlines are in one slot."""
 
 assert BUNDLE_KEYS_MAX <= ROUND_KEYS_MAX <= CLIENT_REQUEST_KEYS_MAX <= REQUEST_KEYS_MAX
 assert DIRECT_SHARED_KEYS_MAX <= DIRECT_BATCH_KEYS_MAX <= REQUEST_KEYS_MAX

@@ -93,6 +93,29 @@ def test_a_late_write_does_not_undo_a_later_one(write):
     assert timed_out
 
 
+@pytest.mark.parametrize("patient_s", [4.03, 4.35])
+def test_a_write_with_more_time_neither_extends_nor_shares_the_timeout_of_another(patient_s):
+    others = [f"other-{key}" for key in KEYS]
+
+    async def scenario(world):
+        async with world.cache(direct=False) as cache:
+            await world.sleep(1)
+            await cache.set_many(dict.fromkeys(KEYS + others, "first"))
+            await trio.sleep(1.005 - trio.current_time() % 1)  # 4.03 s is then in the same bundle
+            await cache.get_many(KEYS)
+            async with trio.open_nursery() as nursery:
+                with world.pause("n1"):
+                    nursery.start_soon(for_all_keys, lambda key: cache.set(key, "late", timeout=4))
+                    for key in others:
+                        nursery.start_soon(partial(cache.set, key, "patient", timeout=patient_s))
+                    await world.sleep(4.01)
+            await world.sleep(2)
+            assert await cache.get_many(KEYS) == dict.fromkeys(KEYS, "first")
+            assert await cache.get_many(others) == dict.fromkeys(others, "patient")
+
+    play(scenario, nodes=1, flows=False)
+
+
 def test_a_write_after_an_idle_time_is_not_taken_for_a_late_one():
     async def scenario(world):
         async with world.cache(timeout=1) as cache:

@@ -113,8 +113,8 @@ class DirectRound(ABC):
     request_id: int = NOT_SENT
     column: list[bytes] = attrs.field(init=False)
     """All keys in the order of `pieces`. Set by `end_joining`."""
-    deadline: float = -inf
-    """The latest deadline of its operations. Set by `end_joining`."""
+    deadline: float = attrs.field(init=False)
+    """The earliest deadline of its writes, or the latest of its reads. Set by `begin`."""
     chain: int = NO_CHAIN
     steps: list[Step] = attrs.field(factory=list)
     """The attempts and answers for the call log, shared by all of its operations."""
@@ -183,7 +183,6 @@ class DirectRound(ABC):
                 keys = operation.keys
                 self.pieces.append(piece)
                 self.column += keys if len(keys) == 1 else rows(keys, indices)
-                self.deadline = max(self.deadline, operation.deadline)
                 operation.steps += (self.steps,)
 
     def widen(self, way: Sequence[ClientLink], turn: int) -> Sequence[ClientLink]:
@@ -307,6 +306,8 @@ class DirectWrites(DirectRound):
     def begin(self, request_id: int, new_stamp: Callable[[float], Stamp]) -> None:
         """Stamp the records and create the tally."""
         self.request_id = request_id
+        # If owners drop the round as late, a coordinator continues the writes that have more time.
+        self.deadline = min([operation.deadline for operation, _ in self.pieces])
         at = new_stamp(self.sent_at)
         records: list[bytes] = []
         for operation, indices in self.pieces:
@@ -455,6 +456,7 @@ class DirectReads(DirectRound):
     def begin(self, request_id: int, _new_stamp: Callable[[float], Stamp]) -> None:
         """Choose the reader, and collect the stamps of the values that callers already have."""
         self.request_id = request_id
+        self.deadline = max([operation.deadline for operation, _ in self.pieces])
         silent_node = next(iter(self.asked)).node_id
         self._readers = [silent_node.encode()] * len(self.column)
         self._known = {}

@@ -113,7 +113,8 @@ class Answers:
                 if self._operations.resends.refused(parts, refusal, now):
                     self._on_refused(link, [refusal], now)
                     return
-            if bundle is not None and reply.code in ONE_IS_BAD:
+            was_late = reply.code is FailureCode.TIMEOUT and reply.detail == FailureDetail.NOT_BEGUN
+            if bundle is not None and (was_late or reply.code in ONE_IS_BAD):
                 self._requests.take_apart(bundle.members)
                 return
         elif type(reply) in _NAMES_CONTENDED and reply.contended:

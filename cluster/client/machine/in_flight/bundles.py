@@ -13,7 +13,9 @@ A bundle is kept until each member has been answered, replaced or abandoned by i
 its id when it is sent, so the id exceeds those of its members. Therefore the node is never told to
 drop the bundle from its reply cache while a member is open.
 
-This module makes no decisions about nodes, deadlines or retries.
+A bundle of writes carries its earliest deadline, so that no member starts after its own timeout. If
+the node refuses it as late, the members that still have time are sent alone. If it times out after
+it has started, none can be repeated, so their deadlines must be in the same `DEADLINE_SLOT_S`.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -23,7 +25,7 @@ from typing import Any, Final, TypeAlias
 import attrs
 
 from cluster.client.machine.operation import NodePart, Request
-from cluster.core.key_limits import BUNDLE_KEYS_MAX
+from cluster.core.key_limits import BUNDLE_KEYS_MAX, DEADLINE_SLOT_S
 from cluster.core.messages.operations import (
     NO_TTL,
     Delete,
@@ -53,7 +55,7 @@ DEADLINE_SHARE: Final = 0.1
 
 _TYPES: Final = frozenset((Write, Delete, Read, Touch, Expire))
 _WITH_TTL: Final = frozenset((Write, Touch, Expire))
-_Kind: TypeAlias = tuple[type, int, int, bytes, bool]
+_Kind: TypeAlias = tuple[type, int, int, bytes, bool, float]
 
 
 @attrs.define(eq=False)
@@ -63,7 +65,7 @@ class Bundle:
     first: Any
     """The message of the first member: a `ClientRequest`."""
     deadline: float
-    """The latest deadline of all members, so that bundling never shortens a deadline."""
+    """The earliest deadline of its writes, or the latest of its reads."""
     request_id: int = 0
     members: list[NodePart] = attrs.field(factory=list)
     keys: list[bytes] = attrs.field(factory=list)
@@ -88,12 +90,14 @@ class Bundle:
         self.members.append(part)
         self.keys += message.keys
         self.size_bytes += size_bytes
-        if message.deadline > self.deadline:  # noqa: PLR1730 - a call of `max` takes longer
-            self.deadline = message.deadline
         if type(message) is Write:
             self.bodies += message.bodies
         if type(message) is not Read:
             self.taken.update(message.keys)
+            if message.deadline < self.deadline:  # noqa: PLR1730 - a call of `min` takes longer
+                self.deadline = message.deadline
+        elif message.deadline > self.deadline:
+            self.deadline = message.deadline
 
     def request(self) -> Request:
         """Build the combined request."""
@@ -162,7 +166,8 @@ class Bundles:
             kind = type(message)
             ttl_ms = message.ttl_ms if kind in _WITH_TTL else NO_TTL
             wants_all_values = kind is Read and not message.known
-            traits = (kind, message.level, ttl_ms, message.trace, wants_all_values)
+            slot = 0.0 if kind is Read else message.deadline // DEADLINE_SLOT_S
+            traits = (kind, message.level, ttl_ms, message.trace, wants_all_values, slot)
             bundle = open_.get(traits)
             if bundle is None or not bundle.fits(message, bytes_max - size_bytes, now):
                 bundle = open_[traits] = Bundle(message, message.deadline)

@@ -35,6 +35,7 @@ from typing import Final
 
 import attrs
 
+from cluster.core.key_limits import DEADLINE_SLOT_S
 from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.messages.paxos import (
     RegisterAccept,
@@ -208,6 +209,9 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             is_thrifty = not proposal.ballot
         route = self._routes.of_key(proposal.key)
         may_mix = may_mix and route.is_stable and joint is None and route.owners == owners
+        # A round is resent whole until its last step times out.
+        deadlines = [step.request.deadline for step in proposal.steps] if accepts else ()
+        slot = max(deadlines, default=0.0) // DEADLINE_SLOT_S
         # Proposals share a round if their traits are equal.
         traits = (
             ANY_OWNERS if may_mix else owners,
@@ -216,6 +220,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             frees_memory,
             is_thrifty,
             reserved,
+            slot,
         )
         size = len(proposal.key) + len(record)
         round_ = self._rounds.gathering(PaxosRound, traits, size)

@@ -25,6 +25,7 @@ from typing import Final
 
 import attrs
 
+from cluster.core.key_limits import DEADLINE_SLOT_S
 from cluster.core.messages.operations import (
     FULL_VOTE,
     EarlyWriteReply,
@@ -161,7 +162,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         # A full owner accepts deletes and refuses sets, so the two do not share a round.
         frees_memory = self._replicas.memory_limit is not None and request.op == DELETE
         prefix = reserved_prefix(request.keys[0])
-        traits = owners, acks_needed, joint_quorum, kind, origin, frees_memory, prefix
+        # A round is resent whole until its last request times out.
+        slot = request.deadline // DEADLINE_SLOT_S
+        traits = owners, acks_needed, joint_quorum, kind, origin, frees_memory, prefix, slot
         round_ = self._rounds.gathering(WriteRound, traits, size_bytes)
         if round_ is None:
             round_ = WriteRound(

@@ -19,7 +19,7 @@ from cluster.client.machine.output import Actions
 from cluster.client.machine.routing import Router
 from cluster.core.backoff import RetryDelays
 from cluster.core.types import Level
-from tests.client.kit.fakes import ring_of
+from tests.client.kit.fakes import ring_of, stamp_at
 
 NODES = ("n1", "n2", "n3")
 
@@ -41,6 +41,21 @@ def rest_after_hand_over(choice):
     """Hand a call over to a coordinator; return how many calls then avoid the direct path."""
     choice.note_hand_over()
     return sum(not choice.choose_direct(0) for _ in range(2 * REST_MAX))
+
+
+def test_a_shared_round_has_the_earliest_deadline_of_writes_and_the_latest_of_reads():
+    owners = owners_with(NODES)
+    unsent = UnsentRounds(owners, Requests(Actions(), 1))
+    for key, deadline in ((b"a", 5.0), (b"b", 1.0), (b"c", 3.0)):
+        write = WriteOperation(Level.QUORUM, deadline, [key], [b"\x01v"], 0)
+        for operation in (write, ReadOperation(Level.QUORUM, deadline, [key])):
+            unsent.add(operation, [0], owners.ways_of([key]))
+    deadlines = []
+    for round_ in unsent.in_order():
+        round_.end_joining()
+        round_.begin(1, lambda _: stamp_at(1))
+        deadlines.append(round_.message(round_.way[0]).deadline)
+    assert deadlines == [1.0, 5.0]
 
 
 def test_rests_double_up_to_a_limit_and_halve_after_a_success():

@@ -106,8 +106,16 @@ def test_a_key_is_written_once_in_a_bundle_but_may_be_read_twice():
     assert packed.keys == [b"a", b"a"]
 
 
-def test_deadlines_close_together_share_the_later_one():
-    requests = [write(1, b"a", deadline=2.0), write(2, b"b", deadline=2.1)]
+def test_writes_with_close_deadlines_share_the_earliest_one():
+    deadlines = [2.03, 2.11, 2.01, 2.12, 2.04]
+    requests = [write(at, b"%d" % at, deadline=each) for at, each in enumerate(deadlines)]
+    packed = bundles().pack(parts_of(*requests), 0.0)
+    found = [(each.keys, each.deadline) for each in packed]
+    assert found == [([b"0", b"2", b"4"], 2.01), ([b"1", b"3"], 2.11)]
+
+
+def test_reads_with_close_deadlines_share_the_latest_one():
+    requests = [Read(1, 2, 2.0, [b"a"]), Read(2, 2, 2.1, [b"b"])]
     (packed,) = bundles().pack(parts_of(*requests), 0.0)
     assert packed.deadline == 2.1
     assert len(bundles().pack(parts_of(*requests), 1.9)) == 2, "with little time left, 0.1 s is far"

@@ -11,6 +11,7 @@ from cluster.client.machine.operation import ControlOperation
 from cluster.core.messages.operations import (
     Failure,
     FailureCode,
+    FailureDetail,
     Read,
     ReadReply,
     Refused,
@@ -64,6 +65,30 @@ def test_concurrent_calls_share_one_request_and_each_gets_its_own_result():
     records = [read.outcomes[0] for read in reads]
     assert [record and record[-1:] for record in records] == [b"c", None, b"a"]
     assert world.core.statistics().completed == 6
+    assert_nothing_is_left(world)
+
+
+@pytest.mark.parametrize("code", [FailureCode.TIMEOUT, FailureCode.UNAVAILABLE])
+def test_a_write_with_more_time_is_resent_alone_if_its_bundle_was_late(code):
+    world = one()
+    late = FailureDetail.NOT_BEGUN.value
+    world.nodes[HOME].script = lambda request: (
+        Refused(request.request_id, code, "late", detail=late)
+        if len(request.keys) > 1
+        else NotImplemented
+    )
+    timeouts, began = {b"a": 0.51, b"b": 0.54}, world.now
+    world.hold_replies = {HOME}
+    impatient, patient = together(
+        world, lambda key: world.set(key, timeout=timeouts[key]), *timeouts
+    )
+    world.advance(0.52)
+    world.hold_replies = set()
+    world.release()
+    found = [(request.keys, request.deadline) for request in sent(world)]
+    assert found == [([b"a", b"b"], began + 0.51), ([b"b"], began + 0.54)]
+    assert isinstance(impatient.error, Timeout)
+    assert type(patient.outcomes[0]) is bytes
     assert_nothing_is_left(world)
 
 

@@ -58,6 +58,29 @@ def silence(cluster, nodes=SILENT):
     return stuck
 
 
+@pytest.mark.parametrize("level", [Level.QUORUM, Level.LINEARIZABLE])
+def test_resends_for_another_request_do_not_deliver_a_write_after_its_timeout(level):
+    cluster = twelve_nodes(written=False)
+    foreign = [key for key in KEYS if "n1" not in owners(cluster, key)]
+    first = foreign[0]
+    candidates = (b"other%d" % number for number in range(10_000))
+    second = next(key for key in candidates if owners(cluster, key) == owners(cluster, first))
+    cluster.write("n1", {first: b"old", second: b"old"}, level)
+    cluster.run()
+    cluster.sent.clear()
+    impatient = Write(100, level, cluster.now + 1, [first], [b"\x01new"], 0)
+    patient = Write(101, level, cluster.now + 10, [second], [b"\x01new"], 0)
+    cluster.submit("n1", impatient, patient)
+    while not sent(cluster, ReplicaWrite | RegisterAccept):
+        cluster.run(0.0001)
+    cluster.cut = {("n1", node) for node in cluster.nodes}
+    cluster.run(2)
+    cluster.cut = set()
+    cluster.run(10)
+    assert {rec.value_of(each) for each in cluster.held(first).values() if each} == {b"old"}
+    assert {rec.value_of(each) for each in cluster.held(second).values() if each} == {b"new"}
+
+
 def singles(cluster, make):
     """Submit a request for each key in one frame; return their ids by key."""
     ids = {key: next(cluster._requests) for key in KEYS}
