@@ -222,9 +222,10 @@ class HandshakeRefused(ClusterError):
 
 
 class Unauthorized(HandshakeRefused):
-    """The cluster requires authentication and does not recognize the token or certificate.
+    """The cluster rejects the token or certificate, or checks no tokens as it has no --auth-file.
 
-    Nothing was attempted. Give `connect` a valid `token`; see docs/security.md.
+    Nothing was attempted. Give `connect` a valid `token`, or none if the cluster is meant to be
+    open; see docs/security.md.
     """
 
 

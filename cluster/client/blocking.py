@@ -379,7 +379,7 @@ def connect(
             the cluster is unreachable.
         token: the access token (docs/security.md), or a function called for each connection to
             allow rotation. It crosses the network only over TLS; otherwise the client proves that
-            it knows it.
+            it knows it. A client with a token refuses nodes that check none.
         near: serves reads from a cache in this process's memory. Pass a lifetime in seconds, or
             `Near(...)` for more options.
         tls: enables TLS. Pass the path of a PEM CA file, or an `ssl.SSLContext`, which can include
@@ -387,14 +387,14 @@ def connect(
         direct: True contacts replicas directly where possible, and False uses a coordinator. None
             acts like True, except for the first 32 keys, briefly after a fallback, and with 64 or
             more calls in flight if every node holds all keys.
-        mutual_auth: whether nodes must also prove that they know the token. This rejects nodes
-            without access control.
+        mutual_auth: requires a token, and never sends an identity provider's token without TLS,
+            even to a node on the same machine.
         prefix: transparently prepended to every key, confining the client to that namespace.
 
     Raises:
         Unavailable: no node answered within `timeout`; the message gives the reason for each
             address.
-        Unauthorized: the nodes did not accept this client's token or certificate.
+        Unauthorized: the nodes did not accept this client's token or certificate, or check none.
         ConfigError: the seeds are missing or malformed, or `codec`, `token`, `tls` or `prefix` is
             invalid.
         InvalidValue: a level, `timeout` or `near` is invalid.

@@ -8,7 +8,7 @@ import attrs
 from cluster.errors import HandshakeRefused, ProtocolError, Unauthorized
 from cluster.wire.client_messages import FrameHeader, ProtocolFailure
 from cluster.wire.codec import Codec
-from cluster.wire.handshake import Challenge, Hello, Reject, Welcome, objection
+from cluster.wire.handshake import ROLE_CLIENT, Challenge, Hello, Reject, Welcome, objection
 
 if TYPE_CHECKING:
     from cluster.core.identity.proofs import Transcript
@@ -87,7 +87,7 @@ class DiallerHandshake:
 
         Raises:
             HandshakeRefused: one side refuses the other; the message says which and why.
-                `Unauthorized` if the other end does not know the dialler's identity,
+                `Unauthorized` if the other end does not know or check the dialler's identity,
                 `DialledSelfError` if it is this node, `DuplicateNodeIdError` if another node has
                 the same id, `OutdatedBootError` if it knows a later boot of this node.
             ProtocolError: the frame is not a valid handshake answer.
@@ -110,16 +110,17 @@ class DiallerHandshake:
             raise ProtocolError(f"{remote} could not read the handshake: {answer.reason}")
         if not isinstance(answer, Welcome):
             raise ProtocolError(f"{type(answer).__name__} as answer to Hello")
-        reason = objection(answer, self._hello) or self._doubt(answer)
-        if reason:
+        if reason := objection(answer, self._hello) or self._doubt(answer):
             raise HandshakeRefused(f"refused the connection to {remote}: {reason}")
+        was_challenged = self._transcript is not None
+        if self._credential and not was_challenged and (why := self._credential.objection(answer)):
+            kind = Unauthorized if self._hello.role == ROLE_CLIENT else HandshakeRefused
+            raise kind(f"refused the connection to {remote}: {why}")
         return answer
 
     def _doubt(self, welcome: Welcome) -> str:
-        """Return the reason to distrust the other node's identity, or "" if there is none."""
-        if self._transcript is None:
-            return "" if self._credential is None else self._credential.objection(welcome)
-        if not self._keys:
+        """Return the reason to distrust a node that sent a challenge, or "" if there is none."""
+        if self._transcript is None or not self._keys:
             return ""
         from cluster.wire.credentials import is_sealed  # noqa: PLC0415 - loaded already
 

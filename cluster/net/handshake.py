@@ -56,7 +56,7 @@ async def dial_handshake(
         HandshakeRefused: one side refused the other; the message says which and why.
             `DialledSelfError` if the other end is this node, `DuplicateNodeIdError` if another node
             has the same id, `OutdatedBootError` if the other end knows a later boot of this node,
-            `Unauthorized` if it does not know the dialler's identity.
+            `Unauthorized` if it does not know or check the dialler's identity.
         ProtocolError: the other side sent an invalid answer.
         ConnectionLost: the connection closed, or the handshake timed out.
     """

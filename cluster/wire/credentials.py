@@ -14,6 +14,7 @@ from typing import Any, Final, Protocol, TypeAlias
 
 from cluster.core.identity.proofs import (
     TOKEN_CHARS_MAX,
+    OptionalToken,
     Transcript,
     covered,
     digest_of,
@@ -65,8 +66,8 @@ class TokenCredential:
         is_encrypted: whether connections are encrypted and certificates authenticate the nodes. If
             so, the client sends the token directly to a node that needs it for its token verifier,
             unless nodes know the token by its hash (`is_known_by_hash`).
-        is_mutual: whether nodes must also prove that they know the token. Any node that was sent
-            the token can do so, but with TLS its certificate already proves its identity.
+        is_mutual: whether a token is required, and is never sent without TLS. Any program that was
+            sent the token could pass the proof that it is a node.
     """
 
     def __init__(
@@ -85,18 +86,8 @@ class TokenCredential:
 
     def prove(self, transcript: Transcript, challenge: Challenge, remote: str) -> ShownProof:
         """Answer the challenge from the node at `remote` with this client's token."""
-        given = self._token
-        if callable(given):
-            try:
-                given = given()
-                if given is not None:
-                    check_given(given)
-            except (Exception, SystemExit) as error:  # noqa: BLE001 - the code of others; its text may hold the token
-                why = error if isinstance(error, ConfigError) else type(error).__name__
-                raise HandshakeRefused(f"the function that gives the token failed: {why}") from None
+        given = self._current_token()
         if given is None:
-            if self._is_mutual:
-                raise HandshakeRefused("mutual_auth: there is no token that the node could know")
             return NO_PROOF, ()
         token = given.removeprefix(BEARER)
         digest = digest_of(token)
@@ -114,16 +105,26 @@ class TokenCredential:
         return Proof(hint_of(digest), covered(token, transcript), plain_token, session), (digest,)
 
     def objection(self, welcome: Welcome) -> str:
-        """Return the reason to refuse a node that sent no challenge, or "" to accept it.
-
-        Such a node has no identities configured. It is accepted unless `is_mutual` is set.
-        """
-        if not self._is_mutual:
+        """Return the reason to refuse a node that sent no challenge, or "" to accept it."""
+        given = self._current_token()
+        if given is None or isinstance(given, OptionalToken):
             return ""
-        return (
-            f"node {welcome.node_id} did not request authentication, so there is no proof that it "
-            "belongs to the cluster that knows the token (mutual_auth)"
-        )
+        return unchecked_token(f"node {welcome.node_id}")
+
+    def _current_token(self) -> str | None:
+        """Return the token for a new connection, or raise `HandshakeRefused`."""
+        given = self._token
+        if callable(given):
+            try:
+                given = given()
+                if given is not None:
+                    check_given(given)
+            except (Exception, SystemExit) as error:  # noqa: BLE001 - the code of others; its text may hold the token
+                why = error if isinstance(error, ConfigError) else type(error).__name__
+                raise HandshakeRefused(f"the function that gives the token failed: {why}") from None
+        if given is None and self._is_mutual:
+            raise HandshakeRefused("mutual_auth: there is no token that the node could know")
+        return given
 
 
 class NodeCredential:
@@ -160,6 +161,14 @@ class NodeCredential:
             f"node {welcome.node_id} did not ask for the secret of this cluster, so it has none: "
             "start it with the --auth-file of the others"
         )
+
+
+def unchecked_token(node: str) -> str:
+    """Return the error message for a client that has a token, if its node has no identities."""
+    return (
+        f"this client has a token, but {node} checks none, so anyone can access its data: start "
+        "the node with --auth-file, or remove the token from the client"
+    )
 
 
 def check_given(given: Any) -> None:

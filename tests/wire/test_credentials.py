@@ -55,10 +55,22 @@ def test_a_token_is_covered_where_others_can_read_it():
     assert "a-token" not in repr(proof)
 
 
-def test_a_client_may_insist_that_nodes_know_its_token():
-    assert TokenCredential(new_nonce, "a-token").objection(welcome()) == NO_OBJECTION
+@pytest.mark.parametrize("is_encrypted", [False, True])
+@pytest.mark.parametrize("token", ["a-token", "Bearer a-token", lambda: "a-token"])
+def test_a_client_with_a_token_objects_to_a_node_that_checks_none(token, is_encrypted):
+    reason = TokenCredential(new_nonce, token, is_encrypted=is_encrypted).objection(welcome())
+    assert all(part in reason for part in ("n1", "--auth-file", "remove the token"))
+    assert "a-token" not in reason
+
+
+def test_a_function_that_returns_no_token_makes_an_anonymous_client():
+    assert TokenCredential(new_nonce, lambda: None).objection(welcome()) == NO_OBJECTION
+    with pytest.raises(HandshakeRefused, match="no token"):
+        TokenCredential(new_nonce, lambda: None, is_mutual=True).objection(welcome())
+
+
+def test_mutual_auth_never_sends_a_token_without_tls():
     insists = TokenCredential(new_nonce, "Bearer a-token", is_mutual=True)
-    assert "did not request authentication" in insists.objection(welcome())
     transcript, challenge = talked(insists)
     proof, keys = insists.prove(transcript, challenge, "127.0.0.1:1")
     assert keys == (digest_of("a-token"),)

@@ -156,7 +156,7 @@ def _route(
     """Return the seeds, environment and access of a new client."""
     if process.environment is None:
         raise _only_in_workers(process)
-    world = process.simulation.world
+    world: Any = process.simulation.world
 
     def record(call: Call) -> None:
         if process.is_alive:
@@ -165,7 +165,10 @@ def _route(
     environment = process.environment.with_new_seed()
     environment.on_call = record
     seeds = [f"{node}:{PORT}" for node in world.nodes]
-    return seeds, environment, ClientAccess(token=access.token, direct=access.direct)
+    # The application's token is meant for its real cluster, like its addresses.
+    is_open = all(life.node.identities.authority.is_open for life in world.cluster.lives.values())
+    token = None if is_open else access.token
+    return seeds, environment, ClientAccess(token=token, direct=access.direct)
 
 
 @asynccontextmanager

@@ -32,7 +32,7 @@ from cluster.cli.parsing import Commands, checked
 from cluster.client.control.link import ask_node
 from cluster.config import load
 from cluster.config.redis_ports import PortKind
-from cluster.errors import ClusterError, ConfigError
+from cluster.errors import ClusterError, ConfigError, Unauthorized
 from cluster.launch import LaunchError, LocalCluster, NodeProcess, launch_cluster
 from cluster.launch.certificate import make_certificate
 from cluster.net.tls.files import TlsFiles
@@ -460,6 +460,8 @@ async def _row(node: NodeProcess, trust: Trust | None) -> list[str]:
             trust=trust,
             token=os.environ.get("HYPERCACHE_TOKEN"),
         )
+    except Unauthorized:
+        return [*head, "[red]check HYPERCACHE_TOKEN[/red]", "", ""]
     except ClusterError:
         state = "[yellow]silent[/yellow]" if node.running else "[red]ended[/red]"
         return [*head, state, "", ""]

@@ -83,7 +83,7 @@ async def ask_node(
     Raises:
         OtherNode: the address leads to another node. The request was not sent.
         Unavailable: the node is unreachable or refused the connection.
-        Unauthorized: the node does not accept the token.
+        Unauthorized: the node does not accept the token, or checks none.
         Forbidden: the client lacks the permission.
         Timeout: the node did not answer in time. It has a `__cause__` if the request was not sent.
         InvalidValue: the node refused the request. Other refusals raise their own errors.

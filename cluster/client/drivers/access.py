@@ -34,7 +34,7 @@ class ClientAccess:
             `ssl.SSLContext`. If None, connections are not encrypted.
         token: the client's token, or a function that returns it for each connection. If None, the
             client sends no token.
-        mutual_auth: whether nodes must prove that they know the token, too.
+        mutual_auth: whether a token is required, and is never sent without TLS.
         direct: whether the client uses the direct path; see `ClientCore`.
     """
 

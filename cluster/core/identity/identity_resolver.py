@@ -14,6 +14,7 @@ import attrs
 
 from cluster.core.identity.identity import ALL_SCOPES, UNRESTRICTED, DeniedError, Identity
 from cluster.core.identity.proofs import (
+    OptionalToken,
     Transcript,
     digest_of,
     hint_of,
@@ -118,7 +119,10 @@ class IdentityResolver:
 
     def own_token(self) -> str | None:
         """Return this node's token for client requests to other nodes; None if it needs none."""
-        return None if self.rules is None else node_token(self.rules.keys[0])
+        if self.rules is None:
+            return None
+        token = node_token(self.rules.keys[0])
+        return OptionalToken(token) if self.rules.admits_old_peers else token
 
     def keys(self) -> tuple[bytes, ...]:
         """Return the keys derived from the peer secrets. This node uses the first one."""

@@ -89,6 +89,12 @@ def key_of(secret: str) -> bytes:
     return hashlib.sha256(b"hypercache peers" + secret.encode()).digest()
 
 
+class OptionalToken(str):
+    """A node's token while nodes without identities are still admitted to its cluster."""
+
+    __slots__ = ()
+
+
 def node_token(key: bytes) -> str:
     """Return the token with which nodes that share this key send each other requests as clients."""
     return _NODE_TOKEN + hmac.digest(key, b"token", "sha256").hex()

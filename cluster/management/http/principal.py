@@ -16,6 +16,7 @@ from cluster.management.http.conditions import Conditions
 from cluster.management.http.endpoints import DELETE_ALIAS, SET_ALIAS, Endpoint
 from cluster.management.http.request import key_of, query_of
 from cluster.net.addresses import format_address
+from cluster.wire.credentials import unchecked_token
 
 BEARER: Final = "bearer"
 
@@ -24,7 +25,7 @@ async def principal_of_request(request: Request, access_control: AccessControl) 
     """Authenticate a request by its token (`Authorization: Bearer`) or its certificate.
 
     Raises:
-        Unauthorized: the credentials are invalid or missing.
+        Unauthorized: the credentials are invalid or missing, or the node checks no tokens.
         Overloaded: too many attempts from this address have failed.
         Unavailable: the token verifier does not answer.
     """
@@ -34,6 +35,8 @@ async def principal_of_request(request: Request, access_control: AccessControl) 
     is_malformed = len(headers) > 1 or scheme.lower() != BEARER or len(token) > TOKEN_CHARS_MAX
     if is_malformed and not access_control.authority.is_open:
         raise Unauthorized("send the token as: Authorization: Bearer TOKEN")
+    if token and scheme.lower() == BEARER and access_control.authority.is_open:
+        raise Unauthorized(unchecked_token("this node"))
     names: tuple[str, ...] = request.scope.get("certificate_names", ())
     client = request.client
     remote = "unknown" if client is None else format_address(client.host, client.port)

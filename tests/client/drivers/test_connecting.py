@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from cluster.errors import Unavailable
+from cluster.errors import Unauthorized, Unavailable
 from tests.client.kit.fake_cluster import everywhere, in_time
 from tests.kit.waiting import until
 
@@ -41,9 +41,12 @@ async def test_an_optional_client_waits_for_a_silent_node_until_the_timeout(town
 
 
 @everywhere()
-async def test_mutual_auth_refuses_a_node_that_does_not_authenticate(town):
-    async with town.connect(token="web") as cache:
-        await cache.set("k", 1)
-    with pytest.raises(Unavailable, match="did not request authentication"):
-        async with town.connect(token="web", mutual_auth=True):
-            pass
+async def test_a_client_with_a_token_refuses_nodes_that_check_none(town):
+    for options in ({}, {"mutual_auth": False}, {"mutual_auth": True}):
+        with pytest.raises(Unauthorized, match="--auth-file, or remove the token"):
+            async with town.connect(token="web", **options):
+                pass
+    async with town.connect(token="web", required=False) as cache:
+        with pytest.raises(Unauthorized, match="--auth-file, or remove the token"):
+            await cache.set("k", 1)
+    assert not any(node.requests for node in town.nodes)

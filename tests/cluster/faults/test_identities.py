@@ -397,10 +397,31 @@ async def test_a_running_cluster_gets_identities_node_by_node(identities):
 
 @pytest.mark.slow
 @virtual()
-async def test_nodes_without_identities_take_any_token():
-    async with memory_cluster(3) as cluster, cluster.client(token="web") as cache:
-        await cache.set("k", 1)
-        assert await cache.get("k") == 1
+async def test_only_nodes_use_a_member_that_checks_no_tokens_yet(identities):
+    change = f"required = false\n[anonymous]\nscopes = {ALL_SCOPES}\n"
+    path = identities(web=f"scopes = {ALL_SCOPES}", more=change)
+    async with memory_cluster(3) as cluster:
+        await cluster.stop("n1")
+        await cluster.start("n1", seeds=("n1", "n2", "n3"), auth_file=path)
+        await cluster.serving("n1")
+        async with cluster.client("n1", token="web") as cache:
+            await trio.sleep(2)
+            await cache.set("k", 1)
+            assert [each.node_id for each in cache.statistics().links if each.state == "up"] == [
+                "n1"
+            ]
+            assert (await cache.control("status", member="n2"))["node"] == "n2", "n1 relays it"
+        environment = cluster["n1"].node.environment
+        with pytest.raises(Unauthorized, match="checks none"):
+            await ask_node(f"n2:{PORT}", "status", {}, 2, environment, token="web")
+
+        own_token = cluster["n1"].node.identities.authority.own_token
+        async with cluster.client("n2", token=own_token) as cache:
+            assert await cache.get("k") == 1
+        identities(web=f"scopes = {ALL_SCOPES}")
+        cluster["n1"].node.identities.reload()
+        with pytest.raises(Unauthorized, match="checks none"):
+            await ask_node(f"n2:{PORT}", "status", {}, 2, environment, token=own_token)
 
 
 @pytest.mark.slow
@@ -449,9 +470,7 @@ async def test_a_client_that_insists_takes_only_nodes_that_know_its_token(identi
     ):
         await cache.set("k", 1)
     async with memory_cluster(1) as cluster:
-        async with cluster.client(token="web") as cache:
-            await cache.set("k", 1)
-        with pytest.raises(Unavailable, match="did not request authentication"):
+        with pytest.raises(Unauthorized, match="checks none"):
             async with cluster.client(token="web", mutual_auth=True):
                 pass
         with pytest.raises(ConfigError, match="needs a token"):

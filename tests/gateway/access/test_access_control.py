@@ -387,6 +387,17 @@ async def test_answers_to_an_earlier_connection_stand_for_none_of_this_one():
             assert "unknown token" in ending
 
 
+async def test_a_node_that_checks_no_tokens_refuses_a_bearer_token():
+    async with served() as (_, get):
+        bearer = "Authorization: Bearer web\r\n"
+        reply = await get("/v1/cache/k", "PUT", bearer, b"private")
+        assert reply.status == 401
+        assert "--auth-file" in reply.json["message"]
+        assert (await get("/healthz", headers=bearer)).status == 200
+        for_a_proxy = "Authorization: Basic dTpw\r\n"
+        assert (await get("/dist/status", headers=for_a_proxy)).status == 200
+
+
 @pytest.mark.slow
 async def test_attempts_are_limited_and_a_token_that_is_right_gets_in_all_the_same():
     async with served(identities=known()) as (node, get):

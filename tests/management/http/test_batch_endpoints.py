@@ -28,10 +28,11 @@ async def asked(nodes=3, identities=None, **options):
         control = cluster["n1"].node.control
         if identities is not None:
             control.access_control.authority.put_in_force(identities.authority.rules)
+        own_token = None if control.access_control.authority.is_open else "all"
         own = await clients.enter_async_context(
-            cluster.client(serializer=PassOn(), token="all", timeout=2)
+            cluster.client(serializer=PassOn(), token=own_token, timeout=2)
         )
-        cache = await clients.enter_async_context(cluster.client(token="all"))
+        cache = await clients.enter_async_context(cluster.client(token=own_token))
 
         async def client():
             return own
