@@ -6,6 +6,7 @@ A message takes 1 ms. `cluster.cut` has the pairs of sender and receiver whose m
 
 import pytest
 
+from cluster.core.key_limits import DEADLINE_SLOT_S
 from cluster.core.messages.operations import (
     FailureCode,
     Read,
@@ -481,7 +482,10 @@ def test_many_deadlines_in_one_round_do_not_make_it_repeat_faster(kind):
     start = cluster.now + 0.5
     ids = range(1, 1501)
     if kind == "write":
-        requests = [Write(i, Level.QUORUM, start + i / 1000, [b"%d" % i], [b"\x01v"]) for i in ids]
+        apart_s = DEADLINE_SLOT_S / 2000  # other writes would not share a round
+        requests = [
+            Write(i, Level.QUORUM, start + i * apart_s, [b"%d" % i], [b"\x01v"]) for i in ids
+        ]
     else:
         requests = [Read(i, Level.QUORUM, start + i / 1000, [b"%d" % i]) for i in ids]
     cluster.submit("n1", *requests)
