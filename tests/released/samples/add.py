@@ -1,0 +1,196 @@
+"""Runs a release from git history, and saves what it writes as `VERSION-COMMIT.tar.xz`.
+
+    python -m tests.released.samples.add COMMIT
+
+This takes about four minutes, most of them waiting for a purge. The archive contains:
+
+* `n1/`, `n2/`, `n3/`: data directories. n3 was killed before the last changes.
+* `n3-outdated/`: an earlier copy, with keys that the other nodes have purged since.
+* `export.hc`, `export.jsonl`: exports of that cluster.
+* `shared/`: the directory of a shared local node.
+* `traces/`: the trace files of another cluster of two nodes, which loses its quorum.
+* `facts.json`: what differs in each run, such as the time, and the release's own list of keys.
+"""
+
+import argparse
+import json
+import shutil
+import socket
+import subprocess
+import sys
+import tarfile
+import tempfile
+import time
+import tomllib
+from contextlib import suppress
+from pathlib import Path
+
+import attrs
+import msgpack
+import redis
+import trio
+
+from cluster.launch import launch_cluster
+from tests.process.cluster.test_rolling_upgrade import (
+    FIRST_RELEASE,
+    ROOT,
+    lay_out,
+    python_with,
+    redis_at,
+)
+from tests.process.kit.breaking import wait_until
+from tests.process.kit.raw import UNHURRIED
+from tests.process.programs.test_long_absence import has_void
+
+FLUSH_S = 3
+PURGE_S = 150
+PROBLEM_S = 12
+"""Long enough for the nodes to record a dead peer as a problem."""
+
+
+@attrs.frozen
+class Release:
+    """An unpacked release, and the folder for its sample."""
+
+    version: str
+    source: Path
+    sample: Path
+
+    def has(self, *since):
+        return tuple(map(int, self.version.split("."))) >= since
+
+    async def run(self, *arguments):
+        command = [*python_with(f"{self.source}:{ROOT}"), "-m", *arguments]
+        return (await trio.run_process(command, capture_stdout=True)).stdout
+
+    async def write(self, step, *arguments):
+        return await self.run("tests.released.samples.writer", step, self.version, *arguments)
+
+    def cluster(self, nodes, *options):
+        command = (*python_with(self.source), "-m", "cluster.node")
+        resp = ("--resp", "127.0.0.1:0") if self.has(0, 1) else ()
+        options = (*resp, "--virtual-nodes", "256", *options)
+        return launch_cluster(nodes, options=options, command=command, ready_timeout_s=120)
+
+
+async def compact(node, sample):
+    """Overwrite a key until all nodes have replaced their first segment."""
+    with redis_at(node) as client, trio.fail_after(PURGE_S):
+        while any(sample.glob("n?/journal-0000000001")):
+            client.set("filler", bytes(200_000))
+            await trio.sleep(0.6)
+        client.delete("filler")
+
+
+async def write_data(release):
+    sample = release.sample
+    options = (*UNHURRIED, "--data-dir", f"{sample}/{{node}}", "--sync-interval", "3s")
+    if release.has(0, 5):
+        options += ("--memory-max", "128MiB", "--tombstone-bytes-max", "64KiB")
+    async with release.cluster(3, *options) as cluster:
+        first, second, third = cluster.nodes
+        facts = json.loads(await release.write("store", first.ws, first.resp))
+        await trio.sleep(FLUSH_S)
+        third.pause()
+        shutil.copytree(sample / "n3", sample / "n3-outdated")
+        third.resume()
+        await release.write("expire", first.ws)
+        purged_at = trio.current_time() + PURGE_S
+        await compact(first, sample)
+        await trio.sleep_until(purged_at)
+        await third.kill()
+        await release.write("change", first.ws)
+        if release.has(0, 5):
+            await wait_until(has_void, first, "n3", patience_s=PURGE_S)
+        with redis_at(first) as client:
+            keys = client.keys()
+        facts["keys"] = sorted({key.decode(errors="surrogateescape") for key in keys})
+        for name in ("export.hc", "export.jsonl") if release.has(0, 2) else ("export.hc",):
+            await release.run("cluster", "export", sample / name, "--target", first.ws)
+        await trio.sleep(FLUSH_S)
+        await second.kill()
+        assert await first.terminate() == 0
+    (sample / "facts.json").write_text(json.dumps(facts | {"written_at": time.time()}))
+
+
+async def write_shared(release):
+    directory = release.sample / "shared"
+    await release.write("share", directory)
+    (directory / "node.log").unlink()  # it names paths
+
+
+async def write_traces(release):
+    (traces := release.sample / "traces").mkdir()
+    async with release.cluster(2, "--trace", f"{traces}/{{node}}.trace") as cluster:
+        first, second = cluster.nodes
+        await release.run("cluster", "set", "cart", "milk", "--target", first.ws)
+        await second.terminate()
+        if release.has(0, 1):
+            with redis_at(first) as client, suppress(redis.RedisError):
+                client.get("refused")
+        if release.has(0, 9):
+            await trio.sleep(PROBLEM_S)
+        await first.terminate()
+
+
+def pack(sample, archive):
+    """Write the archive, without anything that names this machine."""
+    host = socket.gethostname()
+    folders = tempfile.gettempdir(), ROOT, sys.prefix, Path.home()
+    private = [f"{each}/".encode() for each in folders]
+    # Random bytes would contain a short name, so look for it as a whole string.
+    private.append(host.encode() if len(host) > 4 else msgpack.packb(host))
+    paths = sorted(sample.rglob("*"))
+    for path in filter(Path.is_file, paths):
+        if found := [each for each in private if each in path.read_bytes()]:
+            sys.exit(f"{path.relative_to(sample)} contains {found}, so no sample was saved")
+    with tarfile.open(archive, "x:xz", format=tarfile.USTAR_FORMAT) as packed:
+        for path in paths:
+            packed.add(path, path.relative_to(sample), recursive=False, filter=anonymous)
+
+
+def anonymous(member):
+    return member.replace(uid=0, gid=0, uname="", gname="", mtime=0, deep=False)
+
+
+def version_of(commit):
+    if commit == FIRST_RELEASE:
+        return "0.0.0"  # it precedes 0.1.0, and writes only traces
+    project = subprocess.check_output(["git", "show", f"{commit}:pyproject.toml"], cwd=ROOT)
+    return tomllib.loads(project.decode())["project"]["version"]
+
+
+def set_version(release):
+    """Make the release report its own version, rather than that of the installed checkout."""
+    (info := release.source / f"hypercache_cluster-{release.version}.dist-info").mkdir()
+    (info / "METADATA").write_text(f"Name: hypercache-cluster\nVersion: {release.version}\n")
+
+
+async def write_sample(release):
+    await write_traces(release)
+    if release.has(0, 2):
+        await write_shared(release)
+    if release.has(0, 1):
+        await write_data(release)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("commit", help="the commit of the release")
+    commit = parser.parse_args().commit
+    version = version_of(commit)
+    archive = Path(__file__).with_name(f"{version}-{commit}.tar.xz")
+    if archive.exists():
+        parser.error(f"{archive.name} exists, and samples are never rewritten")
+    with tempfile.TemporaryDirectory() as name:
+        folder = Path(name)
+        lay_out(folder, commit)
+        release = Release(version, folder / "earlier", folder / "sample")
+        release.sample.mkdir()
+        set_version(release)
+        trio.run(write_sample, release)
+        pack(release.sample, archive)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,324 @@
+"""Today's code opens everything that each release has stored; `samples/add.py` made the samples.
+
+The simulated clock starts shortly after a sample was written, so today's date does not matter.
+"""
+
+import json
+import re
+import tarfile
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import attrs
+import msgpack
+import pytest
+
+from actors.__main__ import main as show_traces
+from actors.testing import virtual
+from actors.tracing import Kind, TraceReader
+from chaos.simulated import cluster as simulation
+from cluster.client import blocking
+from cluster.client.caching import cached
+from cluster.client.django import Cache as DjangoCache
+from cluster.core.storage import record
+from cluster.core.storage.claims import is_claim
+from cluster.errors import Contended
+from cluster.local import shared
+from cluster.services.journal.memory_files import MemoryFiles
+from tests.cli.backups.test_backup import bodies, run
+from tests.cluster.kit.memory_cluster import ALL, empty_cluster
+from tests.process.cluster.test_rolling_upgrade import LAST_RELEASE
+from tests.process.kit.raw import PATIENCE_S
+from tests.released.samples import content
+from tests.released.samples.content import DAY_S, NODES, up_to
+
+pytestmark = pytest.mark.slow
+
+ARCHIVES = sorted(Path(__file__).with_name("samples").glob("*.tar.xz"))
+OPTIONS = {"resp": "0.0.0.0:6379"}
+DOWNTIME_S = 60
+KINDS = {
+    (0, 0): [Kind.START, Kind.SEND, Kind.DELIVER, Kind.HANDLE, Kind.NOTE, Kind.STOP],
+    (0, 3): [Kind.CALL, Kind.ATTEMPT, Kind.ANSWER, Kind.WAIT],
+    (0, 5): [Kind.DECISION],
+    (0, 6): [Kind.READ, Kind.CARRY, Kind.LEAD],
+    (0, 7): [Kind.KEY],
+    (0, 9): [Kind.PROBLEM],
+}
+HELD_LOCK, DJANGO_LOCK = "held:lock", ":1:import"
+LOCKS = {HELD_LOCK, DJANGO_LOCK, "claimed:load"}
+"""Exports omit these, and the lease of the crashed loader expires during the downtime."""
+GROUP_COMMANDS = {"XGROUP", "XREADGROUP"}
+
+
+@attrs.frozen
+class Sample:
+    release: tuple
+    folder: Path
+
+    @property
+    def facts(self):
+        return json.loads((self.folder / "facts.json").read_text())
+
+
+def release_of(archive):
+    return tuple(map(int, archive.name.partition("-")[0].split(".")))
+
+
+def since(*release, in_ci=("",)):
+    """Run a test with the samples of this release and all later ones.
+
+    Those whose names contain none of the strings `in_ci` run only nightly.
+    """
+
+    def marks(archive):
+        return () if any(each in archive.name for each in in_ci) else pytest.mark.nightly
+
+    cases = [
+        pytest.param(each, id=each.name.partition("-")[0], marks=marks(each))
+        for each in ARCHIVES
+        if release_of(each) >= release
+    ]
+    return pytest.mark.parametrize("sample", cases, indirect=True)
+
+
+@pytest.fixture
+def sample(request, tmp_path, monkeypatch):
+    with tarfile.open(request.param) as archive:
+        archive.extractall(tmp_path, filter="tar")
+    unpacked = Sample(release_of(request.param), tmp_path)
+    if unpacked.release >= (0, 1):
+        start_ms = int(unpacked.facts["written_at"] + DOWNTIME_S) * 1000
+        monkeypatch.setattr(simulation, "WALL_START_MS", start_ms)
+    return unpacked
+
+
+def test_every_release_has_a_sample():
+    assert {(0, minor, 0) for minor in range(10)} <= {*map(release_of, ARCHIVES)}
+    assert any(each.name.endswith(f"-{LAST_RELEASE}.tar.xz") for each in ARCHIVES)
+
+
+async def disk_of(directory):
+    disk = MemoryFiles()
+    for segment in sorted(directory.glob("journal-??????????")):
+        await disk.create(int(segment.name.removeprefix("journal-")), segment.read_bytes())
+    return disk
+
+
+@asynccontextmanager
+async def restarted(sample, directories):
+    """Start the three nodes with these data directories."""
+    async with empty_cluster(boots_max=3) as cluster:
+        for node, directory in zip(NODES, directories, strict=True):
+            cluster.set_disk(node, await disk_of(sample.folder / directory))
+        await cluster.found(len(NODES), data_dir="disk", **OPTIONS)
+        yield cluster
+
+
+def quarantined(cluster):
+    return [node for node in NODES if cluster.disks[node].aside]
+
+
+def assert_values(release, found):
+    """Compare the `repr`, so that types count too."""
+    expected = dict(up_to(release, content.VALUES))
+    assert {key: repr(value) for key, value in found.items()} == {
+        key: repr(value) for key, value in expected.items()
+    }
+
+
+def name_of(function):
+    return f"{function.__module__}.{function.__name__}"
+
+
+async def stored_result(cache, function, argument):
+    """Read the result of a cached function through an async one that has its name and types."""
+
+    async def substitute(number):
+        pytest.fail(f"the result of {function.__name__}({number}) is not found")
+
+    substitute.__annotations__ = function.__annotations__
+    return await cached(cache, ttl=DAY_S, name=name_of(function))(substitute)(argument)
+
+
+async def assert_python_data(cluster, sample, is_imported):
+    release = sample.release
+    async with cluster.client(serializer=content.Reversing()) as cache:
+        assert await cache.get("serialized") == [1, 2, 3]
+    async with cluster.client() as cache:
+        keys = [key for key, _ in up_to(release, content.VALUES)]
+        assert_values(release, await cache.get_many(keys, consistency=ALL))
+        gone = [*content.DELETED, *content.PURGED, "sealed", "sealed again", "claimed", "filler"]
+        assert await cache.get_many([*gone, "changed"], consistency=ALL) == {"changed": "new"}
+        for key in keys:
+            assert (await cache.get_entry(key)).expires_at is None
+        for key, value in ("expiring", "soon"), ("counter", 6):
+            entry = await cache.get_entry(key)
+            assert (entry.value, entry.expires_at) == (value, sample.facts["expiries"][key])
+        assert [await cache.incr(key) for key in ("counter", "sealed", "sealed again")] == [7, 1, 1]
+        assert await cache.get_or_load("loaded", lambda: "second", strict=True) == "first"
+        for function, argument, result in up_to(release, content.CACHED_CALLS):
+            if is_imported and isinstance(argument, float):
+                # `import` changes its stamp, so its invalidation group makes the function rerun.
+                found = await cache.get(f"{name_of(function)}({argument})")
+            else:
+                found = await stored_result(cache, function, argument)
+            assert repr(found) == repr(result)
+        async with cache.lock("released", ttl=600) as lock:
+            assert str(lock.token) > sample.facts["token"]
+
+
+async def assert_redis_data(cluster, sample):
+    async with cluster.redis_link("redis", tuple) as link:
+
+        async def ask(*command):
+            return (await link.ask([command], PATIENCE_S))[0]
+
+        await link.open("n1")
+        for database, commands in content.commands_of(sample.release).items():
+            assert await ask("SELECT", database) == "OK"
+            if database == content.ORDERED:
+                keys = {write[1] for write, _, _ in commands if write[0] not in GROUP_COMMANDS}
+                assert {*await ask("KEYS", "*")} == keys - {"removed"}
+            for _, question, expected in commands:
+                assert (question, await ask(*question)) == (question, expected)
+
+
+async def keys_in(cluster):
+    async with cluster.client() as cache:
+        keys = [key async for key in cache.keys(b"")]
+    return {key.decode(errors="surrogateescape") for key in keys}
+
+
+async def assert_whole(cluster, sample, *, is_imported=False):
+    """Check everything that both directories and exports have. This changes some values."""
+    assert await keys_in(cluster) - LOCKS == {*sample.facts["keys"]} - LOCKS
+    await assert_redis_data(cluster, sample)
+    await assert_python_data(cluster, sample, is_imported)
+
+
+async def assert_locks_and_claims(cluster, sample):
+    """Check what only a data directory has."""
+    held, mutex, django, claim = await bodies(
+        cluster, HELD_LOCK.encode(), b"mutex", DJANGO_LOCK.encode(), b"claimed", part=bytes
+    )
+    assert record.is_lock(held)  # which protects it from eviction
+    assert record.is_lock(mutex)
+    assert (django is not None and record.is_lease(django)) == (sample.release >= (0, 9))
+    assert is_claim(claim, simulation.WALL_START_MS) == (sample.release >= (0, 4))
+    async with cluster.client() as cache:
+        with pytest.raises(Contended):
+            async with cache.lock("held", ttl=600, timeout=0.1):
+                pass
+
+
+async def assert_event_setting(cluster):
+    async with cluster.redis_link("events", tuple) as link:
+        await link.open("n2")
+        commands = [["SELECT", content.ORDERED], ["CONFIG", "GET", "notify-keyspace-events"]]
+        assert await link.ask(commands, PATIENCE_S) == ["OK", ["notify-keyspace-events", "lK"]]
+
+
+@since(0, 1)
+@virtual()
+async def test_data_directories_open_whole(sample):
+    async with restarted(sample, NODES) as cluster:
+        await assert_locks_and_claims(cluster, sample)
+        if sample.release >= (0, 5):
+            ring = await cluster.ask("n1", "ring")
+            assert ring["epoch"] >= 3, "two decisions have made n3 void"
+            await assert_event_setting(cluster)
+        await assert_whole(cluster, sample)
+        assert quarantined(cluster) == []
+
+
+@since(0, 1, in_ci=["0.6.0", LAST_RELEASE])
+@virtual()
+async def test_purged_keys_do_not_return_from_an_outdated_directory(sample):
+    """Journals up to 0.6.0 reveal this by the times of comparisons, and later ones by positions."""
+    async with (
+        restarted(sample, ("n1", "n2", "n3-outdated")) as cluster,
+        cluster.client() as cache,
+    ):
+        found = await cache.get_many([*content.PURGED, "changed"], consistency=ALL)
+        assert found == {"changed": "new"}
+        assert quarantined(cluster) == ["n3"]
+
+
+@since(0, 1)
+@virtual()
+async def test_exports_are_imported_whole(sample):
+    for name in ("export.hc", "export.jsonl") if sample.release >= (0, 2) else ("export.hc",):
+        async with empty_cluster() as cluster:
+            await cluster.found(1, **OPTIONS)
+            ran = await run(cluster, "import", sample.folder / name)
+            assert (ran.code, ran.err) == (0, "")
+            await assert_whole(cluster, sample, is_imported=True)
+
+
+@since(0, 1, in_ci=[LAST_RELEASE])
+@virtual()
+async def test_snapshots_are_restored_whole(sample):
+    async with empty_cluster() as cluster:
+        await cluster.found(1, **OPTIONS)
+        ran = await run(cluster, "restore", "--snapshots", *(sample.folder / x for x in NODES))
+        assert ran.code == 0, ran.err
+        await assert_whole(cluster, sample)
+
+
+@pytest.mark.process
+@since(0, 2, in_ci=[LAST_RELEASE])
+def test_the_directory_of_a_shared_node_opens_whole(sample):
+    with (
+        shared(sample.folder / "shared") as node,
+        blocking.connect(node.url, timeout=PATIENCE_S) as cache,
+    ):
+        keys = [key for key, _ in up_to(sample.release, content.VALUES)]
+        assert_values(sample.release, cache.get_many(keys))
+        if sample.release >= (0, 9):
+            django = DjangoCache(node.url, {"OPTIONS": {"timeout": PATIENCE_S}})
+            assert django.get("page") == ("pickled", 1)
+            assert not django.lock("import").acquire(blocking=False)
+            django.lock("import").do_release("job-7")
+            assert not django.lock("import").locked()
+
+
+@since(0)
+def test_every_trace_record_is_read(sample):
+    kinds = set()
+    for node in ("n1", "n2"):
+        path = sample.folder / "traces" / f"{node}.trace"
+        with path.open("rb") as file, TraceReader(path) as reader:
+            header, *stored = msgpack.Unpacker(file, use_list=False)
+            assert [attrs.astuple(each, recurse=False) for each in reader] == stored
+        assert (reader.header.node, reader.header.boot_id) == (node, header["boot_id"])
+        kinds |= {Kind(each[2]) for each in stored}
+    assert kinds >= {*up_to(sample.release, KINDS)}
+
+
+@since(0)
+def test_the_trace_views_run(sample, capsys):
+    traces = sample.folder / "traces"
+
+    def shown(*flags):
+        assert show_traces([str(traces), *map(str, flags)]) == 0
+        return capsys.readouterr().out
+
+    with TraceReader(traces / "n2.trace") as replica:
+        chain = f"{next(each.chain_id for each in replica if each.chain_id):x}"
+    for view in ("--tree", "--sequence", "--handlers"):
+        assert "n2" in shown("--chain", chain, view)
+    assert "/n1/replicator" in shown("--stats")
+    shown("--perfetto", sample.folder / "perfetto.json")
+    assert json.loads((sample.folder / "perfetto.json").read_text())["traceEvents"]
+    slow, failed, story = shown("--slow"), shown("--failed"), shown("--story")
+    if sample.release >= (0, 3):
+        assert "cart" in slow
+        assert re.search(r"GET +unavailable +\w+ +refused", failed)
+    if sample.release >= (0, 5):
+        assert "n2" in story
+    if sample.release >= (0, 8):
+        write = json.loads(shown("--key", "cart", "--json").splitlines()[0])
+        assert (write["event"], write["result"]) == ("set", "stored")
+    if sample.release >= (0, 9):
+        assert "quorum" in story
