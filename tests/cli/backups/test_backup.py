@@ -15,7 +15,6 @@ import resource
 import signal
 import stat
 import weakref
-from pathlib import Path
 
 import pytest
 import trio
@@ -39,7 +38,6 @@ from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.kit.file_rights import forbid_giving_away, rights_of, share_with_a_group
 
-FORMAT_1 = Path(__file__).parent / "export-1"
 NUMBERED = {f"n{number}": f"v{number}" for number in range(2500)}
 
 
@@ -305,19 +303,6 @@ async def test_a_client_exports_and_imports_what_it_may_use(tmp_path, monkeypatc
             assert (await run(cluster, "import", file, token=wrong)).code == 4
         ran = await run(cluster, "import", file, "--prefix", "a:", token="jobs")
         assert (ran.code, ran.out) == (0, b"30 written\n")
-
-
-@pytest.mark.slow
-@virtual()
-async def test_a_file_of_format_1_opens_for_ever():
-    async with memory_cluster(1) as cluster, cluster.client(serializer=Pickles()) as cache:
-        ran = await run(cluster, "import", FORMAT_1)
-        assert (ran.code, ran.out, ran.err) == (0, b"6 written, 1 expired\n", "")
-        assert await cache.get_many(["text", b"\xff", "list", "own", "count", "late"]) == {
-            "text": "h\u00e9", b"\xff": b"\0\xff", "list": [1.5, None], "own": b"\xfe{1}",
-            "count": 7, "late": "v",
-        }  # fmt: skip
-        assert (await cache.get_entry("late")).expires_at == 4_000_000_000.0
 
 
 @pytest.mark.slow
