@@ -275,10 +275,10 @@ class Client(RecordingClient):
         The history gets an increment that begins a window of `per_s`. A refused hit does not return
         its count, so the limit uses a cache that records the count.
         """
-        key = f"{name}:-:rate"
         noting = _NotingCache(self.cache)
+        limited = RateLimit(noting, name, limit, per_s, strict=True, timeout=self._timeout_s)
+        key = limited._key_of("-").decode()  # noqa: SLF001 - the history needs it
         with self._calls(Action.INCR, [key], ATOMIC, amount=1, ttl_s=per_s) as call:
-            limited = RateLimit(noting, name, limit, per_s, strict=True, timeout=call.timeout_s)
             hit = await limited.hit()
             count = noting.count
             call.ok(key, value=str(count))

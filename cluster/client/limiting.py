@@ -24,7 +24,9 @@ import attrs
 
 from cluster.client.adapters.hit_counter import Rule, counter_of
 from cluster.client.adapters.runtimes import CacheSource, cache_from, run_with
+from cluster.client.entry import Consistency
 from cluster.client.methods import cache as _cache
+from cluster.client.methods.awaitables import must_be_awaited
 from cluster.client.methods.error_log import warn
 from cluster.client.values import (
     Duration,
@@ -48,13 +50,6 @@ H = TypeVar("H")
 
 TIMEOUT_S: Final = 0.5
 """Seconds that a hit may wait for the cluster, unless `timeout` is given."""
-
-SUFFIX: Final = b":rate"
-"""Appended to a limit's name and `who` to form a counter's key.
-
-The first colon in a key ends the limit's name. If the name itself contains a colon, its length
-follows this suffix. Otherwise the limits `api` and `api:user` could share a counter.
-"""
 
 
 class _Uses:
@@ -111,8 +106,7 @@ class RateLimit(Generic[H]):
 
     Args:
         cache: a client, or a function returning one if you connect later.
-        name: limits with the same name share counters across the cluster, so each window length
-            needs its own name.
+        name: limits with the same `name` and `per` share counters across the cluster.
         limit: how many hits a window allows.
         per: length of a window in seconds.
         strict: whether to raise cluster errors instead of falling back to local counting.
@@ -160,13 +154,12 @@ class RateLimit(Generic[H]):
         limit = plain_number(limit)
         if type(limit) is not int or limit < 0:
             raise InvalidValue(f"a limit must be a non-negative number of hits, not {limit!r:.80}")
-        if not ttl_to_ms(per, "per"):
+        if not (per_ms := ttl_to_ms(per, "per")):
             raise InvalidValue("a limit needs a time window: pass per, in seconds")
         self._cache = cache
         self._name = encode_key(name)
-        self._suffix = SUFFIX
-        if b":" in self._name:  # the length shows where the name ends in a key
-            self._suffix += b"%d" % len(self._name)
+        # The name's length shows where it ends, or `api` and `api:user` could share a counter.
+        self._suffix = b":rate:%d:%d" % (len(self._name), per_ms)
         self._rule = Rule(limit, seconds_of(per), check_timeout(timeout), bool(strict))
 
     def hit(self, who: Key = "-", cost: int = 1) -> H:
@@ -183,11 +176,37 @@ class RateLimit(Generic[H]):
         cost = plain_number(cost)
         if type(cost) is not int or cost < 1:
             raise InvalidValue(f"the cost of a hit must be 1 or more, not {cost!r:.80}")
-        key = encode_key(self._name + b":" + encode_key(who) + self._suffix)
+        key = self._key_of(who)
         cost = min(check_amount(cost), self._rule.limit + 1)  # more could overflow the counter
         hit: H = run_with(cache_from(self._cache), partial(self._hit, key, cost))
         return hit
 
+    @overload
+    def reset(self: "RateLimit[Hit]", who: Key = ...) -> None: ...
+
+    @overload
+    def reset(
+        self: "RateLimit[Coroutine[Any, Any, Hit]]", who: Key = ...
+    ) -> Coroutine[Any, Any, None]: ...
+
+    def reset(self, who: Key = "-") -> Any:
+        """End a subject's window and forget its hits. Await this unless the client is blocking.
+
+        Other processes that are refusing a flood locally notice within a second.
+
+        Raises:
+            ClusterError: the hits may still count. This is raised even without `strict`.
+        """
+        return run_with(cache_from(self._cache), partial(self._reset, self._key_of(who)))
+
+    def _key_of(self, who: Key) -> bytes:
+        return encode_key(self._name + b":" + encode_key(who) + self._suffix)
+
+    async def _reset(self, key: bytes, cache: _cache.Cache) -> None:
+        await cache.delete(key, consistency=Consistency.LINEARIZABLE, timeout=self._rule.timeout_s)
+        counter_of(cache, key, self._rule).forget()
+
+    @must_be_awaited
     async def _hit(self, key: bytes, cost: int, cache: _cache.Cache) -> Hit:
         counter = counter_of(cache, key, self._rule)
         left = self._rule.limit - await counter.position(cache, cost)

@@ -13,7 +13,6 @@ from cluster.client.asyncio import connect as connect_asyncio
 from cluster.client.limiting import Hit, RateLimit
 from cluster.core.messages.operations import Atomic, FailureCode, Refused
 from cluster.errors import InvalidKey, InvalidValue, Timeout, Unavailable
-from tests.chaos.kit.playing import play
 from tests.client.kit.fake_cluster import NODES, PATIENCE_S, in_time, mute, run_in
 
 
@@ -37,45 +36,41 @@ async def test_so_many_are_allowed_whoever_asks_and_then_a_window_later(town):
 
 
 @in_time
-async def test_refused_users_return_after_a_shortened_window(town):
-    async with town.client("a") as before, town.client("b") as after:
-        assert await RateLimit(before, "logins", 1, per=86_400).hit("ada")
-        shortened = RateLimit(after, "logins", 1, per=2)
-        refused = await shortened.hit("ada")
-        assert not refused
-        assert 1.5 < refused.retry_after_s <= 2.01
-        await trio.sleep(2.1)
-        assert [bool(await shortened.hit("ada")) for _ in range(2)] == [True, False]
+async def test_two_windows_with_one_name_are_both_enforced(town):
+    async with town.client("a") as cache:
+        short, long = RateLimit(cache, "logins", 4, per=1), RateLimit(cache, "logins", 5, per=3600)
+        passed = []
+        for _ in range(4):
+            passed += [bool(await short.hit("ada") and await long.hit("ada")) for _ in range(2)]
+            await trio.sleep(1.2)
+        assert passed == [True] * 5 + [False] * 3
 
 
-@pytest.mark.slow
-def test_an_old_ballot_is_not_taken_for_a_longer_window(caplog):
-    async def scenario(world):
-        async with world.cache() as cache:
-            limit = RateLimit(cache, "logins", 5, per=2)
-            for _ in range(4):
-                await limit.hit("ada")
-                await world.sleep(1)
-                await limit.hit("ada")
-                assert await cache.ttl("logins:ada:rate") < 1.1
-                await world.sleep(2)
-
-    play(scenario, flows=False)
-    assert not caplog.records
+@in_time
+async def test_a_reset_ends_one_window_of_one_user_at_once(town):
+    async with town.client("a") as cache:
+        limit, hourly = RateLimit(cache, "api", 1, per=60), RateLimit(cache, "api", 1, per=3600)
+        assert await limit.hit("grace")
+        assert await hourly.hit("ada")
+        assert allowed([await limit.hit("ada") for _ in range(20)]) == [0]
+        assert await limit.reset("ada") is None
+        assert [bool(await limit.hit("ada")) for _ in range(2)] == [True, False]
+        assert not await limit.hit("grace")
+        assert not await hourly.hit("ada")
 
 
 @in_time
 async def test_limits_whose_names_begin_alike_count_apart(town):
     async with town.client("a") as cache:
         pairs = [
-            ("api", "user:7"), ("api:user", "7"), ("api", "user:7:rate8"), ("api:", "user:7"),
+            ("api", "user:7"), ("api:user", "7"), ("api", "user:7:rate:8"), ("api:", "user:7"),
             ("api::user", "7"), ("api", ":user:7"), ("api", "2001:db8::1"), ("api:2001", "db8::1"),
         ]  # fmt: skip
         for name, who in pairs:
             assert await RateLimit(cache, name, 1, per=60).hit(who) == Hit(
                 is_allowed=True, left=0
             ), (name, who)
-        assert await cache.get("api:user:7:rate") == 1, "as the release before counts it"
+        assert await cache.get("api:user:7:rate:3:60000") == 1, "all releases must agree on it"
 
 
 @pytest.mark.slow
@@ -102,10 +97,12 @@ def test_threads_are_told_without_await():
     def hit(addresses):
         with blocking.connect(*addresses, timeout=PATIENCE_S) as cache:
             limit = RateLimit(lambda: cache, "logins", 1, per=60, timeout=PATIENCE_S)
-            return [limit.hit("ada").is_allowed for _ in range(2)]
+            hits = [limit.hit("ada").is_allowed for _ in range(2)]
+            limit.reset("ada")
+            return [*hits, limit.hit("ada").is_allowed]
 
     async def check(town):
-        assert await trio.to_thread.run_sync(hit, town.addresses) == [True, False]
+        assert await trio.to_thread.run_sync(hit, town.addresses) == [True, False, True]
 
     run_in("websocket", check, NODES, {})
 
@@ -168,7 +165,7 @@ async def test_a_burst_at_two_clients_gets_exactly_the_limit_with_few_requests(t
         limits = [RateLimit(cache, "api", 150, per=60) for cache in (one, other) * 100]
         assert allowed(await burst(limits, 1)) == list(range(150))
         assert len(town.requests(Atomic)) <= 4
-        assert await one.get("api:ada:rate") == 200
+        assert await one.get("api:ada:rate:3:60000") == 200
 
 
 @pytest.mark.parametrize("script", [overloaded, mute])
@@ -192,7 +189,7 @@ async def test_a_hit_waits_out_a_short_overload(town):
         answer_with(town, None)
 
     async with town.client("a") as cache, trio.open_nursery() as nursery:
-        await cache.incr("api:ada:rate", 5, 60)
+        await cache.incr("api:ada:rate:3:60000", 5, 60)
         answer_with(town, overloaded)
         nursery.start_soon(recover)
         assert not (await RateLimit(cache, "api", 5, per=60, timeout=20).hit("ada")).is_allowed
@@ -210,10 +207,10 @@ async def test_repeated_refusals_send_one_request_per_second_and_notice_a_reset(
             assert not hit.is_allowed
         assert hit.retry_after_s == pytest.approx(56.5, abs=0.2)
         assert len(town.requests(object)) - before == 3
-        await cache.delete("api:ada:rate")
+        await cache.delete("api:ada:rate:3:60000")
         await trio.sleep(1)
         assert allowed([await limit.hit("ada") for _ in range(3)]) == [0]
-        await cache.delete("api:ada:rate")
+        await cache.delete("api:ada:rate:3:60000")
         assert (await limit.hit("ada")).is_allowed, "at once, after only a few refusals"
 
 
@@ -234,7 +231,7 @@ async def test_a_cancelled_hit_does_not_delay_or_double_the_others(town):
                 for _ in range(number % 5):
                     await trio.lowlevel.checkpoint()
                 scope.cancel()
-            assert await cache.get(f"{number}:ada:rate") in (2, 3)
+            assert await cache.get(f"{number}:ada:rate:{len(str(number))}:60000") in (2, 3)
         assert trio.current_time() - started < hit_counter.STALL_S
 
 
@@ -294,7 +291,7 @@ def test_a_burst_of_many_users_is_counted_or_refused(monkeypatch, users, new_use
     async def check(town):
         async with town.client("a") as cache, trio.open_nursery() as nursery:
             for user in range(0, users, 2):
-                await cache.incr(f"api:{user}:rate", 5, 60)
+                await cache.incr(f"api:{user}:rate:3:60000", 5, 60)
             for user in range(users):
                 nursery.start_soon(hit, RateLimit(cache, "api", 5, per=60), user)
 
@@ -330,7 +327,7 @@ async def test_a_lost_quorum_is_an_outage_and_hits_that_arrive_late_count_once(t
         assert allowed(await burst([limit], 6)) == list(range(5))
         await limit.hit("grace", 3)
         answer_with(town, None)
-        await cache.incr("api:grace:rate", 3, 60)
+        await cache.incr("api:grace:rate:3:60000", 3, 60)
         assert await limit.hit("grace") == Hit(is_allowed=True, left=1)
         answer_with(town, without_quorum)
         assert await limit.hit("grace") == Hit(is_allowed=True, left=0)
@@ -341,7 +338,7 @@ async def test_a_huge_cost_does_not_overflow_the_counter(town):
     async with town.client("a") as cache:
         limit = RateLimit(cache, "api", 5, per=60)
         assert allowed([await limit.hit("ada", cost) for cost in (2**63 - 1, 1)]) == []
-        assert await cache.get("api:ada:rate") == 7
+        assert await cache.get("api:ada:rate:3:60000") == 7
 
 
 def test_closing_an_asyncio_client_does_not_cancel_its_waiting_hits():

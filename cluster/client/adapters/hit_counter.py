@@ -24,10 +24,10 @@ from cluster.client.methods.cache import Cache
 from cluster.client.methods.calls import cluster_time_s
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.retry_pauses import PASSING, AttemptDelays
-from cluster.client.values import amount_of, body_of_amount, has_stamp
+from cluster.client.values import amount_of, body_of_amount
 from cluster.core.messages.operations import AtomicKind
-from cluster.core.storage.record import body_of, expiry_of, make, stamp_of
-from cluster.core.types import COUNTER_BITS, MS_PER_S
+from cluster.core.storage.record import expiry_of
+from cluster.core.types import MS_PER_S
 from cluster.errors import ClusterError, Overloaded, StoreFull, Unavailable
 
 COUNTERS_MAX: Final = 10_000
@@ -44,15 +44,6 @@ QUEUED_SHARE: Final = 0.1
 
 STALL_S: Final = 10.0
 """Seconds beyond the timeout after which a batch is abandoned, because its sender is stuck."""
-
-CLOCK_MARGIN_S: Final = 2.0
-"""Seconds by which a window may appear too long, because the nodes' clocks differ."""
-
-# The window length is not in the key, because clients of all releases must share their counters.
-_TWO_WINDOWS: Final = (
-    "rate limits with the same name but different `per` share one counter, so only the shortest "
-    "window is enforced: unless you have just changed `per`, give each RateLimit its own name"
-)
 
 
 class Rule(NamedTuple):
@@ -116,6 +107,11 @@ class HitCounter:
                 return position
         await driver.sleep(0)  # a retry loop must not starve other tasks
         return self._rule.limit + cost
+
+    def forget(self) -> None:
+        """End the window as this client knows it, because the counter was deleted."""
+        with self._lock:
+            self.ends_at = -inf
 
     def _is_refused(self, now: float) -> bool:
         """Return whether to refuse a hit locally. If not, postpone the next recheck."""
@@ -181,11 +177,6 @@ class HitCounter:
                 warn("a hit was not counted in the cluster, only in this process", error)
             return
         self._queue.record(has_failed=False)
-        # The record's own stamp is a ballot, which can be ten seconds older than this increment.
-        reached_ms = driver.core.session.clock >> COUNTER_BITS
-        if (expiry_of(record) - reached_ms) / MS_PER_S > self._rule.per_s + CLOCK_MARGIN_S:
-            warn(_TWO_WINDOWS)  # the longer window may come from another process
-            record = await self._shorten(cache, record, deadline)
         total = amount_of(record)
         if total > self._rule.limit:  # a refused hit's wait is computed from the cluster's clock
             await check_time(driver, deadline)
@@ -217,27 +208,6 @@ class HitCounter:
                 assert record is not None, "an increment returns its record"
                 return record
 
-    async def _shorten(self, cache: Cache, record: bytes, deadline: float) -> bytes:
-        """Shorten a window that began with a longer `per` to this rule's, and return its record.
-
-        The write is conditional on the stamp, so it cannot undo an increment even if it arrives
-        late. If it fails, the next hit tries again.
-        """
-        left_s = deadline - cache._driver.now()  # noqa: SLF001 - same package
-        if left_s <= 0:
-            return record
-        body, ttl = body_of(record), self._rule.per_s
-        try:
-            stamp, _ = await cache._decide(  # noqa: SLF001 - same package
-                self._key, AtomicKind.REPLACE,
-                body=body, condition=has_stamp(stamp_of(record)), ttl=ttl, timeout=left_s,
-            )  # fmt: skip
-        except ClusterError as error:
-            warn("the window of a rate limit could not be shortened", error)
-            return record
-        expiry_ms = round((cluster_time_s(cache._driver) + ttl) * MS_PER_S)  # noqa: SLF001 - as above
-        return make(stamp, body, expiry_ms) if stamp else record
-
     def _count_locally(self, batch: _Batch, now: float, *, is_outage: bool) -> None:
         with self._lock:
             if now >= self.ends_at:
@@ -258,20 +228,14 @@ class _Counters:
         self._lock: Final = threading.RLock()
         self._counters: Final[OrderedDict[tuple[bytes, Rule], HitCounter]] = OrderedDict()
         self._queue: Final = HitQueue()
-        self._last_per_s: Final[dict[bytes, float]] = {}
 
     def get(self, key: bytes, rule: Rule) -> HitCounter:
         counters = self._counters
         with self._lock:
             counter = counters.pop((key, rule), None) or HitCounter(key, rule, self._queue)
             while len(counters) >= COUNTERS_MAX and not next(iter(counters.values())).pending:
-                (evicted, _), _ = counters.popitem(last=False)
-                self._last_per_s.pop(evicted, None)
+                counters.popitem(last=False)
             counters[key, rule] = counter
-            last_per_s = self._last_per_s.get(key, rule.per_s)
-            self._last_per_s[key] = rule.per_s
-        if last_per_s != rule.per_s:
-            warn(_TWO_WINDOWS)
         return counter
 
 

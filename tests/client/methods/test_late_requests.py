@@ -403,6 +403,6 @@ def test_late_hits_neither_raise_a_limit_nor_outlive_its_window():
                 await for_all_keys(hit)
             assert max(map(allowed.count, KEYS)) == 2
             await world.sleep(11)
-            assert await cache.get_many([f"api:{key}:rate" for key in KEYS]) == {}
+            assert await cache.get_many([f"api:{key}:rate:3:60000" for key in KEYS]) == {}
 
     play(scenario, flows=False)

@@ -90,7 +90,7 @@ async def test_locks_loads_limits_and_the_near_cache_are_behind_the_prefix():
         assert await function() == await function() == ["p:f():load"]
         assert shop.statistics().near.hits == 1
         assert (await RateLimit(shop, "r", 1, 60).hit("me")).is_allowed
-        assert await listed(plain) == ["p:f()", "p:r:me:rate"]
+        assert await listed(plain) == ["p:f()", "p:r:me:rate:1:60000"]
         await plain.set("p:f()", "new")
         await trio.sleep(1)
         assert await shop.get("f()") == "new", "the invalidation has found the entry"
