@@ -224,7 +224,11 @@ RAISED = {
     "no quorum": (lambda s: s.client(s.survivor).get(KEY), "Unavailable", "QUORUM", "n2, n3"),
     "no quorum to write": (lambda s: s.client(s.survivor).incr(KEY), "Unavailable", "n2, n3"),
     "read timeout": (lambda _: time_out(lambda c: c.get(KEY, timeout=0.5)), "Timeout", "n1"),
-    "write timeout": (lambda _: time_out(lambda c: c.incr(KEY, timeout=0.5)), "Timeout", "n1"),
+    "write timeout": (
+        lambda _: time_out(lambda c: c.incr(KEY, ttl=None, timeout=0.5)),
+        "Timeout",
+        "n1",
+    ),
     "overload": (lambda s: on_loop(s, flood), "Overloaded", "10000"),
     "full store": (fill, "StoreFull", "--memory-max"),
     "long key": (lambda s: s.cache.get("k" * 1800), "InvalidKey", "1,800", "1,024"),

@@ -72,11 +72,12 @@ T = TypeVar("T")
 def _plain(
     method: Callable[Concatenate[_cache.Cache, P], Coroutine[Any, Any, R]],
 ) -> Callable[Concatenate["Cache", P], R]:
-    """Return the blocking version of an async method."""
+    """Return the blocking version of an async method, which needs no `must_be_awaited`."""
+    unwrapped: Callable[..., Coroutine[Any, Any, R]] = inspect.unwrap(method)
 
-    @wraps(method)
+    @wraps(unwrapped)
     def call(cache: "Cache", /, *args: P.args, **kwargs: P.kwargs) -> R:
-        return result_of(method(cache._session, *args, **kwargs))  # noqa: SLF001 - it is of the class
+        return result_of(unwrapped(cache._session, *args, **kwargs))  # noqa: SLF001 - it is of the class
 
     return call
 
@@ -163,6 +164,7 @@ class Cache:
     incr = _plain(_cache.Cache.incr)
     decr = _plain(_cache.Cache.decr)
     update = _plain(_cache.Cache.update)
+    pop = _plain(_cache.Cache.pop)
     add_many = _plain(_cache.Cache.add_many)
     incr_many = _plain(_cache.Cache.incr_many)
 
@@ -252,7 +254,7 @@ class Cache:
         ttl: Duration | None = OMITTED,
         stale: Duration = 0.0,
         *,
-        timeout: Duration = WAIT_S,
+        timeout: Duration | None = None,
         strict: bool = False,
     ) -> T:
         """Return a key's value, or call `loader` and store its result if the key is missing.

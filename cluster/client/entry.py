@@ -6,7 +6,6 @@ compared, stored and parsed. An `Entry` is the result of one read: the value and
 Values are encoded and decoded in `values`.
 """
 
-from collections.abc import Callable
 from typing import Any, Final, Self
 
 import attrs
@@ -21,7 +20,6 @@ __all__ = ["Consistency", "Entry", "Stamp"]
 _HALF: Final = STAMP_BYTES // 2
 _HALF_DIGITS: Final = 2 * _HALF
 _TEXT_CHARS: Final = 2 * _HALF_DIGITS + 1
-_watched: "tuple[Stamp, Callable[[], None]] | None" = None
 
 
 class Stamp(bytes):
@@ -68,23 +66,11 @@ class Stamp(bytes):
         """The boot id of the node that stamped the record."""
         return boot_of(self)
 
-    def __bool__(self) -> bool:
-        if (watched := _watched) is not None and watched[0] is self:
-            watched[1]()
-        return len(self) > 0
-
     def __str__(self) -> str:
         return f"{self[:_HALF].hex()}-{self[_HALF:].hex()}"
 
     def __repr__(self) -> str:
         return f"Stamp.parse({str(self)!r})"
-
-
-def watch_truth(stamp: Stamp, on_test: Callable[[], None]) -> Stamp:
-    """Call `on_test` if this stamp is truth-tested before the next one is watched."""
-    global _watched  # noqa: PLW0603 - a subclass of `bytes` cannot have a slot for this
-    _watched = stamp, on_test
-    return stamp
 
 
 @attrs.frozen

@@ -130,7 +130,7 @@ def encode_prefix(prefix: Key, name: str = "a prefix") -> bytes:
         InvalidKey: it cannot be part of a valid key.
     """
     try:
-        return b"" if isinstance(prefix, str | bytes) and len(prefix) == 0 else encode_key(prefix)
+        return b"" if issubclass(type(prefix), str | bytes) and not prefix else encode_key(prefix)
     except InvalidKey as error:
         raise InvalidKey(f"{name} must be a valid key or empty: {error}") from None
 
@@ -212,11 +212,27 @@ def seconds_of(time: Duration) -> float:
 
 class _Omitted:
     def __repr__(self) -> str:
-        return "None"
+        return "..."
 
 
 OMITTED: Final[Any] = _Omitted()
-"""The default `ttl`. It acts like None, but shows that the argument was omitted."""
+"""The default `ttl`, which differs from an explicit None."""
+
+
+def chosen_ttl(ttl: Duration | None, *, has_timeout: bool) -> Duration | None:
+    """Return the `ttl` of a call that stores a value, or None if it was omitted.
+
+    Raises:
+        InvalidValue: the call has only a `timeout`, which is the TTL in Django and Flask.
+    """
+    if ttl is not OMITTED:
+        return ttl
+    if has_timeout:
+        raise InvalidValue(
+            "`timeout` limits the call and does not expire the value: pass `ttl=SECONDS` for an "
+            "expiry, or add `ttl=None` for none"
+        )
+    return None
 
 
 def optional_seconds(time: Duration | None) -> float | None:

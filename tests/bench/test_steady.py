@@ -20,7 +20,8 @@ class FakeStore:
         self.failing = None
         self.forgets = False
 
-    async def set(self, key, value, *, timeout):  # noqa: ASYNC109 - as the client's
+    async def set(self, key, value, *, ttl, timeout):  # noqa: ASYNC109 - as the client's
+        assert ttl is None
         await self._answer(timeout)
         if not self.forgets:
             self.held[key] = value

@@ -1,14 +1,18 @@
-"""Calls that users of redis-py, `limits` and Django would guess are correct, raise or warn."""
+"""Calls that users of redis-py, `limits` and Django would guess are correct, or raise."""
 
+import asyncio
 import copy
+import inspect
 import pickle
 
 import attrs
 import pytest
+import trio
 
-from cluster.client import Stamp, limiting
+from cluster.client import Cache, Stamp, limiting
 from cluster.client.limiting import Hit, RateLimit
 from cluster.client.methods import error_log
+from cluster.client.methods.awaitables import must_be_awaited
 from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.errors import InvalidKey, InvalidValue
 from tests.client.kit.fake_cluster import in_time
@@ -45,28 +49,64 @@ async def test_results_are_true_if_the_call_succeeded(town):
         assert await cache.delete("k", expected=stamp)
         assert not await cache.delete("k", expected=stamp)
         assert await cache.delete("k") > stamp
-        assert warnings() == 0
-        assert await cache.delete("k")
-        assert warnings() == 1
 
 
 @in_time
-async def test_delete_returns_a_plain_stamp(town):
+async def test_the_result_of_a_delete_is_a_stamp_without_a_truth_value(town):
     async with town.client("a") as cache:
-        stamp = await cache.delete("k")
-    assert type(stamp) is Stamp
-    assert pickle.dumps(stamp) == pickle.dumps(Stamp(stamp))
-    assert Stamp(stamp)
-    assert not Stamp()
-    assert warnings() == 0
+        stamp, stamps = await cache.delete("k"), await cache.delete_many(["k"])
+    for result in (stamp, stamps, stamps["k"]):
+        with pytest.raises(TypeError, match=r"use `pop\(key\)`"):
+            bool(result)
+    assert stamps["k"] > stamp == Stamp.parse(str(stamp))
+    assert pickle.dumps(stamp).count(b"Stamp") == 1
+    assert type(pickle.loads(pickle.dumps(stamp))) is Stamp
 
 
-def test_a_result_of_delete_that_0_8_0_pickled_loads_as_a_stamp():
-    stamp = pickle.loads(
-        b"\x80\x04\x95J\x00\x00\x00\x00\x00\x00\x00\x8c\x1bcluster.client.methods.data\x94\x8c\x0f"
-        b"_TombstoneStamp\x94\x93\x94C\x100123456789abcdef\x94\x85\x94\x81\x94."
-    )
-    assert (type(stamp), stamp) == (Stamp, b"0123456789abcdef")
+@in_time
+async def test_a_call_without_await_has_no_truth_value_and_no_effect(town):
+    async with town.client("a") as cache:
+        of_a_key = (cache.get, cache.get_entry, cache.exists, cache.ttl, cache.delete, cache.pop)
+        of_a_pair = (cache.add, cache.replace, cache.touch, cache.expire, cache.incr, cache.decr)
+        for call in (
+            *(method("k") for method in of_a_key),
+            *(method("k", 1) for method in of_a_pair),
+            *(method({"k": 1}) for method in (cache.get_many, cache.add_many, cache.delete_many)),
+            cache.update("k", bool),
+            cache.get_or_load("k", trio.lowlevel.checkpoint),
+            RateLimit(cache, "logins", 5, per=60).hit(),
+        ):
+            with pytest.raises(TypeError, match="add `await`"):
+                bool(call)
+        with pytest.raises(TypeError, match="async for"):
+            bool(cache.keys())
+        assert not any(node.table for node in town.nodes)
+
+
+@must_be_awaited
+async def double(number, sleep):
+    await sleep(0)
+    return 2 * number
+
+
+def test_frameworks_recognize_the_methods_and_their_calls():
+    assert inspect.iscoroutinefunction(Cache.delete)
+    assert inspect.iscoroutinefunction(Cache.__new__(Cache).add)
+    call = double(1, asyncio.sleep)
+    assert inspect.iscoroutine(call)
+    assert inspect.getcoroutinestate(call) == inspect.CORO_CREATED
+    assert asyncio.run(call) == trio.run(double, 1, trio.sleep) == 2
+
+
+def test_a_call_can_be_a_task_and_be_cancelled():
+    async def main():
+        slow = asyncio.create_task(double(1, lambda _: asyncio.sleep(60)))
+        results = await asyncio.gather(double(1, asyncio.sleep), double(2, asyncio.sleep))
+        slow.cancel()
+        await asyncio.wait([slow])
+        return results, slow.cancelled()
+
+    assert asyncio.run(main()) == ([2, 4], True)
 
 
 @pytest.mark.parametrize(
@@ -95,29 +135,27 @@ def test_a_hit_that_is_used_in_one_way_is_a_plain_value():
 
 
 @in_time
-async def test_two_windows_on_one_counter_are_reported(town):
-    async with town.client("a") as one, town.client("b") as other:
-        burst, hourly = RateLimit(one, "api", 10, per=1), RateLimit(one, "api", 12, per=3600)
-        await burst.hit("ada")
-        await hourly.hit("grace")
-        await RateLimit(one, "api", 99, per=3600).hit("grace")
-        assert warnings() == 0
-        await hourly.hit("ada")
-        assert warnings() == 1
-        await RateLimit(other, "api", 10, per=1).hit("grace")
-        assert warnings() == 1
+async def test_storing_with_a_timeout_needs_a_ttl(town):
+    async def load():
+        return 1
 
-
-@in_time
-async def test_a_timeout_in_place_of_a_ttl_is_reported(town):
     async with town.client("a") as cache:
-        for write, args in ((cache.set, "kv"), (cache.add, "kv"), (cache.set_many, [{"k": 1}])):
-            await write(*args, timeout=5)
-            await write(*args, ttl=60, timeout=300)
-            await write(*args, ttl=None, timeout=300)
-            assert warnings() == 0
-            await write(*args, timeout=300)
-            assert warnings() == 1
+        for write, args in (
+            (cache.set, ("k", 1)),
+            (cache.add, ("k", 1)),
+            (cache.replace, ("k", 1)),
+            (cache.incr, ("k",)),
+            (cache.decr, ("k",)),
+            (cache.update, ("k", bool)),
+            (cache.get_or_load, ("k", load)),
+            *((each, [{"k": 1}]) for each in (cache.set_many, cache.add_many, cache.incr_many)),
+        ):
+            with pytest.raises(InvalidValue, match="pass `ttl=SECONDS`"):
+                await write(*args, timeout=30)
+            assert not await cache.exists("k")
+            await write(*args, ttl=None, timeout=5)
+            assert await cache.exists("k") is (write != cache.replace)
+            await cache.delete("k")
 
 
 @in_time
@@ -154,16 +192,3 @@ def test_a_listing_is_false_without_keys(hypercache):
     assert not hypercache.keys("b")
     keys = hypercache.keys("a")
     assert [bool(keys), bool(keys), sorted(keys)] == [True, True, ["a1", "a2"]]
-
-
-@in_time
-async def test_a_load_whose_timeout_looks_like_a_ttl_is_reported(town):
-    async def load():
-        return 1
-
-    async with town.client("a") as cache:
-        for options in ({}, {"timeout": 300, "ttl": 9}, {"timeout": 300, "ttl": None}):
-            await cache.get_or_load("k", load, **options)
-            assert warnings() == 0
-        await cache.get_or_load("k", load, timeout=300)
-        assert warnings() == 1

@@ -100,7 +100,7 @@ async def test_a_refusal_is_shown_with_its_reason(traces, monkeypatch, direct):
         monkeypatch.setattr(Replica, "no_room", lambda *_: FailureCode.FULL)
         async with traces.of(cluster):
             with pytest.raises(ClusterError) as failed:
-                await cache.set("key", 1, timeout=0.2)
+                await cache.set("key", 1, ttl=None, timeout=0.2)
     rows = traces.rows("--chain", f"{failed.value.chain:x}")
     said = {(row["message"], text.partition(" for ")[0]) for row in rows for text in row["about"]}
     request, answer = ("ClientBatch", "Replies") if direct else ("PeerBatch", "Outgoing")

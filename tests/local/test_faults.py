@@ -56,7 +56,7 @@ def test_the_work_is_done_and_its_answer_is_lost(cluster):
 
         def is_done():
             with pytest.raises((Timeout, Unavailable)):
-                cache.incr("paid", timeout=0.3)
+                cache.incr("paid", ttl=None, timeout=0.3)
             return lost.frames and cache.get("paid", consistency="LINEARIZABLE")
 
         block_until(is_done)

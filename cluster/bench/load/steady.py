@@ -152,7 +152,7 @@ class SteadyLoad:
 
     async def _write(self, name: str, number: int) -> None:
         try:
-            await self._cache.set(name, value_of(number), timeout=self._timeout_s)
+            await self._cache.set(name, value_of(number), ttl=None, timeout=self._timeout_s)
         except NOT_DONE:
             raise
         except ClusterError:

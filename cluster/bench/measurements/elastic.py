@@ -177,7 +177,7 @@ class Records:
 
         async def write(names: Sequence[str]) -> None:
             items = {name: _value_of(name) for name in names}
-            await self._cache.set_many(items, timeout=BATCH_TIMEOUT_S)
+            await self._cache.set_many(items, ttl=None, timeout=BATCH_TIMEOUT_S)
 
         async def delete(names: Sequence[str]) -> None:
             await self._cache.delete_many(names, timeout=BATCH_TIMEOUT_S)

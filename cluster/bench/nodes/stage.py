@@ -128,7 +128,7 @@ class Stage:
         for start in range(0, len(names), batch):
             chunk = {name: items[name] for name in names[start : start + batch]}
             try:
-                await self.cache.set_many(chunk, timeout=BATCH_TIMEOUT_S)
+                await self.cache.set_many(chunk, ttl=None, timeout=BATCH_TIMEOUT_S)
                 written += chunk
             except BatchError as error:
                 written += [name for name in chunk if name not in error.errors]

@@ -68,7 +68,7 @@ async def open_calls(
             call = partial(_call_with_random_client, _CLIENT_CALLS[kind], caches, value, rng)
         if kind is CallMix.CACHE:
             items = dict.fromkeys(map(_key, range(KEYS)), value)
-            await caches[0].set_many(items, timeout=SETUP_TIMEOUT_S)
+            await caches[0].set_many(items, ttl=None, timeout=SETUP_TIMEOUT_S)
         elif kind is CallMix.REDIS:
             for first in range(0, KEYS, FILL_BATCH):
                 pairs = ((_key(number), value) for number in range(first, first + FILL_BATCH))

@@ -20,7 +20,7 @@ from cluster.cli.terminal.output import json_text, readable
 from cluster.cli.terminal.quoting import quoted, quoted_key, split_pair, unquoted, unquoted_prefix
 from cluster.client import Stamp
 from cluster.client.methods.listing import check_clearable
-from cluster.client.values import Packed, PassOn
+from cluster.client.values import OMITTED, Packed, PassOn
 from cluster.core.reserved_keys import DATABASES, OTHER_DATABASE, PREFIX
 from cluster.core.storage.integers import count_of_body
 from cluster.core.storage.record import BYTES
@@ -130,7 +130,7 @@ def _add_atomic(commands: Commands) -> None:
     _add_item(add)
 
     replace = commands.add("replace", _replace, without_level=ONE_ORDER)
-    _add_item(replace)
+    _add_item(replace, without_ttl="keep the expiry")
     replace.add_argument("--expected", metavar="STAMP", help=HAS_STAMP)
     replace.add_argument(
         "--expected-value", metavar="TEXT", help="only if its value is this string"
@@ -152,7 +152,7 @@ def _add_keys(command: Command) -> None:
     )
 
 
-def _add_item(command: Command) -> None:
+def _add_item(command: Command, without_ttl: str = "never") -> None:
     command.instead = "quote a value that contains spaces; --ttl 60s lets the key expire"
     command.add_argument("key", type=unquoted, metavar="KEY")
     command.add_argument(
@@ -162,7 +162,7 @@ def _add_item(command: Command) -> None:
         help="stored as a string; - stores standard input, as bytes",
     )
     command.add_argument("--stdin", action="store_true", help="the same as - for VALUE")
-    _add_ttl(command, "expire after this time (default: never)")
+    _add_ttl(command, f"expire after this time (default: {without_ttl})")
 
 
 def _add_ttl(command: Command, text: str, *, required: bool = False) -> None:
@@ -241,6 +241,7 @@ async def _add(shell: Shell, arguments: argparse.Namespace) -> int:
 async def _replace(shell: Shell, arguments: argparse.Namespace) -> int:
     value = _value(shell, arguments)
     condition: dict[str, Any] = {}
+    ttl = OMITTED if arguments.ttl is None else arguments.ttl
     why = "no such key"
     if None not in (arguments.expected, arguments.expected_value):
         raise ConfigError("replace: give either --expected or --expected-value")
@@ -252,7 +253,7 @@ async def _replace(shell: Shell, arguments: argparse.Namespace) -> int:
         why = "no such key, or it has a different value"
     async with shell.cache() as cache:
         with _trace_id_shown(shell, arguments, cache):
-            stamp = await cache.replace(arguments.key, value, ttl=arguments.ttl, **condition)
+            stamp = await cache.replace(arguments.key, value, ttl, **condition)
     return _done_if(shell, arguments.key, stamp, f"not replaced, {why}")
 
 
@@ -266,7 +267,7 @@ async def _incr(shell: Shell, arguments: argparse.Namespace) -> int:
         try:
             total = await increment()
         except WrongValue:
-            if not await _make_integer(shell, cache, arguments.key):
+            if not await _make_integer(cache, arguments.key):
                 raise
             total = await increment()
     if shell.output.as_json:
@@ -281,7 +282,7 @@ async def _decr(shell: Shell, arguments: argparse.Namespace) -> int:
     return await _incr(shell, arguments)
 
 
-async def _make_integer(shell: Shell, cache: Any, key: bytes) -> bool:
+async def _make_integer(cache: Any, key: bytes) -> bool:
     """Replace a number that `set` has stored as text by an integer; False: it is no such text.
 
     Nodes of earlier releases can increment only integers. If another client changes the key
@@ -294,8 +295,7 @@ async def _make_integer(shell: Shell, cache: Any, key: bytes) -> bool:
     count = count_of_body(bytes((BYTES,)) + text) if type(text) is bytes else None
     if count is None:
         return False
-    left_s = None if entry.expires_at is None else max(0.001, entry.expires_at - shell.wall_s())
-    await cache.replace(key, count, ttl=left_s, expected=entry.stamp)
+    await cache.replace(key, count, expected=entry.stamp)
     return True
 
 

@@ -1,4 +1,4 @@
-"""Methods that read and write a key in one atomic step: add, replace, incr, update.
+"""Methods that read and write a key in one atomic step: add, replace, incr, update, pop.
 
 All of these run at level LINEARIZABLE: a concurrent operation on the key takes effect before or
 after the whole step, never in between.
@@ -11,7 +11,8 @@ from typing import Any, Final, TypeVar
 
 from cluster.client.entry import Consistency, Stamp
 from cluster.client.machine.operation import AtomicOperation
-from cluster.client.methods.calls import all_or_raise, one_call, single
+from cluster.client.methods.awaitables import must_be_awaited
+from cluster.client.methods.calls import all_or_raise, one_call
 from cluster.client.methods.data import DataCache
 from cluster.client.methods.retry_pauses import Waiting
 from cluster.client.near.fresh_reads import FreshReads
@@ -24,7 +25,7 @@ from cluster.client.values import (
     amount_of,
     body_of_amount,
     check_amount,
-    encode_key,
+    chosen_ttl,
     has_stamp,
     pairs_of_batch,
     ttl_to_ms,
@@ -42,6 +43,7 @@ _ANYTHING: Final = object()
 class AtomicCache(DataCache):
     """The methods that read and write a key in one step; see `Cache`."""
 
+    @must_be_awaited
     async def add(
         self,
         key: Key,
@@ -66,35 +68,36 @@ class AtomicCache(DataCache):
             InvalidValue: the value or `ttl` is invalid.
             ValueTooLarge: the value exceeds the nodes' size limit.
         """
-        if ttl is OMITTED:
-            ttl = None
-            if timeout is not None:
-                self._warn_if_meant_as_ttl(timeout)
+        ttl = chosen_ttl(ttl, has_timeout=timeout is not None)
         body = self._encode_value(value)
         stamp, _ = await self._decide(key, AtomicKind.ADD, body=body, ttl=ttl, timeout=timeout)
         return Stamp(stamp) if stamp else None
 
+    @must_be_awaited
     async def replace(
         self,
         key: Key,
         value: Any,
-        ttl: Duration | None = None,
+        ttl: Duration | None = OMITTED,
         *,
         expected: Stamp | None = None,
         expected_value: Any = _ANYTHING,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
+        keep_ttl: bool | None = None,
     ) -> Stamp | None:
         """Store a value if the key exists and still has the expected stamp or value.
 
         Args:
             key: `str` or `bytes`.
             value: `bytes`, `str`, or anything that msgpack or the serializer can encode.
-            ttl: seconds until the new value expires. None removes any expiry.
+            ttl: seconds until the new value expires, or None for no expiry. If it is omitted, the
+                key keeps its expiry.
             expected: the stamp that the key must have, for example from `get_entry` or `set`.
             expected_value: the value that the key must have. Encoded values are compared, so dict
                 order matters. Without `expected` or `expected_value`, any existing value is
                 replaced.
             timeout: seconds to wait for the nodes.
+            keep_ttl: True keeps the expiry in a call that has a `timeout`.
 
         Returns:
             The new stamp, or None if the key is absent or does not match.
@@ -109,9 +112,12 @@ class AtomicCache(DataCache):
             if condition:
                 raise InvalidValue("replace: give expected or expected_value, not both")
             condition = self._values.encode(expected_value)
+        if keep_ttl and ttl is not OMITTED:
+            raise InvalidValue("replace: give ttl or keep_ttl=True, not both")
+        kind, ttl = _overwrite(ttl, keep_ttl, timeout)
         body = self._encode_value(value)
         attempt = partial(
-            self._decide, key, AtomicKind.REPLACE, body=body, ttl=ttl, timeout=timeout
+            self._decide, key, kind, body=body, ttl=ttl, timeout=timeout, name="replace"
         )
         stamp, found = await attempt(condition=condition)
         if not stamp and type(expected_value) is int and has_value(found):
@@ -121,11 +127,12 @@ class AtomicCache(DataCache):
                 stamp, _ = await attempt(condition=held)
         return Stamp(stamp) if stamp else None
 
+    @must_be_awaited
     async def incr(
         self,
         key: Key,
         amount: int = 1,
-        ttl: Duration | None = None,
+        ttl: Duration | None = OMITTED,
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> int:
@@ -146,17 +153,18 @@ class AtomicCache(DataCache):
             WrongValue: the value is not an integer or was stored with a serializer, or the sum
                 overflows 64 bits.
         """
-        body = body_of_amount(amount)
+        body, ttl = body_of_amount(amount), chosen_ttl(ttl, has_timeout=timeout is not None)
         _, record = await self._decide(
             key, AtomicKind.INCREMENT, body=body, ttl=ttl, timeout=timeout
         )
         return self._sum(record)
 
+    @must_be_awaited
     async def decr(
         self,
         key: Key,
         amount: int = 1,
-        ttl: Duration | None = None,
+        ttl: Duration | None = OMITTED,
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> int:
@@ -166,14 +174,15 @@ class AtomicCache(DataCache):
         """
         return await self.incr(key, -check_amount(amount), ttl, timeout=timeout)
 
+    @must_be_awaited
     async def update(
         self,
         key: Key,
         function: Callable[[Any], T],
-        ttl: Duration | None = None,
+        ttl: Duration | None = OMITTED,
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
-        keep_ttl: bool = False,
+        keep_ttl: bool | None = None,
     ) -> T:
         """Atomically apply a function to a key's value, and return the new value.
 
@@ -183,10 +192,11 @@ class AtomicCache(DataCache):
         Args:
             key: `str` or `bytes`.
             function: a synchronous function from the current value (None if absent) to the new one.
-            ttl: seconds until the new value expires. None removes any expiry.
+            ttl: seconds until the new value expires, or None for no expiry. If it is omitted, the
+                key keeps its expiry.
             timeout: seconds to keep retrying, and the timeout for each request.
-            keep_ttl: whether an existing key keeps its expiry, so that `ttl` applies only to new
-                keys.
+            keep_ttl: True keeps an existing key's expiry even with `ttl`, which then applies only
+                to a new key.
 
         Raises:
             Contended: other clients changed the key during every attempt. Nothing was written.
@@ -195,14 +205,11 @@ class AtomicCache(DataCache):
             ValueTooLarge: the new value exceeds the nodes' size limit.
         """
         waiting = Waiting(self._driver, self._timeout_s if timeout is None else timeout)
-        kind_if_present = AtomicKind.UPDATE if keep_ttl else AtomicKind.REPLACE
+        kind_if_present, ttl = _overwrite(ttl, keep_ttl, timeout)
         with one_call(self._driver, "update"):
             while True:
-                reading = self._read_operation(
-                    [encode_key(key, self._prefix)], Consistency.LINEARIZABLE, timeout
-                )
-                await self._runner.run(reading, "update")
-                if has_value(record := single(reading.outcomes)):
+                record = await self._read_record(key, Consistency.LINEARIZABLE, timeout, "update")
+                if has_value(record):
                     old = self._values.decode(record)
                     kind = kind_if_present
                     condition = has_stamp(stamp_of(record))
@@ -224,19 +231,47 @@ class AtomicCache(DataCache):
                 )
                 if stamp:
                     return value
-                await waiting.pause(
-                    Contended(
-                        "update: other clients changed the key on every attempt; nothing was "
-                        "written: try again, or increase `timeout`"
-                    )
+                await waiting.pause(_contended("update"))
+
+    @must_be_awaited
+    async def pop(
+        self,
+        key: Key,
+        default: Any = None,
+        *,
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
+    ) -> Any:
+        """Atomically delete a key and return its value, or `default` if it is absent.
+
+        At most one caller gets a stored value. After a `Timeout`, it may have been deleted without
+        reaching anyone.
+
+        Raises:
+            Contended: other clients changed the key during every attempt. Nothing was deleted.
+            InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
+            InvalidValue: the value cannot be decoded. Nothing was deleted.
+        """
+        waiting = Waiting(self._driver, self._seconds(timeout))
+        with one_call(self._driver, "pop"):
+            while True:
+                record = await self._read_record(key, Consistency.LINEARIZABLE, timeout, "pop")
+                if not has_value(record):
+                    return default
+                value, condition = self._values.decode(record), has_stamp(stamp_of(record))
+                stamp, _ = await self._decide(
+                    key, AtomicKind.DELETE, condition=condition, timeout=timeout
                 )
+                if stamp:
+                    return value
+                await waiting.pause(_contended("pop"))
 
     # ---------------------------------------------------------------- batches
 
+    @must_be_awaited
     async def add_many(
         self,
         items: Mapping[K, Any],
-        ttl: Duration | None = None,
+        ttl: Duration | None = OMITTED,
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> dict[K, Stamp]:
@@ -257,7 +292,7 @@ class AtomicCache(DataCache):
     async def incr_many(
         self,
         amounts: Mapping[K, int],
-        ttl: Duration | None = None,
+        ttl: Duration | None = OMITTED,
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> dict[K, int]:
@@ -287,7 +322,8 @@ class AtomicCache(DataCache):
     ) -> tuple[dict[K, tuple[bytes, bytes | None]], dict[K, ClusterError]]:
         """Run an atomic operation on each key, and return the outcomes and errors by key."""
         level, deadline = self._level_and_deadline(Consistency.LINEARIZABLE, timeout_s)
-        operation = AtomicOperation(level, deadline, keys, kind, bodies, [], ttl_to_ms(ttl))
+        ttl_ms = ttl_to_ms(chosen_ttl(ttl, has_timeout=timeout_s is not None))
+        operation = AtomicOperation(level, deadline, keys, kind, bodies, [], ttl_ms)
         outcomes = dict(
             zip(items, await self._run_unique(keys, operation, f"{kind.verb}_many"), strict=True)
         )
@@ -304,3 +340,23 @@ class AtomicCache(DataCache):
         if len(set(encoded)) != len(encoded):
             raise InvalidKey("a key appears twice, as str and as bytes: give it once")
         return encoded
+
+
+def _overwrite(
+    ttl: Duration | None, keep_ttl: bool | None, timeout: Duration | None
+) -> tuple[AtomicKind, Duration | None]:
+    """Return the operation that overwrites an existing value, and the TTL for a new expiry."""
+    if keep_ttl is None and ttl is OMITTED and timeout is not None:
+        raise InvalidValue(
+            "`timeout` limits the call and does not expire the value: pass `ttl=SECONDS` for a new "
+            "expiry, or add `keep_ttl=True` to keep the current one"
+        )
+    is_kept = ttl is OMITTED if keep_ttl is None else keep_ttl
+    return AtomicKind.UPDATE if is_kept else AtomicKind.REPLACE, None if ttl is OMITTED else ttl
+
+
+def _contended(method: str) -> Contended:
+    return Contended(
+        f"{method}: other clients changed the key on every attempt; nothing was written: try "
+        "again, or increase `timeout`"
+    )

@@ -1,8 +1,8 @@
 """The `Cache` class that programs use.
 
 Its methods are grouped by subject in a chain of base classes: `calls` (shared code), `data` (get,
-set, delete, touch, expire) and `atomic` (add, replace, incr, update). This module adds the methods
-that build on those: locks, loading, watching, listing and control requests.
+set, delete, touch, expire) and `atomic` (add, replace, incr, update, pop). This module adds the
+methods that build on those: locks, loading, watching, listing and control requests.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -17,6 +17,7 @@ from cluster.client.entry import Consistency, Entry
 from cluster.client.machine.operation import ControlOperation, ReadOperation
 from cluster.client.machine.statistics import LoadStatistics, Statistics
 from cluster.client.methods.atomic import AtomicCache
+from cluster.client.methods.awaitables import must_be_awaited
 from cluster.client.methods.calls import one_call, single
 from cluster.client.methods.lease import Lease
 from cluster.client.methods.loading.load_request import Loading
@@ -29,7 +30,9 @@ from cluster.client.values import (
     Duration,
     Key,
     check_timeout,
+    chosen_ttl,
     encode_key,
+    encode_prefix,
     seconds_of,
 )
 from cluster.core.storage.record import LOCK_SUFFIX
@@ -62,7 +65,8 @@ class Cache(AtomicCache):
     """A client created by `connect`, which any number of tasks can share.
 
     The `consistency` and `timeout` arguments override the defaults from `connect`. Atomic methods
-    are always LINEARIZABLE. Durations are seconds or a `timedelta`.
+    are always LINEARIZABLE. Durations are seconds or a `timedelta`. A call that stores a value and
+    has a `timeout` also needs a `ttl`, which may be None.
 
     Every method can also raise `Unavailable` (nothing was done), `Timeout` (the outcome is
     unknown), `Overloaded`, `ClockSkew`, `Draining` and `InternalError`. A partially successful
@@ -131,6 +135,7 @@ class Cache(AtomicCache):
 
         return LockBlock(new_block)
 
+    @must_be_awaited
     async def get_or_load(
         self,
         key: Key,
@@ -138,7 +143,7 @@ class Cache(AtomicCache):
         ttl: Duration | None = OMITTED,
         stale: Duration = 0.0,
         *,
-        timeout: Duration = WAIT_S,  # noqa: ASYNC109 - part of the interface
+        timeout: Duration | None = None,  # noqa: ASYNC109 - part of the interface
         strict: bool = False,
     ) -> T:
         """Return a key's value, or call `loader` and store its result if the key is missing.
@@ -160,8 +165,8 @@ class Cache(AtomicCache):
             stale: seconds after `ttl` during which the old value is served while it is refreshed in
                 the background. The caller that triggers the refresh waits up to a second, then also
                 gets the old value. Use the same `stale` for all callers of a key.
-            timeout: seconds to wait for another caller's load. An additional caller starts loading
-                after this time minus 5 s, but no sooner than 25 s.
+            timeout: seconds to wait for another caller's load (default: 30). An additional caller
+                starts loading after this time minus 5 s, but no sooner than 25 s.
             strict: whether to raise cluster errors instead of falling back to the loader.
 
         Raises:
@@ -169,10 +174,9 @@ class Cache(AtomicCache):
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
             InvalidValue: `loader`, `ttl`, `stale` or `timeout` is invalid.
         """
-        chosen_ttl = None if ttl is OMITTED else ttl
-        wanted = Loading(key, loader, chosen_ttl, stale, strict, check_timeout(timeout))
-        if ttl is OMITTED and wanted.wait_s > WAIT_S:
-            self._warn_if_meant_as_ttl(timeout)
+        ttl = chosen_ttl(ttl, has_timeout=timeout is not None)
+        wait_s = WAIT_S if timeout is None else check_timeout(timeout)
+        wanted = Loading(key, loader, ttl, stale, strict, wait_s)
         value: T = await self._loads.get(wanted)
         return value
 
@@ -239,10 +243,10 @@ class Cache(AtomicCache):
         Previously deleted keys never appear, and concurrently changed keys may or may not.
 
         Args:
-            prefix: a literal key prefix. A `str` ending in `*` is rejected. Pass `bytes` to receive
-                keys as bytes.
-            match: a pattern for the whole key, with `*`, `?` (one byte), `[a-z]` and `[!a-z]`.
-                Unlike in Redis, `^` and the backslash are ordinary characters.
+            prefix: a literal key prefix. A `str` that contains `*` is rejected. Pass `bytes` to
+                receive keys as bytes.
+            match: a Redis pattern for the whole key, with `*`, `?` (one byte), `[a-z]`, `[^a-z]`
+                and backslash escapes. Shell spellings such as `[!a]` are rejected.
             timeout: seconds for each request.
 
         Raises:
@@ -259,15 +263,19 @@ class Cache(AtomicCache):
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> None:
-        """Delete all keys with a prefix, including locks. `""` matches all this client's keys.
+        """Delete all keys with a prefix, except held locks. `""` matches all this client's keys.
 
         This is not atomic, so concurrent writes may survive. `timeout` applies to each request.
 
         Raises:
-            InvalidKey: `prefix` is invalid.
+            InvalidKey: the client's prefix and `prefix` together do not end in a separator such as
+                `:`, so they would also match a longer name. Nothing was deleted.
             Forbidden: the client lacks the `read` or `write` scope.
             Unavailable: the reachable keys were deleted, but others may remain.
         """
+        from cluster.client.methods.listing import check_clearable  # noqa: PLC0415 - most programs do without
+
+        check_clearable(self._prefix + encode_prefix(prefix))
         level, _ = self._level_and_deadline(consistency, timeout)
         delete_many = partial(self.delete_many, consistency=level, timeout=timeout)
         await self._clear(prefix, "", timeout, delete_many)

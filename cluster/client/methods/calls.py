@@ -94,6 +94,15 @@ class Calls:
         wait_s = self._timeout_s if timeout_s is None else check_timeout(timeout_s)
         return ReadOperation(level, self._driver.deadline(wait_s), keys)
 
+    async def _read_record(
+        self, key: Key, level: Consistency, timeout_s: Duration | None, name: str
+    ) -> bytes | None:
+        """Read a key's record from the nodes, as a step of the call `name`."""
+        reading = self._read_operation([encode_key(key, self._prefix)], level, timeout_s)
+        await self._runner.run(reading, name)
+        record: bytes | None = single(reading.outcomes)
+        return record
+
     async def _read_value(self, key: Key, timeout_s: float | None) -> bytes | None:
         """Read a key's record at QUORUM, or return None if it has no value."""
         (record,) = await self._read_values([key], timeout_s)
@@ -155,8 +164,11 @@ class Calls:
         expiry_ms: int = 0,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as in the methods of a cache
         is_retry: bool = False,
+        name: str = "",
     ) -> tuple[bytes, bytes | None]:
         """Run one atomic operation on one key. An absolute `expiry_ms` overrides `ttl`.
+
+        `name` is the call's name in traces, if it differs from the kind's.
 
         Returns:
             The new stamp, which is empty if nothing was written, and the key's record or None. See
@@ -170,7 +182,7 @@ class Calls:
             level, deadline, [encode_key(key, self._prefix)], kind, bodies, conditions, ttl_ms
         )
         operation.is_retry = is_retry
-        await self._runner.run(operation, _VERBS[kind])
+        await self._runner.run(operation, name or _VERBS[kind])
         outcome: tuple[bytes, bytes | None] = single(operation.outcomes)
         return outcome
 
@@ -215,13 +227,15 @@ def single(outcomes: list[Any]) -> Any:
     return outcome
 
 
-def stamps_of(method: str, keys: list[K], outcomes: list[Any]) -> dict[K, Stamp]:
+def stamps_of(
+    method: str, keys: list[K], outcomes: list[Any], kind: type[Stamp] = Stamp
+) -> dict[K, Stamp]:
     """Return each key's stamp, or raise `BatchError` if any key failed.
 
     The keys of one request usually have the same stamp, so they share one `Stamp` object.
     """
     distinct = set(outcomes)
-    shared = {outcome: Stamp(outcome) for outcome in distinct if type(outcome) is bytes}
+    shared = {outcome: kind(outcome) for outcome in distinct if type(outcome) is bytes}
     if len(shared) == len(distinct):
         return dict(zip(keys, map(shared.__getitem__, outcomes), strict=True))
     pairs = list(zip(keys, outcomes, strict=True))

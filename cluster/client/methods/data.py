@@ -2,10 +2,10 @@
 
 from collections.abc import Iterable, Mapping
 from math import inf
-from typing import Any, Final, overload
+from typing import Any, Final, NoReturn, overload
 
 from cluster.client.drivers.time_check import check_time
-from cluster.client.entry import Entry, Stamp, watch_truth
+from cluster.client.entry import Entry, Stamp
 from cluster.client.machine.operation import (
     DeleteOperation,
     ExpireOperation,
@@ -13,6 +13,7 @@ from cluster.client.machine.operation import (
     TouchOperation,
     WriteOperation,
 )
+from cluster.client.methods.awaitables import must_be_awaited
 from cluster.client.methods.calls import Calls, all_or_raise, cluster_time_s, single, stamps_of
 from cluster.client.near.outcomes import ABSENT, MISSED
 from cluster.client.values import (
@@ -21,6 +22,7 @@ from cluster.client.values import (
     Duration,
     K,
     Key,
+    chosen_ttl,
     encode_key,
     expires_at,
     has_stamp,
@@ -28,32 +30,35 @@ from cluster.client.values import (
     pairs_of_batch,
     ttl_to_ms,
 )
-from cluster.core.messages.operations import NO_TTL, AtomicKind
+from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, has_value, stamp_of
 from cluster.errors import ClusterError, InvalidValue
 
 TTL_S_MIN: Final = 0.001
 """The minimum that `ttl` returns for an existing key, so that the result is truthy."""
 
-LONG_TIMEOUT_S: Final = 30.0
-"""Without a TTL, a timeout this long was probably meant as Django's `timeout`, which is a TTL."""
 
-
-def _warn(what: str) -> None:
-    from cluster.client.methods.error_log import warn  # noqa: PLC0415 - logging is slow to import
-
-    warn(what)
-
-
-def _warn_of_tested_delete() -> None:
-    _warn(
-        "the result of delete is true even if the key did not exist: to consume a key once, "
-        "call get_entry and test delete(key, expected=entry.stamp)"
+def _has_no_truth_value(_result: object) -> NoReturn:
+    raise TypeError(
+        "the result of an unconditional delete does not show whether the key existed: use "
+        "`pop(key)`, which returns the value to exactly one caller"
     )
 
 
-_TombstoneStamp: Final = Stamp
-"""An alias for loading pickles from 0.8.0, in which `delete` returned this class."""
+class _DeleteStamp(Stamp):
+    """The result of an unconditional `delete`."""
+
+    __slots__ = ()
+    __bool__ = _has_no_truth_value
+
+    def __reduce__(self) -> tuple[type[Stamp], tuple[bytes]]:
+        return Stamp, (bytes(self),)  # pickles outlive private names
+
+
+class _DeleteStamps(dict[K, Stamp]):
+    """The result of `delete_many`."""
+
+    __bool__ = _has_no_truth_value
 
 
 class DataCache(Calls):
@@ -61,6 +66,7 @@ class DataCache(Calls):
 
     # ---------------------------------------------------------------- one key
 
+    @must_be_awaited
     async def get(
         self,
         key: Key,
@@ -87,6 +93,7 @@ class DataCache(Calls):
         record = single(operation.outcomes)
         return self._values.decode(record) if has_value(record) else default
 
+    @must_be_awaited
     async def get_entry(
         self,
         key: Key,
@@ -120,6 +127,7 @@ class DataCache(Calls):
             epoch=operation.epoch,
         )
 
+    @must_be_awaited
     async def exists(
         self,
         key: Key,
@@ -136,6 +144,7 @@ class DataCache(Calls):
         await self._runner.run(operation, "exists")
         return has_value(single(operation.outcomes))
 
+    @must_be_awaited
     async def ttl(
         self,
         key: Key,
@@ -184,22 +193,12 @@ class DataCache(Calls):
             InvalidValue: the value or `ttl` is invalid.
             ValueTooLarge: the value exceeds the nodes' size limit.
         """
-        if timeout is not None and ttl is OMITTED:
-            self._warn_if_meant_as_ttl(timeout)
+        ttl_ms = ttl_to_ms(chosen_ttl(ttl, has_timeout=timeout is not None))
         body = self._encode_value(value)
         level, deadline = self._level_and_deadline(consistency, timeout)
-        ttl_ms = NO_TTL if ttl is OMITTED else ttl_to_ms(ttl)
         operation = WriteOperation(level, deadline, [encode_key(key, self._prefix)], [body], ttl_ms)
         await self._runner.run(operation, "set")
         return Stamp(single(operation.outcomes))
-
-    def _warn_if_meant_as_ttl(self, timeout: Duration) -> None:
-        seconds = self._seconds(timeout)
-        if seconds >= LONG_TIMEOUT_S and seconds > self._timeout_s:
-            _warn(
-                "a value with a long `timeout` and no `ttl` never expires: pass `ttl` for an "
-                "expiry, or pass the timeout to connect if calls should wait that long"
-            )
 
     @overload
     async def delete(
@@ -219,6 +218,7 @@ class DataCache(Calls):
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> Stamp | None: ...
 
+    @must_be_awaited
     async def delete(
         self,
         key: Key,
@@ -229,6 +229,7 @@ class DataCache(Calls):
     ) -> Stamp | None:
         """Delete a key, whether or not it exists, and return the tombstone's stamp.
 
+        Testing that stamp's truth raises `TypeError`; use `pop` to learn whether the key existed.
         With `expected`, atomically delete the key only if it exists and still has that stamp, and
         return None otherwise.
 
@@ -240,13 +241,14 @@ class DataCache(Calls):
             level, deadline = self._level_and_deadline(consistency, timeout)
             operation = DeleteOperation(level, deadline, [encode_key(key, self._prefix)])
             await self._runner.run(operation, "delete")
-            return watch_truth(Stamp(single(operation.outcomes)), _warn_of_tested_delete)
+            return _DeleteStamp(single(operation.outcomes))
         if consistency is not None:
             raise InvalidValue("delete with `expected` is always LINEARIZABLE: omit consistency")
         condition = has_stamp(expected)
         stamp, _ = await self._decide(key, AtomicKind.DELETE, condition=condition, timeout=timeout)
         return Stamp(stamp) if stamp else None
 
+    @must_be_awaited
     async def touch(
         self,
         key: Key,
@@ -272,6 +274,7 @@ class DataCache(Calls):
         await self._runner.run(operation, "touch")
         return bool(single(operation.outcomes))
 
+    @must_be_awaited
     async def expire(
         self,
         key: Key,
@@ -304,6 +307,7 @@ class DataCache(Calls):
 
     # ---------------------------------------------------------------- batches
 
+    @must_be_awaited
     async def get_many(
         self,
         keys: Iterable[K],
@@ -401,18 +405,17 @@ class DataCache(Calls):
             InvalidValue: a value or `ttl` is invalid. Nothing was written.
             BatchError: some keys could not be written, for example because a value is too large.
         """
-        if timeout is not None and ttl is OMITTED:
-            self._warn_if_meant_as_ttl(timeout)
+        ttl_ms = ttl_to_ms(chosen_ttl(ttl, has_timeout=timeout is not None))
         keys = list(pairs_of_batch("set_many", items))
         encoded = self._encode_keys(keys)
         unique = dict(zip(encoded, items.values(), strict=True))
         bodies = self._values.encode_all(unique.values())
-        ttl_ms = NO_TTL if ttl is OMITTED else ttl_to_ms(ttl)
         level, deadline = self._level_and_deadline(consistency, timeout)
         operation = WriteOperation(level, deadline, list(unique), bodies, ttl_ms)
         outcomes = await self._run_unique(encoded, operation, "set_many")
         return stamps_of("set_many", keys, outcomes)
 
+    @must_be_awaited
     async def delete_many(
         self,
         keys: Iterable[K],
@@ -421,6 +424,8 @@ class DataCache(Calls):
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> dict[K, Stamp]:
         """Delete several keys, whether or not they exist, and return the tombstones' stamps.
+
+        As with `delete`, testing the result's truth raises `TypeError`.
 
         Raises:
             InvalidKey: a key is invalid, or `keys` is a single key. Nothing was deleted.
@@ -431,4 +436,4 @@ class DataCache(Calls):
         level, deadline = self._level_and_deadline(consistency, timeout)
         operation = DeleteOperation(level, deadline, list(dict.fromkeys(encoded)))
         outcomes = await self._run_unique(encoded, operation, "delete_many")
-        return stamps_of("delete_many", asked, outcomes)
+        return _DeleteStamps(stamps_of("delete_many", asked, outcomes, _DeleteStamp))

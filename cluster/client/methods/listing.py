@@ -8,7 +8,7 @@ other operations are not slowed down.
 from collections import Counter, deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from cluster.client.control.key_listing import (
     AskOwner,
@@ -117,6 +117,9 @@ class KeyIterator(AsyncIterator[Any]):
         self._ahead: dict[bytes, tuple[Place, bool]] = {}
         """Maps keys that later pages may repeat to (last possible position, already found)."""
         self._found = deque[bytes]()
+
+    def __bool__(self) -> NoReturn:
+        raise TypeError("a listing has no truth value: iterate over it with `async for`")
 
     async def __anext__(self) -> Key:
         while not self._found:

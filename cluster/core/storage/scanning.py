@@ -13,8 +13,11 @@ from cluster.core.storage.record import (
     EXPIRY_BYTES,
     FLAGS_AT,
     HEADER_BYTES,
+    is_client_lease,
+    is_tombstone,
     is_visible,
 )
+from cluster.core.storage.sealing import is_seal
 from cluster.core.storage.table import RecordTable
 from cluster.core.types import CoreError
 
@@ -77,7 +80,8 @@ def scan(
             itself reserved.
         part: return only keys that contain this substring.
         wall_ms: omit records that are not visible at this wall clock time. If None, return all.
-        with_claims: also return keys that are claimed or have just expired, to delete them.
+        with_claims: return the keys that a clear deletes. They include those that are claimed or
+            have just expired, but no locks.
 
     Raises:
         InvalidCursorError: the cursor is not from a scan of this table.
@@ -119,13 +123,18 @@ def visible_keys(keys: Iterable[bytes], records: Iterable[bytes], wall_ms: int) 
 
 
 def _deletable(keys: list[bytes], records: Iterable[bytes], wall_ms: int) -> list[bytes]:
-    """Select values and claims, including those that may have expired only by this node's clock."""
+    """Select values and claims, including those that may have expired only by this node's clock.
+
+    Locks are left to their holders. So are deleted keys, which may be locks again by the time that
+    they would be deleted.
+    """
     wall = max(0, wall_ms - JUST_EXPIRED_MS).to_bytes(EXPIRY_BYTES)
     expiry = slice(HEADER_BYTES, HEADER_BYTES + EXPIRY_BYTES)
     return [
         key
         for key, record in zip(keys, records, strict=True)
-        if record[FLAGS_AT] < EXPIRES or record[expiry] > wall
+        if (record[FLAGS_AT] < EXPIRES or record[expiry] > wall)
+        and not (is_tombstone(record) or is_seal(record) or is_client_lease(key, record))
     ]
 
 

@@ -14,7 +14,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from cluster.client import Cache, Consistency, Stamp
-from cluster.client.values import TTL_S_MAX
+from cluster.client.values import OMITTED, TTL_S_MAX
 from cluster.errors import InvalidKey, InvalidValue
 from cluster.gateway.arguments import Arguments
 from cluster.management.http.conditions import Conditions, tags_of
@@ -104,7 +104,7 @@ class DataEndpoints:
             if held is None:
                 stamp = await cache.add(key, value, ttl)
             else:
-                stamp = await cache.replace(key, value, ttl, expected=held)
+                stamp = await cache.replace(key, value, ttl or OMITTED, expected=held)
         return _written(stamp, has_tag=is_as_sent)
 
     async def delete(self, request: Request, *, key_in_query: bool = False) -> Response:

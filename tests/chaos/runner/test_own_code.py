@@ -113,7 +113,7 @@ def test_hits_are_counted_and_marked_with_their_request_or_round(direct, tmp_pat
             await world.sleep(1)
             world.drop("*", "*", 1, message="ReplicaWrite")
             with suppress(ClusterError):
-                await cache.set("k", 1, timeout=0.5)
+                await cache.set("k", 1, ttl=None, timeout=0.5)
             world.heal()
             clog = world.clog("n*", "c*")
             world.cluster.clock.call_later(0.2, clog.stop)

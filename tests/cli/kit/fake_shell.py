@@ -11,6 +11,7 @@ from cluster.cli.shell import Shell, client_options
 from cluster.cli.terminal.output import Printer
 from cluster.client import Entry, Stamp
 from cluster.client.control.link import OtherNode
+from cluster.client.values import OMITTED
 from cluster.core.types import Level
 from cluster.errors import ConnectionLost, InvalidValue, Timeout, Unavailable, WrongValue
 
@@ -80,11 +81,14 @@ class FakeCache:
     async def add(self, key, value, ttl=None):
         return None if key in self.data else await self.set(key, value, ttl)
 
-    async def replace(self, key, value, ttl=None, *, expected=None, expected_value=None):
+    async def replace(self, key, value, ttl=OMITTED, *, expected=None, expected_value=None):
         if key not in self.data or expected not in (None, STAMP):
             return None
         if expected_value not in (None, self.data[key][0]):
             return None
+        if ttl is OMITTED:
+            self.data[key] = value, self.data[key][1]
+            return STAMP
         return await self.set(key, value, ttl)
 
     async def incr(self, key, amount, ttl=None):

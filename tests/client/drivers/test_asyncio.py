@@ -177,7 +177,7 @@ def test_closing_fails_those_who_wait(town, run):
         async with connect(*town.addresses, timeout=PATIENCE_S) as cache:
             for node in town.nodes:
                 node.script = lambda _: None
-            waiting = asyncio.create_task(cache.set("k", 1, timeout=PATIENCE_S))
+            waiting = asyncio.create_task(cache.set("k", 1, ttl=None, timeout=PATIENCE_S))
             await until(lambda: cache.statistics().in_flight)
         with pytest.raises(Timeout, match="the client is closed"):
             await waiting
@@ -259,7 +259,7 @@ def test_the_timer_knows_the_deadline_of_what_waits_for_an_answer_to_others(town
             await until(lambda: all(link.state == "up" for link in cache.statistics().links))
             others = [asyncio.create_task(cache.incr("k")) for _ in range(5)]
             await until(lambda: cache.statistics().in_flight == 5)
-            short = asyncio.create_task(cache.incr("k", timeout=0.001))
+            short = asyncio.create_task(cache.incr("k", ttl=None, timeout=0.001))
             await asyncio.sleep(0)
             await asyncio.sleep(0)
             assert driver._wakes_at <= driver.connections.actions.wake_at

@@ -120,7 +120,7 @@ def test_closing_fails_those_who_wait_and_those_who_come(town):
     for node in town.nodes:
         node.script = mute
     with ThreadPoolExecutor(3) as pool:
-        waiting = [pool.submit(cache.set, "k", 1, timeout=PATIENCE_S) for _ in range(3)]
+        waiting = [pool.submit(cache.set, "k", 1, None, timeout=PATIENCE_S) for _ in range(3)]
         block_until(lambda: len(town.requests(Write)) >= 3)
         cache.close()
         for each in waiting:
@@ -274,7 +274,7 @@ def test_wherever_a_call_is_interrupted_the_next_ones_work(town, cache, start):
             hit += 1
         finally:
             sys.settrace(None)
-        cache.set("k", -at, timeout=PATIENCE_S)
+        cache.set("k", -at, ttl=None, timeout=PATIENCE_S)
         assert cache.get("k") == -at
         wait_until_at_rest(cache)
     assert hit >= 3
@@ -364,7 +364,7 @@ def set_until_interrupted(cache):
         )
         with suppress(Timeout):
             with pytest.raises(KeyboardInterrupt):
-                cache.set("k", 2, timeout=0.5)
+                cache.set("k", 2, ttl=None, timeout=0.5)
             return
 
 
@@ -372,7 +372,7 @@ def test_an_interrupt_fails_the_pending_writes_of_other_threads_with_timeout(tow
     for node in town.nodes:
         node.script = mute
     with ThreadPoolExecutor(2) as pool:
-        waiting = [pool.submit(cache.set, "k", 1, timeout=PATIENCE_S) for _ in range(2)]
+        waiting = [pool.submit(cache.set, "k", 1, None, timeout=PATIENCE_S) for _ in range(2)]
         block_until(lambda: len(town.requests(Write)) >= 2)
         core = cache._driver.core
         core.flush = interrupted_here(core.flush, after=True)
@@ -392,7 +392,7 @@ def test_pending_writes_of_other_threads_end_despite_a_second_interrupt(town, ca
         node.script = mute
     driver = cache._driver
     with ThreadPoolExecutor(1) as pool:
-        waiting = pool.submit(cache.set, "k", 1, timeout=PATIENCE_S)
+        waiting = pool.submit(cache.set, "k", 1, None, timeout=PATIENCE_S)
         block_until(lambda: town.requests(Write) or town.requests(DirectWrite))
         with monkeypatch.context() as patched:
             patched.setattr(driver.core, "submit", interrupted_here(driver.core.submit))

@@ -40,6 +40,6 @@ async def test_a_client_closes_at_once_though_a_connection_takes_nothing(town):
         town.network.faults.clog(["client"], ["n1", "n2", "n3"])
         for value in VALUES.values():
             with pytest.raises((Timeout, Unavailable)):
-                await cache.set("k", value, timeout=0.01)
+                await cache.set("k", value, ttl=None, timeout=0.01)
         left = trio.current_time()
     assert trio.current_time() - left < 0.1

@@ -128,14 +128,14 @@ async def test_no_increment_is_lost_and_no_update(town):
 
 
 @in_time
-async def test_an_update_that_others_always_overtake_ends(town):
+async def test_an_update_or_pop_that_others_always_overtake_ends(town):
     async with town.connect(timeout=1.0) as cache:
         overtakes = 0
 
         def script(message):
             """Change the key's stamp before each replace, then let the node answer as usual."""
             nonlocal overtakes
-            if isinstance(message, Atomic) and message.kind == AtomicKind.REPLACE:
+            if isinstance(message, Atomic) and message.kind != AtomicKind.ADD:
                 overtakes += 1
                 (node,) = [node for node in town.nodes if message in node.requests]
                 node.table[b"k"] = (
@@ -152,6 +152,9 @@ async def test_an_update_that_others_always_overtake_ends(town):
         assert why.value.executed is False
         assert 0.4 < trio.current_time() - started <= 1.1
         assert 3 < overtakes < 40, "there are pauses, and they grow"
+        with pytest.raises(Contended, match="pop"):
+            await cache.pop("k")
+        assert await cache.get("k") == 0
 
 
 @in_time

@@ -208,7 +208,7 @@ async def test_a_timeout_that_covers_one_loader_is_enough_if_nothing_is_stored(t
         return b"x" * (VALUE_MAX + 1)
 
     async def ask():
-        assert len(await cache.get_or_load("report", load, timeout=3)) == VALUE_MAX + 1
+        assert len(await cache.get_or_load("report", load, ttl=None, timeout=3)) == VALUE_MAX + 1
 
     async with town.client("a") as cache, trio.open_nursery() as nursery:
         for _ in range(4):
@@ -278,7 +278,7 @@ async def test_waiting_is_bounded(town):
         started = trio.current_time()
         for cache in (one, other):
             with pytest.raises(Contended, match="another caller was still loading"):
-                await cache.get_or_load("report", source.load, timeout=3)
+                await cache.get_or_load("report", source.load, ttl=None, timeout=3)
         assert 4 < trio.current_time() - started < 6.5
         nursery.cancel_scope.cancel()
 

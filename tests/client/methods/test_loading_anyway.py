@@ -90,7 +90,7 @@ async def test_nodes_that_say_nothing_cost_a_caller_one_timeout_at_most(town):
         waits = []
         while trio.current_time() < 60:
             before = trio.current_time()
-            assert await cache.get_or_load("report", Source(1).load, timeout=1.0) == 1
+            assert await cache.get_or_load("report", Source(1).load, ttl=None, timeout=1.0) == 1
             waits.append((before, trio.current_time() - before))
             await trio.sleep(0.5)
         assert max(wait for _, wait in waits) < 1.1

@@ -235,7 +235,7 @@ async def test_the_deadline_is_kept_and_told(town):
         town.nodes[0].script = mute
         start = trio.current_time()
         with pytest.raises(Timeout, match="n1, which gave no answer; whether it took effect"):
-            await cache.set("k", 1, timeout=0.3)
+            await cache.set("k", 1, ttl=None, timeout=0.3)
         assert 0.3 <= trio.current_time() - start < (0.6 if town.kind == "memory" else 20)
         with pytest.raises(Timeout, match="get at ALL"):
             await cache.get("k", consistency=Consistency.ALL, timeout=0.5)

@@ -159,7 +159,7 @@ async def test_after_a_write_that_failed_the_nodes_are_asked(town):
         for node in town.nodes:
             node.script = lambda message: None if isinstance(message, Write) else NotImplemented
         with pytest.raises(Timeout):
-            await cache.set("k", 2, timeout=0.5)
+            await cache.set("k", 2, ttl=None, timeout=0.5)
         assert await cache.get("k") == 1
         assert misses(cache) == 1
         assert cache.statistics().near.ended_by_write == 1

@@ -134,7 +134,7 @@ async def test_requests_in_flight_when_the_replicator_crashes_are_never_acknowle
 
         async def write(number):
             try:
-                outcomes.append(await cache.set(f"key-{number}", number, timeout=1))
+                outcomes.append(await cache.set(f"key-{number}", number, ttl=None, timeout=1))
             except (Timeout, Unavailable) as error:
                 outcomes.append(error)
 

@@ -12,7 +12,7 @@ async def set_with_retries(cache, key, value):
     """Write again while no node is reachable, since such a write had no effect."""
     while True:
         try:
-            return await cache.set(key, value, timeout=10)
+            return await cache.set(key, value, ttl=None, timeout=10)
         except Unavailable:
             await trio.sleep(0.5)
 

@@ -125,7 +125,7 @@ async def test_a_write_that_waits_for_its_killed_coordinator_names_that_node(tra
 
         async def increment():
             with pytest.raises(Timeout) as raised:
-                await cache.incr("count", timeout=2)
+                await cache.incr("count", ttl=None, timeout=2)
             await trio.sleep(10)
             row = traces.failed()[raised.value.chain]
             assert row["cause"] == "no_answer"
@@ -214,11 +214,11 @@ async def test_only_the_first_writes_wait_if_only_a_degraded_node_answers(
         await trio.sleep(3)
         for number in range(waits_max):
             with pytest.raises((Timeout, Unavailable)):
-                await cache.set(f"k{number}", 1, timeout=timeout_s)
+                await cache.set(f"k{number}", 1, ttl=None, timeout=timeout_s)
         with trio.fail_after(0.3):
             for number in range(waits_max, 8):
                 with pytest.raises(Unavailable):
-                    await cache.set(f"k{number}", 1, timeout=timeout_s)
+                    await cache.set(f"k{number}", 1, ttl=None, timeout=timeout_s)
 
 
 @virtual()

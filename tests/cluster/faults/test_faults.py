@@ -77,7 +77,7 @@ async def test_operations_succeed_on_a_lossy_slow_network():
         for number in range(60):
             key = f"key-{rng.randrange(20)}"
             if rng.random() < 0.5:
-                await cache.set(key, number, timeout=5)
+                await cache.set(key, number, ttl=None, timeout=5)
                 written[key] = number
             elif rng.random() < 0.3:
                 await cache.delete(key, timeout=5)
@@ -102,7 +102,7 @@ async def test_a_lossy_way_between_client_and_node_leads_to_an_answer_or_a_timeo
         for number in range(40):
             key, value = f"key-{number % 10}", f"value-{number}"
             try:
-                await cache.set(key, value, timeout=1)
+                await cache.set(key, value, ttl=None, timeout=1)
                 possible_values[key] = [value]
             except Timeout:
                 possible_values.setdefault(key, []).append(value)
@@ -162,7 +162,7 @@ async def test_a_client_in_flight_survives_the_death_of_a_node():
             for number in range(40):
                 key = f"{name}-{number}"
                 try:
-                    await cache.set(key, number, timeout=3)
+                    await cache.set(key, number, ttl=None, timeout=3)
                     outcomes[key] = {number}
                 except Timeout:
                     outcomes[key] = {number, None}

@@ -51,7 +51,7 @@ async def test_a_node_whose_clock_was_ahead_in_the_life_before_ends_and_its_next
             await cluster.wait_reachable(name, *cluster.names)
         for name in cluster.names:
             async with cluster.only(name) as cache:
-                await cache.set("key", name, consistency=ALL, timeout=2)
+                await cache.set("key", name, ttl=None, consistency=ALL, timeout=2)
 
 
 @pytest.mark.slow
@@ -97,7 +97,7 @@ async def test_bad_warm_bits_and_boots_from_a_peer_are_refused():
             await trio.sleep(5)
             for name in cluster.names:
                 async with cluster.only(name) as each:
-                    await each.set("key", name, consistency=ALL, timeout=2)
+                    await each.set("key", name, ttl=None, consistency=ALL, timeout=2)
                     assert await each.get("key", consistency=ALL, timeout=2) == name
             counters = (await cluster.ask("n1", "stats"))["replicator"]
             assert (counters["warm_bits_refused"], counters["boots_refused"]) == (1, 2)
@@ -123,7 +123,7 @@ async def test_a_peer_that_comes_back_is_noticed_behind_a_full_mailbox():
         await cluster.serving("n2")
         await trio.sleep(0.1)  # until n1 has heard that n2 has its replicas again
         async with cluster.only("n1") as cache:
-            await cache.set("key", "value", consistency=ALL, timeout=2)
+            await cache.set("key", "value", ttl=None, consistency=ALL, timeout=2)
 
 
 @pytest.mark.slow
@@ -145,7 +145,7 @@ async def test_a_client_whose_clock_is_ahead_does_not_keep_a_node_from_writing()
                 ahead = cluster["n1"].node.environment.wall_ms() + turn * 25
                 header = FrameHeader(ahead << COUNTER_BITS, 0, 0)
                 replicator.tell(ClientBatch(99, nobody, header, [], 100, 1))
-                await cache.set("key", turn, consistency=ALL, timeout=0.1)
+                await cache.set("key", turn, ttl=None, consistency=ALL, timeout=0.1)
         for name in cluster.names:
             counted = (await cluster.ask(name, "stats"))["replicator"]
             # In the last 9 turns, the client's clock is more than 250 ms ahead.

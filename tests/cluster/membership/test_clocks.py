@@ -28,7 +28,7 @@ async def write_by_all(cluster, turns=3):
     stamps = []
     for turn in range(turns * len(cluster.names)):
         async with cluster.only(cluster.names[turn % len(cluster.names)]) as one:
-            stamps.append(await one.set("key", turn, consistency=ALL, timeout=QUICK_S))
+            stamps.append(await one.set("key", turn, ttl=None, consistency=ALL, timeout=QUICK_S))
             assert await one.get("key", timeout=QUICK_S) == turn
             new_key = f"new {trio.current_time()}"
             await one.set(new_key, turn, ttl=2, timeout=QUICK_S)

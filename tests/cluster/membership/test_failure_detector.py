@@ -45,7 +45,7 @@ async def test_a_killed_node_is_avoided_at_once_and_dead_within_seven_seconds(no
         began = trio.current_time()
         await cluster.wait_reachable("n1", *cluster.names)
         assert trio.current_time() - began < 1.5
-        await cache.set("key", 1, timeout=1)
+        await cache.set("key", 1, ttl=None, timeout=1)
         await wait_seen(cluster, "n2", "dead", began + 7 - trio.current_time())
         assert cluster.logged("n1 warning n2 is dead")
         await cluster.start("n2", seeds=("n1",), bootstrap_expect=nodes)

@@ -1,5 +1,8 @@
 """Atomic operations, locks and loaders on whole clusters, while nodes and clients fail."""
 
+from functools import partial
+from math import inf
+
 import pytest
 import trio
 
@@ -224,3 +227,62 @@ async def test_update_can_keep_the_expiry_exactly():
         assert await cache.update("k", str, keep_ttl=True) == await cache.get("k") == "3"
         await trio.sleep(2)
         assert await cache.get("k") is None
+
+
+@pytest.mark.slow
+@virtual()
+async def test_replace_and_update_keep_the_expiry_unless_a_ttl_is_passed():
+    async with memory_cluster(3) as cluster, cluster.client(near=600) as cache:
+        for write in (partial(cache.replace, "k", 2), partial(cache.update, "k", lambda _: 2)):
+            for options, ttl in (
+                ({}, 2),
+                ({"keep_ttl": True, "timeout": 5}, 2),
+                ({"ttl": 1}, 1),
+                ({"ttl": None}, inf),
+                ({"keep_ttl": False}, inf),
+            ):
+                await cache.set("k", 1, ttl=2)
+                assert await write(**options)
+                assert await cache.ttl("k") == pytest.approx(ttl, abs=0.3)
+                assert await cache.get("k") == 2
+                await trio.sleep(2.5)
+                assert await cache.get("k") == (2 if ttl == inf else None)
+
+
+@pytest.mark.slow
+@virtual()
+async def test_one_of_several_callers_pops_each_value():
+    async def pop(cache):
+        popped.append(await cache.pop("code", "absent"))
+
+    async with (
+        memory_cluster(3) as cluster,
+        cluster.client(near=600) as one,
+        cluster.client() as other,
+    ):
+        for value in (0, None, "valid"):
+            popped = []
+            await one.set("code", value)
+            assert await other.touch("code", 60)
+            async with trio.open_nursery() as nursery:
+                for cache in (one, other) * 3:
+                    nursery.start_soon(pop, cache)
+            assert (popped.count(value), popped.count("absent")) == (1, 5)
+            assert await one.get("code", "absent") == "absent"
+
+
+@pytest.mark.slow
+@virtual()
+async def test_clear_leaves_a_held_lock_to_its_holder():
+    async with (
+        memory_cluster(3) as cluster,
+        cluster.client() as one,
+        cluster.client() as other,
+        one.lock("shop:import", ttl=3),
+    ):
+        await one.set_many({"shop:cart": 1, "shop:door:lock": "a value"})
+        await other.clear("shop:")
+        assert [key async for key in other.keys("shop:")] == ["shop:import:lock"]
+        with pytest.raises(Contended):
+            async with other.lock("shop:import", timeout=5):
+                pytest.fail("the lock has two holders")

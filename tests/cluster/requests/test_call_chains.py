@@ -137,9 +137,9 @@ async def test_errors_name_their_chains():
                     pass
         fault = cluster.network.faults.drop(NODES, "client-1", 1.0, message="WriteReply")
         with pytest.raises(Timeout) as one:
-            await cache.set("a", 1, timeout=0.2)
+            await cache.set("a", 1, ttl=None, timeout=0.2)
         with pytest.raises(BatchError) as batch:
-            await cache.set_many({"a": 1, "b": 1}, timeout=0.2)
+            await cache.set_many({"a": 1, "b": 1}, ttl=None, timeout=0.2)
         with trio.move_on_after(0.2):
             await cache.delete("a")
         fault.stop()
@@ -263,7 +263,7 @@ async def test_a_call_that_failed_in_a_partition_is_reported_afterwards():
         await trio.sleep(0.2)
         cluster.network.faults.partition("client-1", NODES)
         with pytest.raises(Timeout) as failure:
-            await cache.incr("a", timeout=0.3)
+            await cache.incr("a", ttl=None, timeout=0.3)
         await trio.sleep(1)
         cluster.network.faults.clear()
         await trio.sleep(20)

@@ -118,7 +118,9 @@ async def test_a_node_that_says_nothing_is_given_no_write_that_would_wait_for_it
             if number % 3:
                 await cache.get(f"key-{number % 1000}", timeout=30)
             else:
-                await cache.set_many({f"key-{each}": number for each in range(50)}, timeout=30)
+                await cache.set_many(
+                    {f"key-{each}": number for each in range(50)}, ttl=None, timeout=30
+                )
             if began > measured_from:
                 longest_s = max(longest_s, trio.current_time() - began)
 

@@ -109,7 +109,9 @@ async def test_a_node_comes_back_into_a_full_cache_that_is_written_to():
 
         async def write():
             while True:
-                await cache.set_many({f"key-{next(numbers)}": VALUE for _ in range(10)}, timeout=10)
+                await cache.set_many(
+                    {f"key-{next(numbers)}": VALUE for _ in range(10)}, ttl=None, timeout=10
+                )
                 await trio.sleep(0.02)
 
         async with trio.open_nursery() as nursery:
@@ -152,7 +154,7 @@ async def test_evicted_keys_stay_absent_after_the_evicting_owners_restart():
             await cache.set_many(dict.fromkeys(keys, VALUE))
             for batch in range(60):
                 other = [f"other-{batch}-{number}" for number in range(30)]
-                await cache.set_many(dict.fromkeys(other, VALUE), timeout=20)
+                await cache.set_many(dict.fromkeys(other, VALUE), ttl=None, timeout=20)
                 await trio.sleep(0.1)
             left = await cache.get_many(keys)
         assert len(left) < 50, "most are evicted"
@@ -354,7 +356,7 @@ async def test_writers_that_are_too_fast_are_slowed_and_the_limit_holds():
         async def write(writer):
             for number in range(20):
                 keys = [f"key-{writer}-{number}-{index}" for index in range(20)]
-                await cache.set_many(dict.fromkeys(keys, VALUE), timeout=20)
+                await cache.set_many(dict.fromkeys(keys, VALUE), ttl=None, timeout=20)
 
         async with trio.open_nursery() as nursery:
             for writer in range(4):

@@ -94,7 +94,7 @@ async def test_injected_faults_act_on_a_transport():
         async with connect(*cluster.addresses, consistency="ALL", **options) as cache:
             await cache.set("key", 1)
             with cluster.drop("n*", "n*", 1.0), pytest.raises((Timeout, Unavailable)):
-                await cache.set("key", 2, timeout=0.3)
+                await cache.set("key", 2, ttl=None, timeout=0.3)
 
 
 def test_a_tcp_client_reaches_all_nodes_only_with_also_tcp(request):

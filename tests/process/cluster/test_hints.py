@@ -29,7 +29,7 @@ async def write_all(cache, writes):
         items = {f"key-{first + number}": VALUE for number in range(BATCH)}
         while items:
             try:
-                await cache.set_many(items, timeout=10)
+                await cache.set_many(items, ttl=None, timeout=10)
                 break
             except BatchError as error:
                 items = {key: items[key] for key in error.errors}

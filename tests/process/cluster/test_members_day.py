@@ -79,7 +79,7 @@ def doctor(target):
 async def test_everybody_says_what_is_wrong_and_the_cluster_goes_on(local_cluster, tmp_path):
     first, second, _ = local_cluster.nodes
     async with connect(*local_cluster.addresses, timeout=PATIENCE_S) as cache:
-        await cache.set("key", "value", consistency=Consistency.ALL, timeout=PATIENCE_S)
+        await cache.set("key", "value", ttl=None, consistency=Consistency.ALL, timeout=PATIENCE_S)
 
         async with node(tmp_path, "n1", "--seed", second.ws) as (process, _, log):
             with trio.fail_after(PATIENCE_S):

@@ -32,7 +32,7 @@ async def test_writes_through_each_node_are_read_through_each(shared_cluster):
         await through_every_node(shared_cluster, level, values)
     async with connect(*shared_cluster.addresses, timeout=PATIENCE_S) as cache:
         items = {f"many-{number}": "x" * 100 for number in range(5_000)}
-        await cache.set_many(items, timeout=PATIENCE_S)
+        await cache.set_many(items, ttl=None, timeout=PATIENCE_S)
         assert await cache.get_many(items, timeout=PATIENCE_S) == items
         await cache.set("big", b"x" * (1 << 20), consistency=ALL)
         assert await cache.get("big", consistency=ALL) == b"x" * (1 << 20)
@@ -49,9 +49,9 @@ async def test_the_json_codec_works_end_to_end(tmp_path):
             await through_every_node(cluster, ALL, values, codec=codec)
         async with connect(*cluster.addresses, codec="json", timeout=PATIENCE_S) as cache:
             items = {f"key-{number}": "x" * 1000 for number in range(3000)}
-            await cache.set_many(items, timeout=PATIENCE_S)
+            await cache.set_many(items, ttl=None, timeout=PATIENCE_S)
             assert await cache.get_many(items, timeout=PATIENCE_S) == items
-            await cache.set("big", b"x" * (1 << 20), consistency=ALL, timeout=PATIENCE_S)
+            await cache.set("big", b"x" * (1 << 20), ttl=None, consistency=ALL, timeout=PATIENCE_S)
             assert await cache.get("big", consistency=ALL, timeout=PATIENCE_S) == b"x" * (1 << 20)
         for node in cluster.nodes:
             for line in node.log_path.read_text().splitlines():

@@ -85,6 +85,6 @@ async def test_it_begins_anew_under_a_boot_that_is_later(tmp_path):
             )
             assert f"knows node n2 in boot {boot_while_ahead:016x}" in mended.log_path.read_text()
             async with connect(addresses["ws"], timeout=PATIENCE_S) as cache:
-                await cache.set("key", 1, consistency=Consistency.ALL, timeout=PATIENCE_S)
+                await cache.set("key", 1, ttl=None, consistency=Consistency.ALL, timeout=PATIENCE_S)
             assert await mended.stop() == 0
         assert "Traceback" not in mended.log_path.read_text()

@@ -227,7 +227,7 @@ def test_a_fault_is_in_force_for_the_next_call_and_its_hits_outlive_the_nodes(tm
             world.drop("n*", "n*", 1, message="ReplicaWrite")
             world.drop("n*", "n*", 1, message="RegisterAccept")
             with pytest.raises(ClusterError):
-                await cache.set("k", 1, timeout=5)
+                await cache.set("k", 1, ttl=None, timeout=5)
         for node in world.nodes:
             await world.stop_node(node)
 

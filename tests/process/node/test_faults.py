@@ -68,7 +68,7 @@ async def test_a_type_of_message_is_lost_between_two_nodes(broken_cluster):
         assert await ask_node(second.ws, "record", {"key": "lost"}, PATIENCE_S) is None
         assert await ask_node(third.ws, "record", {"key": "lost"}, PATIENCE_S) is not None
         with pytest.raises(NOT_DONE):
-            await cache.set("all", 3, consistency=ALL, timeout=0.5)
+            await cache.set("all", 3, ttl=None, consistency=ALL, timeout=0.5)
         lost_after = [(await counters(node))["lost"] for node in broken_cluster.nodes]
         assert lost_after[0] > lost_before[0]
         assert lost_after[1:] == lost_before[1:], "only the sender counts the loss"
@@ -86,10 +86,10 @@ async def test_a_cut_node_is_not_reached_until_the_cut_ends(broken_cluster):
     async with through(broken_cluster, first) as cache:
         await cache.set("key", "majority")
         with pytest.raises(NOT_DONE):
-            await cache.set("key", "all", consistency=ALL, timeout=0.5)
+            await cache.set("key", "all", ttl=None, consistency=ALL, timeout=0.5)
     async with through(broken_cluster, third) as cache:
         with pytest.raises(NOT_DONE):
-            await cache.set("key", "alone", timeout=0.5)
+            await cache.set("key", "alone", ttl=None, timeout=0.5)
     for node in (first, third):
         assert await order(node, "clear") == {"ended": 2}
     for node in (first, third):
@@ -169,13 +169,13 @@ async def test_an_actor_is_frozen_and_a_mailbox_is_full(broken_cluster):
     await order(first, "freeze", actor="replicator")
     async with through(broken_cluster, first) as cache:
         with pytest.raises(NOT_DONE):
-            await cache.set("key", 1, timeout=0.3)
+            await cache.set("key", 1, ttl=None, timeout=0.3)
     await order(first, "thaw", actor="/n1/replicator")
     await order(first, "squeeze", actor="replicator")
     assert (await order(first, "list"))["squeezed"] == ["/n1/replicator"]
     async with through(broken_cluster, first) as cache:
         with pytest.raises((Overloaded, *NOT_DONE)):  # or too late for a retry
-            await cache.set("key", 2, timeout=1)
+            await cache.set("key", 2, ttl=None, timeout=1)
     await order(first, "release", actor="replicator")
     async with through(broken_cluster, first) as cache:
         await cache.set("key", 3, consistency=ALL)

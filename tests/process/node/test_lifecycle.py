@@ -53,7 +53,7 @@ async def test_it_stops_in_order_while_a_client_writes(local_cluster):
         for turn in range(150):
             key = f"{name}-{turn}"
             try:
-                await cache.set(key, turn, timeout=20)
+                await cache.set(key, turn, ttl=None, timeout=20)
                 done.append(key)
             except Timeout:
                 unclear.append(key)
@@ -84,7 +84,7 @@ async def test_a_single_node_that_stops_under_load_gives_clear_errors(tmp_path):
     async def writer(cache, name):
         for turn in itertools.count():
             try:
-                await cache.set(f"{name}-{turn}", turn, timeout=5)
+                await cache.set(f"{name}-{turn}", turn, ttl=None, timeout=5)
                 outcomes.append("done")
             except ClusterError as error:
                 outcomes.append(f"{type(error).__name__}: {error}")

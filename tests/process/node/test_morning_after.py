@@ -84,7 +84,9 @@ class Incidents:
     async def contended_key(self, _cache):
         async def count():
             async with connect(*self.cluster.addresses, timeout=PATIENCE_S) as cache:
-                update = partial(cache.update, "hot", lambda n: (n or 0) + 1, timeout=PATIENCE_S)
+                update = partial(
+                    cache.update, "hot", lambda n: (n or 0) + 1, None, timeout=PATIENCE_S
+                )
                 for _ in range(2):
                     await timed(calls, cache, update)
 

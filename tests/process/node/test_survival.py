@@ -287,5 +287,5 @@ async def refusal(cache, key, timeout_s):
     with pytest.raises((Unavailable, Timeout)):
         await cache.get("kept-1", timeout=timeout_s)
     with pytest.raises((Unavailable, Timeout)) as caught:
-        await cache.set(key, "alone", timeout=timeout_s)
+        await cache.set(key, "alone", ttl=None, timeout=timeout_s)
     return caught.value

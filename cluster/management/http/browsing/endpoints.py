@@ -160,8 +160,7 @@ class BrowsingEndpoints:
             raise _changed()
         value = edited(record, source)
         cache = await self._data.cache()
-        ttl_s = self._left_s(rec.expiry_of(record))
-        new_stamp = await cache.replace(key, value, ttl_s, expected=stamp)
+        new_stamp = await cache.replace(key, value, expected=stamp)
         if new_stamp is None:
             raise _changed()
 
