@@ -82,8 +82,7 @@ class FixtureCache:
         found = record.make(STAMP, self._values[key][0]) if key in self._values else None
         if isinstance(operation, ReadOperation):
             # A check in the project's own teardown would pass without having seen anything.
-            # The backends use `get_entry` as part of a delete.
-            if self._has_run and name != "get_entry" and not point_here("").library:
+            if self._has_run and name != "delete" and not point_here("").library:
                 pytest.fail(f"the simulated cache cannot be read after the run. {USE_A_WORKER}")
             return found
         if isinstance(operation, DeleteOperation):
@@ -95,4 +94,6 @@ class FixtureCache:
         if isinstance(operation, AtomicOperation) and operation.kind is AtomicKind.ADD:
             self._values.setdefault(key, (operation.bodies[index], operation.ttl_ms))
             return (b"" if found else STAMP), found
+        if isinstance(operation, AtomicOperation) and operation.kind is AtomicKind.DELETE:
+            return (STAMP if self._values.pop(key, None) else b""), None
         pytest.fail(f"a fixture of a simulated test cannot use the cache's {name}. {USE_A_WORKER}")

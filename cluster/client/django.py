@@ -15,12 +15,14 @@ Every key begins with `KEY_PREFIX` and a colon, and `clear` deletes all keys wit
 """
 
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from asgiref.sync import sync_to_async
+from django.conf import settings
 from django.contrib.sessions.backends.cache import KEY_PREFIX as SESSION_PREFIX
+from django.core.cache import caches
 from django.core.cache.backends.base import (
     DEFAULT_TIMEOUT,
     BaseCache,
@@ -42,6 +44,8 @@ from cluster.client.adapters.key_patterns import KeyPattern, escaped
 from cluster.client.adapters.location import Location, Startable, nodes_in
 from cluster.client.adapters.objects import Objects
 from cluster.client.machine.statistics import Statistics
+from cluster.client.methods.awaitables import must_be_awaited
+from cluster.client.methods.data import TTL_S_MIN
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.near.fresh_reads import FreshReads, begin_fresh_reads, end_fresh_reads
@@ -68,7 +72,7 @@ def _in_thread(name: str) -> Callable[..., Any]:
     async def method(cache: "Cache", *args: Any, **kwargs: Any) -> Any:
         return await sync_to_async(getattr(cache, name))(*args, **kwargs)
 
-    return method
+    return must_be_awaited(method)
 
 
 class Cache(BaseCache):
@@ -99,9 +103,13 @@ class Cache(BaseCache):
         self._front = f"{self.key_prefix}:"
 
     @property
+    def _location(self) -> Location:
+        return _location_of(self._nodes, self._options)
+
+    @property
     def _store(self) -> FrameworkStore:
         try:
-            return _location_of(self._nodes, self._options).begin_call()
+            return self._location.begin_call()
         except ConfigError as error:  # from a shared node; the message names its directory
             raise ImproperlyConfigured(f"CACHES, LOCATION: {error}") from None
 
@@ -180,7 +188,7 @@ class Cache(BaseCache):
         store = self._store
 
         def add() -> bool:
-            added = store.client.add(made, stored, ttl or None, timeout=store.left_s) is not None
+            added = store.client.add(made, stored, _finite(ttl), timeout=store.left_s) is not None
             if added and ttl == 0:
                 store.delete_many([made])
             return added
@@ -201,7 +209,10 @@ class Cache(BaseCache):
         )
 
     def delete(self, key: Any, version: int | None = None) -> bool:
-        """Delete a key, and return whether it existed. Concurrent callers may all get True."""
+        """Delete a key, and return whether it existed.
+
+        Only one of several concurrent callers gets True, across the cluster.
+        """
         made = self._made_key(key, version)
         return self._call_tolerantly(lambda: self._store.delete(made), instead=False)
 
@@ -220,7 +231,7 @@ class Cache(BaseCache):
             if store.deciding_entry(made, store.left_s) is None:
                 raise ValueError("the key is not there")
             # If the key expires just now, this counts from 0, and the new key must expire, too.
-            return store.client.incr(made, delta, ttl or None, timeout=store.left_s)
+            return store.client.incr(made, delta, _finite(ttl), timeout=store.left_s)
 
         return self._call_tolerantly(incr, None, _OUTAGE)
 
@@ -314,8 +325,28 @@ class Cache(BaseCache):
         self._call_tolerantly(lambda: self._store.delete_many(made), None)
 
     def clear(self) -> None:
-        """Delete all versions of all keys with this `KEY_PREFIX`."""
+        """Delete all versions of all keys with this `KEY_PREFIX`, except held locks.
+
+        Raises:
+            ImproperlyConfigured: this would also clear another cache in `CACHES`.
+        """
+        others = _project_caches()
+        # Django does not tell a backend its alias, and creates several objects for each.
+        own = next((alias for alias, each in others.items() if self._is_same(each)), None)
+        for alias, other in others.items():
+            if alias != own and self._would_clear(other):
+                raise ImproperlyConfigured(
+                    f"clear() would also delete the keys of CACHES[{alias!r}]: give each cache a "
+                    "KEY_PREFIX that differs before its first colon"
+                )
         self._client.clear(self._front.encode())
+
+    def _would_clear(self, other: Self) -> bool:
+        return self._location.would_clear(self._front, other._location, other._front)
+
+    def _is_same(self, other: Self) -> bool:
+        fields = ("_nodes", "_options", "_front", "version")
+        return all(getattr(self, name) == getattr(other, name) for name in fields)
 
     # ---------------------------------------------------------------- django-redis extensions
 
@@ -397,7 +428,12 @@ class Cache(BaseCache):
 
     # ---------------------------------------------------------------- async
 
-    # Django's default implementations are not atomic, or handle one key at a time.
+    # Django's own are not atomic, handle one key at a time, or are true without `await`.
+    aget = _in_thread("get")
+    aadd = _in_thread("add")
+    atouch = _in_thread("touch")
+    adelete = _in_thread("delete")
+    adecr = _in_thread("decr")
     ahas_key = _in_thread("has_key")
     aincr = _in_thread("incr")
     aincr_version = _in_thread("incr_version")
@@ -409,6 +445,8 @@ class Cache(BaseCache):
     # ---------------------------------------------------------------- helpers
 
     def _made_key(self, key: Any, version: int | None) -> str:
+        if isinstance(key, str):  # Django would format a member of a `(str, Enum)` as `Class.NAME`
+            key = str.__str__(key)
         made: str = self.make_and_validate_key(key, version)
         return made if self.key_func is default_key_func else self._front + made
 
@@ -431,6 +469,23 @@ class Cache(BaseCache):
                 raise
             warn("a cache operation failed and the error was ignored", error)
             return instead
+
+
+def _project_caches() -> dict[str, Cache]:
+    """Return the project's usable caches that have this backend or a subclass of it."""
+    found = {}
+    for alias, params in settings.CACHES.items() if settings.configured else ():
+        # A misconfigured cache has no keys, and raises its error when it is used.
+        with suppress(ImportError, ImproperlyConfigured):
+            backend = import_string(params["BACKEND"])
+            if isinstance(backend, type) and issubclass(backend, Cache) and caches[alias]._location:  # noqa: SLF001 - of this module
+                found[alias] = caches[alias]
+    return found
+
+
+def _finite(ttl: float | None) -> float | None:
+    """Return a TTL that the client accepts, in place of Django's 0."""
+    return TTL_S_MIN if ttl == 0 else ttl
 
 
 def _make_serializer(serializer: Any) -> Serializer | None:

@@ -11,7 +11,8 @@ is pickled.
 import datetime as dt
 import math
 from contextvars import ContextVar
-from typing import Any, Final
+from typing import Any, Final, Self
+from weakref import WeakSet
 
 from cachelib import BaseCache
 
@@ -35,6 +36,8 @@ _VERSION_SUFFIX: Final = "_memver"
 _versions_read: Final = ContextVar[dict[str, Any]]("versions_read")
 """The versions that the last `get_many` returned. Flask-Caching writes them back to extend their
 TTL, which must not undo a `delete_memoized` in between."""
+
+_caches: Final[WeakSet["Cache"]] = WeakSet()
 
 Timeout = int | dt.timedelta | None
 """Seconds until a value expires. None means the cache's default, and 0 means never."""
@@ -71,6 +74,9 @@ class Cache(BaseCache):
         self._location = Location(nodes, options)
         if options.get("near") is not None:
             install_hooks()
+        self._app: Any = None
+        """The Flask application, if Flask-Caching has created this cache."""
+        _caches.add(self)
 
     @property
     def _store(self) -> FrameworkStore:
@@ -137,7 +143,10 @@ class Cache(BaseCache):
         return list(mapping)
 
     def delete(self, key: str) -> bool:
-        """Delete a key, and return whether it existed. Concurrent callers may all get True."""
+        """Delete a key, and return whether it existed.
+
+        Only one of several concurrent callers gets True, across the cluster.
+        """
         return self._store.delete(self._front + key)
 
     def delete_many(self, *keys: str) -> list[Any]:
@@ -146,9 +155,33 @@ class Cache(BaseCache):
         return list(keys)
 
     def clear(self) -> bool:
-        """Delete all keys that begin with the prefix."""
+        """Delete all keys that begin with the prefix.
+
+        Raises:
+            ConfigError: this would also clear another cache of the application or process.
+            InvalidKey: the prefix does not end in a separator, such as `_` or `:`.
+        """
+        for other in filter(self._is_distinct_from, list(_caches)):
+            if self._location.would_clear(self._front, other._location, other._front):  # noqa: SLF001 - the same class
+                raise ConfigError(
+                    f"clear() would also delete the keys of another cache, with the prefix "
+                    f"{other._front!r}: give each a prefix that does not begin with the other's"  # noqa: SLF001
+                )
         self._client.clear(self._front.encode())
         return True
+
+    def _is_distinct_from(self, other: Self) -> bool:
+        """Return whether two objects are different caches, rather than copies of one.
+
+        An application factory creates the same cache again for each application.
+        """
+        if other._front != self._front:
+            return True
+        app = self._app or other._app
+        if other is self or app is None:
+            return False
+        of_app = [app.config.get("SESSION_CACHELIB"), *app.extensions.get("cache", {}).values()]
+        return self in of_app and other in of_app
 
     def inc(self, key: str, delta: int = 1) -> int:
         """Atomically increment an integer, treating a missing key as 0."""
@@ -166,11 +199,13 @@ def _seconds(timeout: int | dt.timedelta) -> int:
 
 
 def caching(
-    _app: object, config: dict[str, Any], nodes: list[str | Startable] | str, options: Any
+    app: object, config: dict[str, Any], nodes: list[str | Startable] | str, options: Any
 ) -> Cache:
     """Create an application's cache; called by Flask-Caching.
 
     `CACHE_ARGS` supplies `nodes`, as a list or comma-separated string, and `CACHE_OPTIONS` the
     other arguments of `Cache`.
     """
-    return Cache(*nodes_in(nodes), **{"key_prefix": config["CACHE_KEY_PREFIX"], **options})
+    cache = Cache(*nodes_in(nodes), **{"key_prefix": config["CACHE_KEY_PREFIX"], **options})
+    cache._app = app  # noqa: SLF001 - of this module
+    return cache

@@ -1,6 +1,7 @@
 """How Flask-Caching uses the settings of an application."""
 
 import datetime as dt
+from weakref import WeakSet
 
 import pytest
 
@@ -8,7 +9,9 @@ pytest.importorskip("cachelib")
 
 from cachelib import BaseCache
 
+from cluster.client import flask
 from cluster.client.flask import Cache, caching
+from cluster.errors import ConfigError, InvalidKey
 
 NODES = ("127.0.0.1:1", "127.0.0.1:2")
 
@@ -33,3 +36,53 @@ def test_a_time_to_live_is_the_same_with_every_release_of_cachelib(monkeypatch, 
     cache = Cache(*NODES, default_timeout=minute)
     assert [cache._ttl(given) for given in (None, 5, 0, minute)] == [60, 5, None, 60]
     assert cache._ttl(dt.timedelta(milliseconds=500)) == 1, "0 would be never"
+
+
+@pytest.fixture
+def backend(hypercache_node, monkeypatch):
+    """A function that creates the backend of a new application, or one that has none."""
+    flask_caching = pytest.importorskip("flask_caching")
+    monkeypatch.setattr(flask, "_caches", WeakSet())
+    made = []
+
+    def create(prefix, app=None):
+        if app is None:
+            made.append(Cache(hypercache_node.address, key_prefix=prefix, timeout=60))
+            return made[-1]
+        config = {
+            "CACHE_TYPE": "cluster.client.flask.caching",
+            "CACHE_ARGS": [hypercache_node.address],
+            "CACHE_KEY_PREFIX": prefix,
+            "CACHE_OPTIONS": {"timeout": 60},
+        }
+        extension = flask_caching.Cache(app, config=config)
+        made.append(app.extensions["cache"][extension])
+        return made[-1]
+
+    yield create
+    for cache in made:
+        cache._client.close()
+
+
+@pytest.mark.slow
+def test_clear_is_refused_if_it_would_clear_another_cache(backend):
+    app = pytest.importorskip("flask").Flask("shop")
+    sessions = app.config["SESSION_CACHELIB"] = backend("shop_")
+    pages, outer, inner = backend("shop_", app), backend("api:"), backend("api:v2:")
+    for cache, neighbour in ((pages, sessions), (sessions, pages), (outer, inner)):
+        neighbour.set("ada", 1)
+        with pytest.raises(ConfigError, match="another cache"):
+            cache.clear()
+        assert neighbour.get("ada") == 1
+    with pytest.raises(InvalidKey, match="separator"):
+        backend("tenant1").clear()
+    assert inner.clear()
+    assert inner.get("ada") is None
+
+
+@pytest.mark.slow
+def test_each_application_of_a_factory_can_clear_its_cache(backend):
+    earlier, later = (backend("shop_", pytest.importorskip("flask").Flask("shop")) for _ in "12")
+    earlier.set("page", 1)
+    assert later.clear()
+    assert earlier.get("page") is None

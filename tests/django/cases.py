@@ -4,6 +4,7 @@ After them come tests of the additional features of this backend.
 """
 
 import asyncio
+import enum
 import pickle
 from concurrent.futures import ThreadPoolExecutor
 
@@ -18,6 +19,7 @@ from django.test import SimpleTestCase, TestCase, override_settings
 from cluster.client.django import Cache
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.errors import Unavailable, WrongValue
+from cluster.local import node
 
 SHARED = settings.CACHES["default"]
 
@@ -25,6 +27,14 @@ SHARED = settings.CACHES["default"]
 @override_settings(CACHES=caches_setting_for_tests(SHARED, redis_excluded_caches))
 class HyperCacheTests(BaseCacheTests, TestCase):
     incr_decr_type_error = WrongValue
+
+    def tearDown(self):
+        # Django's settings for these tests have several caches with one prefix, so `clear` refuses.
+        cache._client.clear(cache._front)
+
+    def test_clear(self):
+        with override_settings(CACHES={"default": SHARED}):
+            super().test_clear()
 
 
 def two_projects():
@@ -52,6 +62,55 @@ class SharedNodesTests(SimpleTestCase):
         others.clear()
         assert others.get("n") is None
         assert cache.get("k1") == 6
+
+    def test_clear_is_refused_if_it_would_clear_another_cache(self):
+        shop = SHARED | {"KEY_PREFIX": "shop"}
+        one_seed = {"LOCATION": SHARED["LOCATION"][-1].replace("127.0.0.1", "localhost")}
+        prefixed = {"KEY_PREFIX": "op", "OPTIONS": SHARED["OPTIONS"] | {"prefix": "sh"}}
+        for other in ({}, {"VERSION": 2}, {"KEY_PREFIX": "shop:carts"}, one_seed, prefixed):
+            with override_settings(CACHES={"default": shop, "sessions": shop | other}):
+                caches["sessions"].set("ada", "logged in")
+                with pytest.raises(ImproperlyConfigured, match=r"CACHES\['sessions'\].*KEY_PREFIX"):
+                    cache.clear()
+                assert caches["sessions"].get("ada") == "logged in"
+
+    def test_clear_is_not_hindered_by_unrelated_caches(self):
+        shop = SHARED | {"KEY_PREFIX": "shop"}
+        with node() as elsewhere:
+            unrelated = {
+                "longer": shop | {"KEY_PREFIX": "shop2", "LOCATION": "127.0.0.1:1"},
+                "elsewhere": shop | {"LOCATION": elsewhere.address},
+                "unset": shop | {"LOCATION": None},
+                "missing": {"BACKEND": "no.such.Backend"},
+            }
+            with override_settings(CACHES={"default": shop} | unrelated):
+                for alias in ("default", "elsewhere"):
+                    caches[alias].set("k", 1)
+                cache.clear()
+                assert (cache.get("k"), caches["elsewhere"].get("k")) == (None, 1)
+                caches["elsewhere"]._client.close()
+
+    def test_clear_and_delete_pattern_leave_locks_to_their_holders(self):
+        with cache.lock("import", timeout=600) as lock:
+            cache.clear()
+            assert cache.delete_pattern("imp*") == 0
+            assert lock.owned()
+
+    def test_of_many_who_delete_a_key_one_gets_true(self):
+        with ThreadPoolExecutor(6) as threads:
+            for number in range(20):
+                cache.set(code := f"code{number}", "valid")
+                assert sum(threads.map(cache.delete, [code] * 6)) == 1
+
+    def test_equal_strings_name_one_key_and_any_string_is_a_value(self):
+        job = enum.Enum("Job", {"BILLING": "billing"}, type=str).BILLING
+        cache.set(job, "half an emoji: \ud83d")
+        assert cache.get("billing") == "half an emoji: \ud83d"
+
+    def test_an_async_call_without_await_has_no_truth_value(self):
+        for call in (cache.aadd("k", 1), cache.adelete("k"), cache.ahas_key("k"), cache.aget("k")):
+            with pytest.raises(TypeError, match="await"):
+                bool(call)
 
     def test_other_clients_read_texts_and_counters(self):
         cache.set_many({"text": "Ada", "count": 7, "both": ("Ada", 7)})
@@ -135,6 +194,8 @@ class AwayTests(SimpleTestCase):
     def test_settings_that_cannot_work_are_named(self):
         for location, options, named in (
             ("", {}, "LOCATION ''"),
+            (None, {}, "LOCATION ''"),
+            (7946, {}, "LOCATION '7946'"),
             ("hypercache://secret@127.0.0.1:1/path", {}, "LOCATION: (?!.*secret)"),
             ("nowhere", {}, "LOCATION 'nowhere'"),
             ("127.0.0.1:1", {"timout": 1}, "'timout'"),

@@ -345,17 +345,9 @@ def test_redis_settings_are_refused_before_the_first_call(location, options, adv
     assert "secret" not in str(raised.value)
 
 
-def test_the_check_command_warns_about_overlapping_caches(tmp_path):
+def test_the_check_command_warns_about_a_setting_of_django_redis(tmp_path):
     base = {"BACKEND": "cluster.client.django.Cache", "OPTIONS": {"ignore_errors": False}}
-    caches = {
-        "default": base,
-        "sessions": base,
-        "shop": base | {"KEY_PREFIX": "shop"},
-        "carts": base | {"KEY_PREFIX": "shop:carts"},
-        "shops": base | {"KEY_PREFIX": "shops"},
-        "prefixed": base | {"OPTIONS": {"prefix": "p"}},
-        "elsewhere": base | {"LOCATION": "n1:7946"},
-    }
+    caches = {"default": base, "other": base | {"OPTIONS": {}}}
     (tmp_path / "project.py").write_text(
         f"CACHES = {caches}\nDJANGO_REDIS_IGNORE_EXCEPTIONS = True"
     )
@@ -363,9 +355,4 @@ def test_the_check_command_warns_about_overlapping_caches(tmp_path):
     output = subprocess.run(
         command, cwd=tmp_path, capture_output=True, text=True, check=True
     ).stderr
-    assert [line.split("'")[1::2] for line in output.splitlines()] == [
-        ["default", "sessions"],
-        ["sessions", "default"],
-        ["shop", "carts"],
-        ["prefixed", "ignore_errors"],
-    ]
+    assert [line.split("'")[1::2] for line in output.splitlines()] == [["other", "ignore_errors"]]

@@ -9,16 +9,14 @@ import functools
 import inspect
 import re
 from collections.abc import Mapping
-from itertools import permutations
 from typing import Any, Final
 
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
 from cluster.client import blocking
-from cluster.client.adapters.location import Startable, nodes_in
+from cluster.client.adapters.location import Startable
 from cluster.client.methods.error_log import warn
-from cluster.client.values import encode_prefix
 
 _OPTIONS: Final = inspect.signature(blocking.connect).parameters.keys() - {"seeds", "required"}
 _NO_DATABASES: Final = "there are no numbered databases, so give each cache its own KEY_PREFIX"
@@ -60,26 +58,12 @@ def check_settings(nodes: tuple[str | Startable, ...], options: Mapping[str, Any
 @functools.cache  # Django creates a backend for each thread or request
 def warn_about_project(backend: str) -> None:
     """Warn about settings that work, but probably not as intended."""
-    caches = settings.CACHES if settings.configured else {}
-    ours = {alias: each for alias, each in caches.items() if each.get("BACKEND") == backend}
-    for (alias, one), (other_alias, other) in permutations(ours.items(), 2):
-        if _nodes(one) & _nodes(other) and _prefix(other).startswith(_prefix(one)):
-            _warn("W001", f"clearing {alias!r} also clears {other_alias!r}: {_NO_DATABASES}")
-    for alias, each in ours.items():
-        is_explicit = "ignore_errors" in each.get("OPTIONS", {})
-        if getattr(settings, "DJANGO_REDIS_IGNORE_EXCEPTIONS", False) and not is_explicit:
-            _warn("W002", f"{alias!r} needs 'ignore_errors', not DJANGO_REDIS_IGNORE_EXCEPTIONS")
-
-
-def _nodes(cache: Mapping[str, Any]) -> set[str | Startable]:
-    return set(nodes_in(cache.get("LOCATION", ""))) or {"HYPERCACHE_URL"}
-
-
-def _prefix(cache: Mapping[str, Any]) -> bytes:
-    client_prefix = encode_prefix(cache.get("OPTIONS", {}).get("prefix", ""))
-    return client_prefix + f"{cache.get('KEY_PREFIX', '')}:".encode()
-
-
-def _warn(code: str, message: str) -> None:
-    if f"hypercache.{code}" not in settings.SILENCED_SYSTEM_CHECKS:
-        warn(f"CACHES: (hypercache.{code}) {message}")
+    is_ignoring = settings.configured and getattr(settings, "DJANGO_REDIS_IGNORE_EXCEPTIONS", False)
+    if not is_ignoring or "hypercache.W002" in settings.SILENCED_SYSTEM_CHECKS:
+        return
+    for alias, each in settings.CACHES.items():
+        if each.get("BACKEND") == backend and "ignore_errors" not in each.get("OPTIONS", {}):
+            warn(
+                f"CACHES: (hypercache.W002) {alias!r} needs 'ignore_errors', not "
+                "DJANGO_REDIS_IGNORE_EXCEPTIONS"
+            )

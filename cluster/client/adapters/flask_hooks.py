@@ -11,8 +11,8 @@ from importlib.util import find_spec
 from pkgutil import resolve_name
 from typing import Any, Final
 
-from cluster.client.methods.error_log import warn
 from cluster.client.near.fresh_reads import FreshReads
+from cluster.errors import ConfigError
 
 _METHODS: Final = (
     # Computes the result of a cached view or memoized function.
@@ -33,8 +33,11 @@ def install_hooks() -> None:
         try:
             owner = resolve_name(path)
             setattr(owner, name, _with_fresh_reads(getattr(owner, name)))
-        except (AttributeError, ImportError):
-            warn(f"{path}.{name} was not found, so this extension is unsafe with a near cache")
+        except (AttributeError, ImportError) as error:
+            raise ConfigError(
+                f"near: {path}.{name} was not found, so that extension could store stale values: "
+                "upgrade it, or remove `near`"
+            ) from error
 
 
 def _with_fresh_reads(method: Callable[..., Any]) -> Callable[..., Any]:

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from cluster.client._interruption import is_of_signal_handler
 from cluster.client.adapters.objects import Objects
-from cluster.client.blocking import Cache, Consistency, Entry
+from cluster.client.blocking import Cache, Consistency, Entry, Stamp
 from cluster.client.drivers import host
 from cluster.client.drivers.background import result_of
 from cluster.client.drivers.on_threads import ThreadsDriver
@@ -29,7 +29,8 @@ from cluster.client.methods.error_log import warn
 from cluster.client.methods.loading.misses import Miss, begin_miss
 from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.values import Duration, seconds_of
-from cluster.core.storage.record import FIXED_LEASE_PREFIX, has_value
+from cluster.core.messages.operations import AtomicKind
+from cluster.core.storage.record import FIXED_LEASE_PREFIX, has_value, stamp_of
 from cluster.core.types import MS_PER_S
 from cluster.errors import BatchError, ClusterError, ConfigError, Effect, InvalidValue, NodeFailed
 
@@ -177,6 +178,9 @@ class FrameworkStore:
         """Read a key on which a write depends, bypassing the near cache."""
         return self.client.get_entry(key, consistency=self._deciding_level, timeout=timeout_s)
 
+    def _deciding_record(self, key: str, timeout_s: float) -> bytes | None:
+        return result_of(self._calls._read_record(key, self._deciding_level, timeout_s, "delete"))  # noqa: SLF001 - of this package
+
     @property
     def _deciding_level(self) -> Consistency:
         """The level for reads that a write depends on: the higher of the read and write levels."""
@@ -196,14 +200,35 @@ class FrameworkStore:
             self.client.set_many(items, ttl, timeout=self.left_s)
 
     def delete(self, key: str) -> bool:
-        """Delete a key, and return whether it existed or may have existed."""
+        """Delete a key, and return whether this call removed its value.
+
+        The atomic step is skipped for an absent key, because it makes later writes of the key more
+        expensive. An ordinary delete then stops running loads from storing their results.
+        """
         with self._removing_old_if_it_fails([key], APART_S):
             try:
-                was_there = self.deciding_entry(key, self.left_s / 2) is not None
+                record = self._deciding_record(key, self.left_s / 2)
             except ClusterError:
-                was_there = True
+                self.client.delete(key, timeout=self.left_s)  # a logout need not wait for a retry
+                raise
+            if has_value(record):
+                return self._remove_value(key, Stamp(stamp_of(record)))
             self.client.delete(key, timeout=self.left_s)
-        return was_there
+        return False
+
+    def _remove_value(self, key: str, seen: Stamp) -> bool:
+        """Atomically delete a key's value, if it still has one. It was read with stamp `seen`."""
+        try:
+            step = self._calls._decide(key, AtomicKind.DELETE, timeout=self.left_s / 2)  # noqa: SLF001 - of this package
+            stamp, _ = result_of(step)
+        except PASSING:
+            # Another node may answer. The condition spares a value that was written after the first
+            # attempt took effect, and only success shows that this call removed one.
+            if not (stamp := self.client.delete(key, expected=seen, timeout=self.left_s) or b""):
+                raise
+        if self._deciding_level is Consistency.ALL:  # the atomic step waits only for a majority
+            self._deciding_record(key, self.left_s)
+        return bool(stamp)
 
     def delete_many(self, keys: Iterable[str]) -> None:
         """Delete several keys in one batch."""

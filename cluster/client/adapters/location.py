@@ -5,12 +5,14 @@ import re
 import threading
 from collections.abc import Iterable, Mapping, Sequence
 from math import inf
-from typing import Any, Final, Protocol, runtime_checkable
+from typing import Any, Final, Protocol, Self, runtime_checkable
 
 from cluster.client import blocking
 from cluster.client.adapters.framework_store import FrameworkStore
 from cluster.client.drivers import host
 from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT
+from cluster.client.values import encode_prefix
+from cluster.core.membership.home import Home
 from cluster.errors import ClusterError, ConfigError, Timeout
 
 CHECK_EVERY_S: Final = 1.0
@@ -29,11 +31,13 @@ class Startable(Protocol):
     def __hash__(self) -> int: ...
 
 
-def nodes_in(location: str | Startable | Iterable[str | Startable]) -> tuple[str | Startable, ...]:
+def nodes_in(location: Any) -> tuple[str | Startable, ...]:
     """Split a location setting: a list, comma-separated addresses, a URL or a shared node."""
+    if not location:
+        return ()
     if isinstance(location, str) and "://" not in location:
-        location = re.split("[;,]", location) if location else ()
-    elif isinstance(location, str | Startable):
+        location = re.split("[;,]", location)
+    elif isinstance(location, str) or not isinstance(location, Iterable):
         location = [location]
     return tuple(each.strip() if isinstance(each, str) else each for each in location)
 
@@ -93,14 +97,35 @@ class Location:
             raise ConfigError(self._config_error)
         return self._store
 
+    def would_clear(self, front: str, other: Self, other_front: str) -> bool:
+        """Return whether clearing the keys with `front` would delete those of another cache.
+
+        Different addresses can lead to one cluster, so this asks the nodes.
+        """
+        if not other._full_prefix(other_front).startswith(self._full_prefix(front)):
+            return False
+        if other is self:
+            return True
+        own, others = self._home(front), other._home(other_front)
+        if own is None or others is None:
+            return True
+        return not own.objection(others.name, others.cluster_ids, others.ring)
+
+    def _full_prefix(self, front: str) -> bytes:
+        return encode_prefix(self._options.get("prefix", "")) + encode_prefix(front)
+
+    def _home(self, readable_key: str) -> Home | None:
+        client = self.begin_call().client
+        client.exists(readable_key)  # connects
+        return client._driver.core.home  # noqa: SLF001 - of this package
+
     def _check(self, shared: Startable) -> None:
         """Start the shared node if necessary, and reconnect if its address or token has changed."""
         try:
             node = shared.start()
             reached_by = node.address, node.token
             if reached_by != self._reached_by:
-                # Values are unpickled, so another process on this port must not pose as the node.
-                self._client = self._connect([node.address], token=node.token, mutual_auth=True)
+                self._client = self._connect([node.address], token=node.token)
             self._reached_by, self._config_error = reached_by, ""
             self._store.use(self._client)
         except (ConfigError, TypeError) as error:  # TypeError means an unknown option

@@ -5,6 +5,7 @@ other objects are pickled, or encoded by the program's serializer, and stored as
 """
 
 import pickle
+from contextlib import suppress
 from typing import Any, Final
 
 from cluster.client.values import AMOUNT_LIMIT, dumped
@@ -42,7 +43,11 @@ class Objects:
         """Return the value to store for an object. Serializer exceptions propagate."""
         if type(value) is int and -AMOUNT_LIMIT <= value < AMOUNT_LIMIT:
             return value
-        return value if type(value) is str else dumped(self._serializer, value)
+        if type(value) is str:
+            with suppress(UnicodeEncodeError):  # an unpaired surrogate needs the serializer
+                value.encode()
+                return value
+        return dumped(self._serializer, value)
 
     def loaded(self, stored: Any) -> Any:
         """Return the object for a stored value."""

@@ -85,6 +85,7 @@ def test_read_consistency_weakens_no_write_and_no_read_that_decides_one(town, fr
         assert {level for name, level in levels if name == "Read"} == {Level.ONE}
         cache.set(KEY, "ada")
         assert cache.delete(KEY)
+        assert not cache.delete(KEY)
     assert {(name, Level.QUORUM) for name in ("Write", "Read", "Delete")} <= set(levels)
 
 
@@ -121,7 +122,9 @@ def test_incr_version_does_not_move_a_stale_value_from_the_near_cache(town, stor
 def test_delete_removes_the_key_even_when_reads_are_refused(town, store):
     store.set(KEY, "ada", 60)
     refuse(town, Read)
-    assert store.delete(KEY)
+    for key in (KEY, "invented"):
+        with pytest.raises(Unavailable):
+            store.delete(key)
     serve(town)
     assert store.get(KEY, None) is None
     assert not store.delete(KEY)
