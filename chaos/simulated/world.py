@@ -288,13 +288,11 @@ class SimulatedWorld(World):
     def node_ended(self, node: str, error: Exception) -> None:
         """Report a node that ended without a fault, and clean up after it.
 
-        With `--fsync-interval 0` a node has to end when its disk fails. That counts as a crash,
-        and so does a supervisor that gives up after `crash_actor`.
+        A supervisor that gives up after `crash_actor` counts as a crash.
         """
         self.cluster.bury(node)
         self._forget(node)
-        disk_failed = str(error).endswith("a node stops when its disk fails")
-        if (disk_failed and not self._fsync_interval_s) or InjectedCrash.caused(error.__cause__):
+        if InjectedCrash.caused(error.__cause__):
             self.evictions.ended(node)
             self._to_state(node, CRASHED)
             self.event("node", f"{node} ends: {error}", node)
@@ -350,7 +348,7 @@ class SimulatedWorld(World):
         """Wait until every running node has saved its records."""
         if self._options.get("data_dir") is None:
             await super().saved()  # raises, since there is no disk
-        if self._options.get("fsync_interval_s") == 0:
+        if not self._fsync_interval_s:
             return  # nodes acknowledge only what they have saved
         since_s = self.now_s()
         for name in self.living():
@@ -652,7 +650,7 @@ class SimulatedWorld(World):
         self._forgetting.lost_disk(node, self.now_s(), self._majority)
 
     async def disk_works(self, node: str) -> None:
-        """Wait until a node could start: with `--fsync-interval 0` it ends while its disk fails."""
+        """Wait until a node can acknowledge writes; by default that needs a working disk."""
         while not self._fsync_interval_s and self.cluster.disks[node].failure:  # noqa: ASYNC110 - virtual
             await trio.sleep(POLL_S)
 

@@ -188,7 +188,7 @@ class World(Application, OpenLoads, Changes, Settling):
         raise NotPossible(f"node {self.node(node)} has no simulated disk")
 
     async def disk_works(self, node: str) -> None:
-        """Wait until a node can start, which requires a working disk if `--fsync-interval` is 0."""
+        """Wait until a node can acknowledge writes; by default that needs a working disk."""
         self.node(node)
         await self.confirmed()
 

@@ -377,7 +377,6 @@ class Node:
         uses_dns = self._threads and self._plugins.transport is None
         look_up = addresses_of if uses_dns else None
         source = self._plugins.seed_source
-        on_failure = partial(self._on_outdated, 0)  # stops the node without a restart
         gateway = GatewayParts(
             control=lambda: self.control,
             standby=self._make_standby,
@@ -396,11 +395,7 @@ class Node:
             (
                 members_spec(wiring, found, self._on_outdated, look_up, source, self._own_address),
                 *(() if "failure_detector" in wiring.absent else (detector_spec(wiring),)),
-                *(
-                    (journal_spec(wiring, journal, on_failure, self._hand_over_ledger),)
-                    if journal
-                    else ()
-                ),
+                *((journal_spec(wiring, journal, self._hand_over_ledger),) if journal else ()),
                 replicator_spec(lambda: self._replicator.actor),
                 repair_spec(wiring),
                 gateway_spec(wiring, gateway, found.known_boots if found else None),
@@ -454,7 +449,7 @@ class Node:
 
         Args:
             known: the boot id that the peer reported; see `Reject.known_boot`. It is 0 if a restart
-                would not help, because another node has the same id or the journal has failed.
+                would not help, because another node has the same id.
             reason: the error message for the operator.
         """
         if known:

@@ -38,14 +38,11 @@ still use the default while an operator raises that limit node by node."""
 
 
 def journal_spec(
-    wiring: Wiring,
-    journal: LoadedJournal,
-    on_failure: Callable[[str], None],
-    inherit: Callable[[], FlushAnswers],
+    wiring: Wiring, journal: LoadedJournal, inherit: Callable[[], FlushAnswers]
 ) -> SupervisorSpec:
     """Return the journal's spec. The journal starts before the replicator and stops after it.
 
-    `JournalOptions` describes the two callbacks.
+    `JournalOptions` describes `inherit`.
     """
     found, upkeep, config = journal.found, journal.upkeep, wiring.config
     options = JournalOptions(
@@ -59,7 +56,6 @@ def journal_spec(
         position=NO_POSITION if found.replay is None else found.replay.position,
         is_damaged=found.replay is not None and not found.replay.is_whole,
         inherit=inherit,
-        on_failure=on_failure,
     )
     return SupervisorSpec(
         "",

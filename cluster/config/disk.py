@@ -33,17 +33,17 @@ class DiskOptions:
         unset="memory only",
         protects=True,
     )
-    """Created if missing; each node needs its own. If all nodes crash, writes from the last
-    `--fsync-interval` may be lost. See docs/operating/disk.md."""
+    """Created if missing; each node needs its own. Acknowledged writes survive even a power
+    cut of all nodes. See docs/operating/disk.md."""
 
     fsync_interval_s: float = option(
         "fsync-interval",
         _fsync_interval,
         "DURATION",
-        "1s",
-        "maximum window of writes that a power cut can lose; 0: sync before every reply",
+        "0",
+        "reply before syncing, so that a crash can lose this window of writes; 0: sync first",
     )
-    """This assumes that the disk keeps up."""
+    """The window is longer if the disk does not keep up."""
 
     journal_history_s: float = option(
         "journal-history",

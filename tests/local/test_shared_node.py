@@ -145,7 +145,7 @@ def test_a_node_comes_back_after_each_kind_of_crash(directory, monkeypatch):
     monkeypatch.setattr(location, "CHECK_EVERY_S", 0.0)
     directory.mkdir(0o700)
     (directory / files.ADDRESS).write_text('{"layout": 1, "addr')
-    with shared(directory, fsync_interval=0) as node, connect(node) as cache:
+    with shared(directory) as node, connect(node) as cache:
         framework = flask.Cache(node, timeout=PATIENCE_S)
         assert framework.inc("n") == 1
         cache.set("k", "kept")
@@ -158,7 +158,7 @@ def test_a_node_comes_back_after_each_kind_of_crash(directory, monkeypatch):
         for each in cleaned:
             each.unlink()
         block_until(lambda: all(each.exists() for each in cleaned))
-        shared(directory, fsync_interval=0).start().close()  # this is not the last user
+        shared(directory).start().close()  # this is not the last user
         assert pids(directory) == running
 
         os.kill(running["keeper"], signal.SIGKILL)  # the standby of this user starts another

@@ -179,8 +179,8 @@ MIXED_LEVELS: Final = (
     ("ONE+QUORUM+ALL+LINEARIZABLE",),
 )
 
-STRICT_SHARE: Final = 0.3
-"""The fraction of plans with disks in which nodes acknowledge only what is synced.
+STRICT_SHARE: Final = 0.6
+"""The fraction of plans with disks in which nodes acknowledge only what is synced, the default.
 
 In these plans no write may be lost, and a node ends when its disk fails.
 """
@@ -295,8 +295,8 @@ def _add_disks(rng: random.Random, names: Sequence[str], options: dict[str, Any]
     """Set the options for nodes with disks. Return the only node that may lose its disk."""
     options["data_dir"] = "disk"
     victim = rng.choice(names)
-    if rng.random() < STRICT_SHARE:
-        options["fsync_interval_s"] = 0.0
+    if rng.random() >= STRICT_SHARE:
+        options["fsync_interval_s"] = 1.0
     if rate := options.get("rebalance_rate"):
         options["rebalance_rate"] = rate * DISK_MOVES_FACTOR
     return victim

@@ -132,7 +132,6 @@ async def _start(world: World, nodes: Sequence[str], outage: Outage, rng: random
 
     async def start(node: str, after_s: float) -> None:
         await world.sleep(after_s)
-        await world.disk_works(node)
         if world.states[node] == CRASHED:
             await world.restart(node)
 

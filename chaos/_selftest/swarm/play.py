@@ -101,9 +101,6 @@ AFTER_OUTAGE_S: Final = 1.0
 
 OUTAGE: Final = "outage"
 RESTART: Final = "restart"
-BREAKS_A_DISK: Final = ("full_disk", "lose_disk")
-UNAWARE_S: Final = 4.0
-"""Seconds within which a node writes to its journal, or ends for a write that has failed."""
 CHANGE: Final = "change"
 CHANGE_TRIED_S: Final = 4.0
 """Seconds for which a ring change is tried again, since it is refused while another one is under
@@ -214,9 +211,6 @@ class _Steps:
         """Nodes that may not exist yet when a step names them."""
         self._handles: Final[dict[int, FaultHandle]] = {}
         self._to_restart: Final[dict[int, str]] = {}
-        self._is_strict: Final = plan.options.get("fsync_interval_s") == 0
-        self._unaware: Final[list[str]] = []
-        """Nodes that may yet end for a failure of their disk, which has passed."""
         self._tasks_beside = 0
         """How many bursts, outages, shutdowns and restarts are under way beside the other steps."""
         self._outages: Final = trio.Lock()
@@ -251,9 +245,6 @@ class _Steps:
         self._has_ended = True
         world = self._world
         if world.has_disks:
-            with trio.move_on_after(UNAWARE_S):
-                while any(world.states[node] in (UP, PAUSED) for node in self._unaware):
-                    await world.sleep(DEMAND_PAUSE_S)
             for node in world.nodes:  # `_restart` skips those that run
                 self._start_beside(self._restart, node)
             was_down = False
@@ -279,7 +270,6 @@ class _Steps:
     async def _restart(self, node: str) -> None:
         """Start a node with a disk again, unless an outage does, or it has ended for good."""
         world = self._world
-        await world.disk_works(node)
         is_held = node in self._gone or node == self._held_back
         if world.states[node] in (CRASHED, STOPPED) and not is_held and node not in self._stopping:
             await world.restart(node)
@@ -409,10 +399,6 @@ class _Steps:
         if handle is not None:
             handle.stop()
         node = self._to_restart.pop(step.number, "")
-        if handle is not None and step.method in BREAKS_A_DISK and self._is_strict:
-            node = str(step.subjects[0])  # with `--fsync-interval 0`, a failed write ends it
-            if self._world.states[node] in (UP, PAUSED):
-                self._unaware.append(node)
         if node and self._world.has_disks:
             self._start_beside(self._restart, node)
         elif node and self._world.states[node] in (CRASHED, STOPPED):

@@ -1,15 +1,14 @@
 """The journal: keeps on a disk what the replicator holds in memory.
 
-Twice in each `--fsync-interval` it saves the keys that have changed since the last time. No request
-waits for that: the disk is only touched in a thread, and the replicator is asked for the changes in
-portions. Of a key that has changed often, only the last state is saved. So a slow disk delays the
-journal, and never the node. If the disk fails, the same keys are saved again later, in a new
-segment, and the room that the failed flush took is given back. The replicator begins a flush at
-once when a vote, a report or a reply about a reserved key waits for the disk.
+By default, the replicator holds each answer until the keys that it reveals are on the disk. The
+journal saves whenever an answer waits, and one flush serves all waiting answers. With an
+`--fsync-interval`, it saves twice per interval, and at once only when a vote, a report or an answer
+about a reserved key waits.
 
-With an interval of 0, the replicator holds its replies until everything that they reveal is on the
-disk. Then the journal saves whenever a reply waits, and one flush serves all waiting replies. If
-the disk fails, the node stops, since it could acknowledge nothing.
+The disk is only touched in a thread, and the replicator is asked for the changes in portions. Of a
+key that has changed often, only the last state is saved. If the disk fails, the same keys are saved
+again later, in a new segment, and the room that the failed flush took is given back. Until then the
+answers wait, and the other owners form the quorums.
 
 The rules are in `core.journal`: the files in `frames`, their meaning in `replay`, their deletion in
 `upkeep`, the messages in `flushes`.
@@ -44,7 +43,7 @@ from cluster.core.reserved_keys import any_reserved
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.unsaved import Portion
 from cluster.core.types import COUNTER_BITS
-from cluster.services.decisions import Decision, record_decision
+from cluster.services.decisions import Decision
 from cluster.services.inboxes import ToJournal
 from cluster.services.journal.contents import packed, packed_head
 from cluster.services.journal.files import VOID, JournalFiles, old_ending
@@ -84,7 +83,6 @@ class JournalOptions:
         interval_s: greatest age of changes that are not on the disk, as long as that keeps up; 0:
             only changes on the disk are acknowledged.
         history_s: how long compacted segments are retained; see `history`.
-        on_failure: called if the disk fails with an interval of 0; the node has to end.
         files: the segments.
         boots: the earlier boots in which the journal was used.
         ends_ms: until when it was written in each of these.
@@ -98,7 +96,6 @@ class JournalOptions:
     interval_s: float
     history_s: float
     files: JournalFiles
-    on_failure: Callable[[str], None]
     boots: tuple[int, ...]
     ends_ms: tuple[int, ...]
     position: JournalPosition
@@ -525,12 +522,7 @@ class Journal(Behaviour[ToJournal]):
             "works again"
         )
         decision = "finds its disk full" if self._is_full else "finds its disk failing"
-        if self._is_strict:
-            record_decision(self._node.trace, ctx, f"{decision}, and stops")
-            self._options.on_failure(
-                f"--data-dir: {reason}: with --fsync-interval 0 a node stops when its disk fails"
-            )
-        elif self._failures == 1:
+        if self._failures == 1:
             self._node.announce(ctx, "error", text, Decision(decision), kind="journal")
         else:
             self._node.log("error", text)

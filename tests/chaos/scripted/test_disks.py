@@ -26,7 +26,7 @@ from tests.chaos.scripted.kit import NO_REPAIR, attempt, client_at, during, lose
 
 pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
 
-shows_on_disks = partial(shows, data_dir="disk")
+shows_on_disks = partial(shows, data_dir="disk", fsync_interval_s=1.0)
 SAVED_S = 1.5
 
 

@@ -25,7 +25,7 @@ SAVED_S = 1.1
 
 async def start(cluster, *names, **options):
     """Start nodes that have a disk. The first time, they bootstrap a ring together."""
-    options = {"bootstrap_expect": 3, "data_dir": "disk"} | options
+    options = {"bootstrap_expect": 3, "data_dir": "disk", "fsync_interval_s": 1.0} | options
     for name in names or NAMES:
         await cluster.start(name, seeds=NAMES, **options)
     await cluster.serving()
@@ -249,19 +249,6 @@ async def test_with_an_interval_of_0_nothing_is_acknowledged_before_it_is_saved(
             counts = [await cache.get(f"count-{level}") for level in (QUORUM, ALL, LINEARIZABLE)]
             assert len(counted) <= sum(counts) <= len(counted) + 3
         assert [cluster[name].counter(LOSSES) for name in NAMES] == [0, 0, 0]
-
-
-@pytest.mark.slow
-@virtual()
-async def test_with_an_interval_of_0_a_node_ends_when_its_disk_fails():
-    async with running(fsync_interval_s=0.0) as cluster:
-        life = cluster["n1"]
-        cluster.disks["n1"].failure = errno.ENOSPC
-        async with cluster.client("n2", "n3") as cache:
-            await cache.set_many(dict.fromkeys(KEYS, "value"), consistency=QUORUM)
-            with trio.fail_after(10):
-                await life.ended.wait()
-        assert "--data-dir: No space left on device" in str(life.failure)
 
 
 @pytest.mark.slow

@@ -269,7 +269,7 @@ async def test_records_saved_before_a_damaged_frame_are_not_loaded(holds):
 @virtual(horizon_s=200)
 async def test_writes_that_a_crash_of_all_may_have_cost_are_counted(holds):
     rule = patch.object(Replay, "is_closed", PropertyMock(return_value=True), create=True)
-    async with memory_cluster(3, data_dir="disk") as cluster:
+    async with memory_cluster(3, data_dir="disk", fsync_interval_s=1.0) as cluster:
         await trio.sleep(SAVED_S)  # else the nodes forget their ring, too
         async with cluster.client() as cache:
             await cache.set_many(OLD, consistency=ALL)

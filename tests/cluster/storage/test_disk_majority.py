@@ -22,12 +22,14 @@ SAVED_S = 1.2
 BACK_S = 15
 PAGES = "hypercache_dist_transfer_pages_total"
 LOSSES = "hypercache_dist_possible_data_loss_total"
+LAGGING_DISK = {"data_dir": "disk", "fsync_interval_s": 1.0}
+"""These nodes reply before they sync, so a power cut can lose writes."""
 
 WITH_THE_RULE = pytest.mark.parametrize("holds", [True, False], ids=["rule", "planted bug"])
 
 
 def with_disks(nodes=3, **options):
-    return memory_cluster(nodes, data_dir="disk", boots_max=3, **options)
+    return memory_cluster(nodes, boots_max=3, **LAGGING_DISK | options)
 
 
 async def write(cluster, values, *, saved=True, level=ALL):
@@ -49,7 +51,7 @@ def cut(cluster):
 
 async def start(cluster, *names, **options):
     for name in names:
-        await cluster.start(name, seeds=NAMES, data_dir="disk", **options)
+        await cluster.start(name, seeds=NAMES, **LAGGING_DISK | options)
 
 
 async def back(cluster, *names, **options):

@@ -124,7 +124,8 @@ async def test_a_disk_that_is_replaced_after_a_full_segment_gets_everything(monk
 @pytest.mark.parametrize("actor", ["journal", "replicator"])
 @virtual()
 async def test_a_full_mailbox_holds_up_no_flush(actor):
-    async with memory_cluster(1, data_dir="disk") as cluster, cluster.client() as cache:
+    options = {"data_dir": "disk", "fsync_interval_s": 1.0}
+    async with memory_cluster(1, **options) as cluster, cluster.client() as cache:
         node = cluster["n1"].node
         await cache.set_many(VALUES)
         node.system.squeeze(actor)
@@ -137,7 +138,7 @@ async def test_a_full_mailbox_holds_up_no_flush(actor):
 @pytest.mark.parametrize("crashes", [False, True])
 @virtual()
 async def test_the_rest_is_saved_though_the_replicator_answers_no_more(frozen, crashes):
-    async with memory_cluster(1, data_dir="disk") as cluster:
+    async with memory_cluster(1, data_dir="disk", fsync_interval_s=1.0) as cluster:
         life = cluster["n1"]
         async with cluster.client() as cache:
             await cache.set_many(VALUES)

@@ -13,7 +13,8 @@ from tests.cluster.kit.memory_cluster import memory_cluster
 @pytest.mark.parametrize(("code", "state"), [(errno.ENOSPC, "full"), (errno.EIO, "failing")])
 @virtual()
 async def test_the_story_has_one_line_for_a_failure_and_one_for_its_end(code, state):
-    async with memory_cluster(1, data_dir="disk") as cluster, cluster.client() as cache:
+    options = {"data_dir": "disk", "fsync_interval_s": 1.0}
+    async with memory_cluster(1, **options) as cluster, cluster.client() as cache:
         mend = cluster.break_disk("n1", delay_s=0, failure=code)
         await cache.set("key", "value")
         await trio.sleep(10)

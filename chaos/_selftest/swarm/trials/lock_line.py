@@ -28,7 +28,7 @@ WAIT_S: Final = 60.0
 
 def has_quick_locks(options: Mapping[str, Any]) -> bool:
     """Whether a lock changes hands in a small part of a block: not if writes wait for a disk."""
-    return options.get("fsync_interval_s") != 0
+    return "data_dir" not in options or bool(options.get("fsync_interval_s"))
 
 
 async def demand_end_of_line(world: World) -> None:

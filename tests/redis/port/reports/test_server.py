@@ -22,7 +22,7 @@ def test_settings_are_the_options_of_the_node():
     assert [*map(plain.get, names)] == ["no", None, "allkeys-lfu"]
     config = Config(data_dir="d", eviction="none")
     durable = server.settings_of(config, clients_max=9)
-    assert [*map(durable.get, names)] == ["yes", "everysec", "noeviction"]
+    assert [*map(durable.get, names)] == ["yes", "always", "noeviction"]
     assert "appendfsync" not in server.settings_of(
         Config(data_dir="d", fsync_interval_s=5), clients_max=9
     )
