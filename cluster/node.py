@@ -40,7 +40,7 @@ from cluster.config.command_line import AS_COMMAND, AS_MODULE
 from cluster.core.storage.memory.sizing import MIB
 from cluster.environment import MachineClock
 from cluster.errors import ClusterError, ConfigError
-from cluster.gateway.access.exposed_files import exposure
+from cluster.gateway.access.exposed_files import check_file_access
 from cluster.process.cpu_time import add_cpu_metrics
 from cluster.process.descriptors import make_budget
 from cluster.process.gc_pauses import collect_and_freeze, collect_rarely_under_load, tuned_collector
@@ -87,25 +87,21 @@ def _configure(arguments: Sequence[str]) -> Config:
     Raises:
         ConfigError: an option is invalid. The one-line message names the option.
     """
-    files: list[str] = []
     limit = SystemMemory().container
     config = load(
         arguments,
         os.environ,
-        on_file=files.append,
+        on_file=partial(check_file_access, "--config", is_secret=False),
         container_bytes=limit.size_bytes,
         program=AS_COMMAND if sys.argv[0] == AS_COMMAND else AS_MODULE,
     )
     set_up_logging(config)
     if config.otlp is not None:
         check_exporter()
-    exposed = [exposure("--config", each, is_secret=False) for each in files]
     warnings = (
         config.advertise_warning(),
-        config.open_access_warning(),
         config.plaintext_warning(),
         _memory_limit_warning(config, limit),
-        *exposed,
     )
     for warning in filter(None, warnings):
         logger.warning("{}", warning)

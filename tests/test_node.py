@@ -161,16 +161,16 @@ def test_a_likely_mistake_is_one_warning(monkeypatch, capfd):
 
 
 @pytest.mark.slow
-def test_options_that_every_user_can_change_are_a_warning(monkeypatch, capfd, tmp_path):
+def test_options_that_every_user_can_change_are_refused(monkeypatch, capfd, tmp_path):
     async def serve(_config):
         return 0
 
     monkeypatch.setattr(node, "serve", serve)
     file = tmp_path / "node.toml"
     file.write_text('node_id = "n7"')
-    for mode, lines in ((0o644, 0), (0o646, 1)):
+    for mode, code, lines in ((0o644, 0, 0), (0o646, node.EXIT_USAGE, 1)):
         file.chmod(mode)
-        assert node.main(["--config", str(file)]) == 0
+        assert node.main(["--config", str(file)]) == code
         err = capfd.readouterr().err
         assert err.count("\n") == lines
         assert err.count(f"every user of this machine can change {file}") == lines

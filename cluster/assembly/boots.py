@@ -26,7 +26,8 @@ from cluster.core.telemetry.spans import EndedSpan
 from cluster.core.types import COUNTER_BITS, WALL_MS_MAX, BootId
 from cluster.environment import RealEnvironment
 from cluster.errors import ConfigError, NodeFailed
-from cluster.gateway.access.exposed_files import exposure
+from cluster.gateway.access.exposed_files import check_file_access
+from cluster.gateway.access.exposed_ports import port_needing_identities
 from cluster.gateway.access.identity_file import IdentityFile, identities_of
 from cluster.gateway.scheduling.arrivals import Arrivals
 from cluster.management.control.fault_topic import NodeFaults
@@ -91,7 +92,11 @@ class Boots:
     """Holds the resources that outlive a boot. Create it with `open`, and `close` it when done."""
 
     def __init__(
-        self, config: Config, budget: ConnectionBudget, machine: MachineMemory | None = None
+        self,
+        config: Config,
+        budget: ConnectionBudget,
+        machine: MachineMemory | None,
+        exposed_port: str,
     ) -> None:
         self._machine: Final = machine
         self.faults: ProgramFaults | None = None
@@ -104,7 +109,7 @@ class Boots:
         self._certificates: Final = _certificates(config)
         if (own := self._certificates) is not None:
             self._files.follow(lambda: own.files.paths, partial(_read_certificates, own))
-        self._identities: Final = identities_of(config)
+        self._identities: Final = identities_of(config, exposed_port)
         if isinstance(self._identities, IdentityFile):
             self._files.follow(self._identities.paths, self._identities.read)
         self._plugins: Final = plugins_of(config)
@@ -125,10 +130,11 @@ class Boots:
         """Read the node's files, lock its data directory, and open its HTTP and Redis ports.
 
         Raises:
-            ConfigError: a file or the directory is unusable, or an optional dependency is missing.
+            ConfigError: a file or the directory is unusable, an optional dependency is missing, or
+                other machines could connect without credentials.
             OSError: a port cannot be opened; `strerror` is a message for users.
         """
-        boots = cls(config, budget, machine)
+        boots = cls(config, budget, machine, await port_needing_identities(config))
         close_later = boots._opened.enter_context
         try:
             if config.http is not None:
@@ -337,31 +343,30 @@ def _certificates(config: Config) -> Certificates | None:
     if config.tls_cert is None:
         return None
     files = TlsFiles(cert=config.tls_cert, key=config.tls_key or "", ca=config.tls_ca or "")
+    _check_tls_files(files)
     takes_plain = config.tls_mode == "prefer"
     certificates = Certificates(files, config.tls_client_auth, takes_plain=takes_plain)
     if certificates.current.why_rejected:
         logger.warning("{}", certificates.current.why_rejected)
-    _warn_if_exposed(files)
     return certificates
 
 
 def _read_certificates(certificates: Certificates) -> Callable[[], None]:
     """Reread the certificate files, and return a function that activates the new certificates."""
-    activate = certificates.read()
-    _warn_if_exposed(certificates.files)
-    return activate
+    _check_tls_files(certificates.files)
+    return certificates.read()
 
 
-def _warn_if_exposed(files: TlsFiles) -> None:
-    """Warn if other local users can read the private key or modify any of the TLS files."""
+def _check_tls_files(files: TlsFiles) -> None:
+    """Refuse TLS files that all local users can modify, and warn if they can read the key."""
     # Without `--tls-key`, the certificate file contains the private key.
     for option, path, is_secret in (
         ("--tls-key" if files.key else "--tls-cert", files.key or files.cert, True),
         ("--tls-cert", files.cert if files.key else "", False),
         ("--tls-ca", files.ca, False),
     ):
-        if path and (text := exposure(option, path, is_secret=is_secret)):
-            logger.warning("{}", text)
+        if path:
+            check_file_access(option, path, is_secret=is_secret)
 
 
 def _environment(

@@ -182,32 +182,18 @@ class Config(
             f"remote; set {option} to an address at which it can reach this node"
         )
 
-    def open_access_warning(self) -> str:
-        """Return a warning about open access that `--insecure` has not confirmed; empty: none."""
-        exposed = [each for each in self.ports.values() if not is_local(each)]
-        is_encrypted = self.tls_cert is not None and self.tls_mode == "require"
-        requires_certificates = is_encrypted and self.tls_client_auth == "required"
-        if self.insecure or not exposed or requires_certificates:
+    def token_warning(self) -> str:
+        """Return a warning if remote clients send their tokens without TLS, or an empty string."""
+        if self.auth_file is None or self.requires_tls or self.insecure:
             return ""
-        if self.auth_file is not None:
-            protocols = {self.http: "by HTTP"}
-            protocols |= dict.fromkeys(self.resp_addresses.values(), "by Redis clients")
-            ways = [
-                f"{protocol} at {address}"
-                for address, protocol in protocols.items()
-                if address in exposed
-            ]
-            if not ways or is_encrypted:
-                return ""
-            return (
-                f"tokens that are sent {' or '.join(ways)} can be read in transit: encrypt with "
-                "--tls-cert, or confirm with --insecure that the network is trusted"
-            )
-        return (
-            f"anyone who can reach {' or '.join(exposed)} can read and change all data, and stop "
-            "nodes: add access control with --auth-file, or confirm with --insecure that the "
-            "network is trusted"
-        )
+        ways = [
+            f"{flag} {address}"
+            for flag, address in self.ports.items()
+            if flag != "--bind" and not is_local(address)  # its clients only prove their tokens
+        ]
+        if not ways:
+            return ""
+        return f"tokens sent to {' or '.join(ways)} can be read in transit: encrypt with --tls-cert"
 
     def as_json(self) -> dict[str, Any]:
         """Return every option by its TOML key, as plain data with the unit in the field's name."""

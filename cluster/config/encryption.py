@@ -67,6 +67,16 @@ class EncryptionOptions:
     """With `prefer`, all ports also accept plaintext, and peer connections fall back to it. A
     network attacker can then read and modify data, so use it only during a migration."""
 
+    @property
+    def requires_tls(self) -> bool:
+        """Whether all ports refuse connections without TLS."""
+        return self.tls_cert is not None and self.tls_mode == "require"
+
+    @property
+    def requires_certificates(self) -> bool:
+        """Whether all ports refuse callers without a certificate."""
+        return self.requires_tls and self.tls_client_auth == "required"
+
     def plaintext_warning(self) -> str:
         """A warning if this node has TLS, but also accepts connections without; empty otherwise."""
         if self.tls_mode == "require":

@@ -23,8 +23,8 @@ class IdentityOptions:
         unset="no access control",
         protects=True,
     )
-    """A TOML file; see docs/security.md. Without it, anyone who can reach a port has full
-    access."""
+    """A TOML file; see docs/security.md. To listen beyond loopback, a node needs this, required
+    client certificates or `--insecure`."""
 
     allowed_hosts: tuple[str, ...] = option(
         "allowed-host",
@@ -40,5 +40,5 @@ class IdentityOptions:
 
     insecure: bool = switch(
         "insecure",
-        "silence the warning about remote access without access control",
+        "allow other machines to connect without credentials",
     )

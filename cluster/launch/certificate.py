@@ -36,4 +36,5 @@ async def make_certificate(directory: Path) -> TlsFiles:
     except subprocess.CalledProcessError as error:
         last = error.stderr.decode(errors="replace").strip().rpartition("\n")[2]
         raise ConfigError(f"openssl could not create a certificate: {last:.200}") from None
+    await trio.Path(files.cert).chmod(0o644)  # nodes refuse the mode that a umask of 0 gives
     return files

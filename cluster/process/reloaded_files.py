@@ -24,8 +24,8 @@ file may look like a whole one."""
 READ_MAX_S: Final = 60.0
 """How long to wait for a file: one on a hanging disk must not keep the others waiting."""
 
-_State: TypeAlias = tuple[tuple[int, int, int] | None, ...]
-"""For each file: when it was last written, its size and its inode; None: the file does not
+_State: TypeAlias = tuple[tuple[int, int, int, int] | None, ...]
+"""For each file: when it was last written, its size, inode and mode; None: the file does not
 exist."""
 _INODE: Final = 2
 Read: TypeAlias = Callable[[], Callable[[], None] | None]
@@ -145,9 +145,9 @@ def _is_written_in_place(before: _State, now: _State) -> bool:
     )
 
 
-def _file_state(path: str) -> tuple[int, int, int] | None:
+def _file_state(path: str) -> tuple[int, int, int, int] | None:
     try:
         found = os.stat(path)  # noqa: PTH116 - called every second, for ever
     except OSError:
         return None
-    return found.st_mtime_ns, found.st_size, found.st_ino
+    return found.st_mtime_ns, found.st_size, found.st_ino, found.st_mode

@@ -18,7 +18,8 @@ RUN chmod 644 /opt/hypercache/healthcheck.py
 
 FROM python:3.14-slim
 COPY --from=build /opt/hypercache /opt/hypercache
-# [::] is every interface, for IPv4 and IPv6. With `all`, a job that a worker pops is not lost with its node
+# [::] is every interface, for IPv4 and IPv6, so the node starts only with credentials: see docs/operating/containers.md.
+# With `all`, a job that a worker pops is not lost with its node
 ENV PATH=/opt/hypercache/bin:$PATH \
     HYPERCACHE_BIND=[::]:7946 \
     HYPERCACHE_HTTP=[::]:8946 \

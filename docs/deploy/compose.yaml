@@ -24,7 +24,6 @@ x-options: &options
   HYPERCACHE_RESP_ORDERED: "[::]:6379"
   HYPERCACHE_RESP_REDELIVER: all  # a job that a worker pops is not lost with its node
   HYPERCACHE_AUTH_FILE: /etc/auth/auth.toml
-  HYPERCACHE_INSECURE: 1  # no TLS: only containers of this network reach the nodes
 
 services:
   identities:  # makes the tokens and the secret of the nodes at the first start

@@ -214,27 +214,18 @@ def test_a_bad_value_is_refused_in_one_line_that_names_the_option(option, text, 
 @pytest.mark.parametrize(
     ("arguments", "part"),
     [
-        ([], ""),
-        (["--bind", "10.0.0.1:1"], "anyone who can reach 10.0.0.1:1 can read"),
-        (["--http", "0.0.0.0:1"], "anyone who can reach 0.0.0.0:1 can read"),
-        (["--resp", "10.0.0.1:1"], "anyone who can reach 10.0.0.1:1 can read"),
-        (["--resp", "10.0.0.1:1", "--auth-file", "/a"], "sent by Redis clients at 10.0.0.1:1"),
-        (["--bind", "10.0.0.1:1", "--insecure"], ""),
+        (["--auth-file", "/a"], ""),
+        (["--resp", "10.0.0.1:1", "--auth-file", "/a"], "sent to --resp 10.0.0.1:1"),
         (["--bind", "10.0.0.1:1", "--auth-file", "/a"], ""),
-        (["--http", "10.0.0.1:1", "--auth-file", "/a"], "tokens that are sent by HTTP"),
+        (["--http", "10.0.0.1:1", "--auth-file", "/a"], "sent to --http 10.0.0.1:1"),
         (["--http", "10.0.0.1:1", "--auth-file", "/a", "--insecure"], ""),
         (["--http", "10.0.0.1:1", "--auth-file", "/a", *TLS], ""),
-        (["--http", "10.0.0.1:1", "--auth-file", "/a", *TLS, *PREFER], "tokens that are sent"),
-        (["--bind", "10.0.0.1:1", *TLS, "--tls-client-auth", "required"], ""),
-        (
-            ["--bind", "10.0.0.1:1", *TLS, *PREFER, "--tls-client-auth", "required"],
-            "can read and change",
-        ),
+        (["--http", "10.0.0.1:1", "--auth-file", "/a", *TLS, *PREFER], "tokens sent to"),
     ],
 )
-def test_a_node_that_is_open_to_others_says_so_until_that_is_confirmed(arguments, part):
+def test_a_node_reports_tokens_that_cross_the_network_without_tls(arguments, part):
     """`part` is a part of the warning; "": there is no warning."""
-    said = load(arguments, {}).open_access_warning()
+    said = load(arguments, {}).token_warning()
     assert part in said
     assert bool(said) == bool(part)
 

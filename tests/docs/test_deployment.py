@@ -104,6 +104,7 @@ def check_for_applications(config, limit_mib):
     assert config.resp_redeliver == "all"
     assert {host_of(each) for each in config.ports.values()} == {"::"}, "for IPv4 and IPv6"
     assert config.auth_file
+    assert not config.insecure
     assert config.value_max_bytes == 16 << 20
     assert config.memory_max_bytes
     planned = planned_bytes(config.memory_max_bytes)
@@ -207,6 +208,9 @@ def test_a_pod_of_kubernetes_is_a_node_that_finds_the_others(pod_ip, address):
     [claim] = spec["volumeClaimTemplates"]
     mounts = {each["name"]: each["mountPath"] for each in container["volumeMounts"]}
     assert config.data_dir == mounts[claim["metadata"]["name"]]
+    [secret] = [each for each in spec["template"]["spec"]["volumes"] if "secret" in each]
+    assert (config.auth_file, config.insecure) == (f"{mounts[secret['name']]}/auth.toml", False)
+    assert not secret["secret"]["defaultMode"] & 0o007
 
 
 @pytest.mark.slow
@@ -236,11 +240,9 @@ def test_secure_pods_know_each_other_by_names_of_their_certificate():
     names = [f"hypercache-{number}.hypercache.shop.svc:7946" for number in range(3)]
     assert config.advertise == given["HYPERCACHE_TARGET"] == names[1]
     assert list(config.seeds) == names
-    mounts = [
-        each["mountPath"] for each in container["volumeMounts"] + redis_container["volumeMounts"]
-    ]
+    mounts = {each["mountPath"] for each in container["volumeMounts"] + base["volumeMounts"]}
     files = (config.tls_cert, config.tls_key, config.tls_ca, config.auth_file)
-    assert sorted({str(Path(each).parent) for each in files}) == sorted(mounts)
+    assert {str(Path(each).parent) for each in files} <= mounts
 
 
 @pytest.fixture

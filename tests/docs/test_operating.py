@@ -11,6 +11,7 @@ from cluster.config import load
 from cluster.gateway.access.identity_file import identities_of
 from cluster.net.tls.certificates import Certificates
 from cluster.net.tls.files import TlsFiles
+from cluster.parsing.values import is_local
 from docs.site import reference
 from tests.kit.certificates import Office
 from tests.prometheus.metrics import metrics_of_nodes
@@ -38,7 +39,7 @@ def test_a_node_accepts_the_complete_configuration_with_its_certificates_and_ide
 
     assert (config.node_id, config.founding.founders, len(config.seeds)) == ("n1", 3, 2)
     assert (config.resp_ordered, config.resp_redeliver) == ("0.0.0.0:6379", "all")
-    assert config.open_access_warning() == config.advertise_warning() == ""
+    assert config.token_warning() == config.advertise_warning() == ""
     files = TlsFiles(config.tls_cert, config.tls_key, config.tls_ca)
     name, _, _ = config.advertise.partition(":")
     assert name in Certificates(files, config.tls_client_auth).current.names
@@ -64,7 +65,8 @@ def test_the_commands_of_a_guide_have_valid_arguments(page):
     assert lines
     for command, *arguments in map(shlex.split, lines):
         if command == "node":
-            load(arguments, {})
+            config = load(arguments, {})
+            assert config.auth_file or all(map(is_local, config.ports.values())), arguments
         else:
             parse_line([command, *arguments])
 

@@ -89,7 +89,7 @@ def run_on_hosts(scenario, folder, *, seed, **release):
 
 
 async def _run(scenario, folder, seed, network):
-    options = flags_of({"virtual_nodes": 256, **scenario.options})
+    options = flags_of({"virtual_nodes": 256, "insecure": True, **scenario.options})
     async with launch_on_hosts(network, folder, options) as local, trio.open_nursery() as nursery:
         world = HostsWorld(seed, local, nursery, folder, network)
         try:

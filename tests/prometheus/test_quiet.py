@@ -14,7 +14,7 @@ WITHOUT_DELAY = ("possible_data_loss_total", "ring_conflicts_total", "refutation
 @pytest.mark.slow
 @virtual()
 async def test_a_rolling_restart_and_a_node_that_joins_are_no_reason_for_an_alert():
-    async with memory_cluster(3, insecure=True) as cluster, cluster.client(timeout=10.0) as cache:
+    async with memory_cluster(3) as cluster, cluster.client(timeout=10.0) as cache:
         shell = SimulatedShell(cluster)
 
         async def assert_no_alert():
@@ -30,10 +30,10 @@ async def test_a_rolling_restart_and_a_node_that_joins_are_no_reason_for_an_aler
             others = tuple(cluster.names)
             await trio.sleep(20)
             await assert_no_alert()
-            await cluster.start(name, seeds=others, bootstrap_expect=3, insecure=True)
+            await cluster.start(name, seeds=others, bootstrap_expect=3)
             await cluster[name].node.serving.wait()
             await assert_no_alert()
-        await cluster.start("n4", seeds=("n1", "n2"), insecure=True)
+        await cluster.start("n4", seeds=("n1", "n2"))
         await cluster.wait_reachable("n1", "n2", "n3", "n4")
         ran = await shell.run("plan", "join", "n4", "--commit", "--wait", "--timeout", "60s")
         assert ran.code == 0, ran.err

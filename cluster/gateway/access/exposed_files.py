@@ -1,42 +1,53 @@
-"""Warns about security-related files that every user of this machine can read or change."""
+"""Checks whether every user of this machine can change or read a security-related file."""
 
 import os
 import shlex
 import stat
 from pathlib import Path
 
+from loguru import logger
 
-def exposure(option: str, path: str, *, is_secret: bool = True) -> str:
-    """Return a warning if a file is world-writable, or is a world-readable secret.
+from cluster.errors import ConfigError
+
+
+def check_file_access(option: str, path: str, *, is_secret: bool = True) -> None:
+    """Refuse a world-writable file, and warn about a world-readable secret.
 
     Args:
         option: the option that names the file.
         path: the file's path.
         is_secret: whether reading the file is enough to gain access.
 
-    Returns:
-        One line that includes the command to fix it, or "" if there is no problem.
+    Raises:
+        ConfigError: anyone can change or replace the file. The message has the command to fix it.
     """
-    if os.name != "posix":
-        return ""
+    if os.name != "posix":  # Windows reports every writable file as world-writable
+        return
     try:
-        mode, folder = Path(path).stat().st_mode, Path(path).resolve().parent
-        # Anyone can replace a file in a world-writable folder without the sticky bit.
-        is_replaceable = folder.stat().st_mode & (stat.S_IWOTH | stat.S_ISVTX) == stat.S_IWOTH
+        mode, folder = Path(path).stat().st_mode, _writable_folder(Path(path))
     except OSError:
-        return ""  # the file was removed since it was read
-    if mode & stat.S_IWOTH or is_replaceable:
-        rights = "rw" if is_secret else "w"
-        command = f"chmod o-{rights} {shlex.quote(path)}"
-        if is_replaceable:
-            command = f"chmod o-w {shlex.quote(str(folder))}"
-        return (
+        return  # reading the file reports that
+    if stat.S_ISCHR(mode):  # such as /dev/null
+        return
+    if mode & stat.S_IWOTH or folder:
+        rights = "rw" if is_secret and not folder else "w"
+        raise ConfigError(
             f"{option}: every user of this machine can change {path}, and so control who has "
-            f"access: {command}"
+            f"access; check its contents, then run: chmod o-{rights} {shlex.quote(folder or path)}"
         )
     if is_secret and mode & stat.S_IROTH:
-        return (
-            f"{option}: every user of this machine can read {path}, and could use it to gain "
-            f"access: chmod o-r {shlex.quote(path)}"
-        )
-    return ""
+        logger.warning(
+            "{}: every user of this machine can read {}, and could use it to gain access: "
+            "chmod o-r {}",
+            option, path, shlex.quote(path),
+        )  # fmt: skip
+
+
+def _writable_folder(path: Path) -> str:
+    """Return a folder in which anyone can replace this file or a link on the way to it, or ""."""
+    folder = path.parent
+    is_shared = folder.stat().st_mode & (stat.S_IWOTH | stat.S_ISVTX) == stat.S_IWOTH
+    # Kubernetes mounts a ConfigMap as a read-only folder with mode 777.
+    if is_shared and not os.statvfs(folder).f_flag & os.ST_RDONLY:
+        return str(folder.resolve())
+    return _writable_folder(folder / path.readlink()) if path.is_symlink() else ""

@@ -11,7 +11,8 @@ from cluster.core.identity.identity_resolver import IdentityResolver
 from cluster.core.identity.rules import FILE_BYTES_MAX, Rules, RulesError
 from cluster.core.identity.weak_tokens import is_common
 from cluster.errors import ConfigError
-from cluster.gateway.access.exposed_files import exposure
+from cluster.gateway.access.exposed_files import check_file_access
+from cluster.gateway.access.exposed_ports import refuse_open_access
 from cluster.gateway.access.identity_rules import parse_rules
 from cluster.gateway.access.token_verifier import make_verifier
 from cluster.parsing.text_file import read_text
@@ -37,14 +38,16 @@ class IdentityFile(Identities):
 
     Args:
         path: the file's path. Its `secret_file` is resolved relative to the file's folder.
+        exposed_port: a port that only these identities protect; see `refuse_open_access`.
 
     Raises:
         ConfigError: a file is invalid. The one-line message says where.
     """
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, exposed_port: str = "") -> None:
         super().__init__()
         self._path: Final = path
+        self._exposed_port: Final = exposed_port
         self.reload()
 
     def paths(self) -> Sequence[str]:
@@ -75,8 +78,7 @@ class IdentityFile(Identities):
             _refuse_common_words(rules)
         except RulesError as error:
             raise ConfigError(f"--auth-file: {self._path}: {error}") from None
-        files = (self._path, self._beside(rules.secret_file))
-        exposed = [text for path in files if (text := exposure("--auth-file", path))]
+        refuse_open_access(self._exposed_port, rules)
         verifier = self.verifier
         if before is None or rules.verifier != before.verifier:
             verifier = None if rules.verifier is None else make_verifier(rules.verifier)
@@ -84,7 +86,7 @@ class IdentityFile(Identities):
         def put_in_force() -> None:
             self.verifier = verifier
             self.authority.put_in_force(rules)
-            for text in (*exposed, *self.authority.leniency()):
+            for text in self.authority.leniency():
                 logger.warning("{}", text)
 
         return put_in_force
@@ -94,13 +96,16 @@ class IdentityFile(Identities):
         return str(Path(self._path).parent / with_home(name))
 
 
-def identities_of(config: Config) -> Identities:
+def identities_of(config: Config, exposed_port: str = "") -> Identities:
     """Load the identities from the node's `--auth-file`, if it has one.
 
     Raises:
-        ConfigError: the file is invalid.
+        ConfigError: the file is invalid, or `exposed_port` would be open to anyone.
     """
-    return Identities() if config.auth_file is None else IdentityFile(config.auth_file)
+    if config.auth_file is not None:
+        return IdentityFile(config.auth_file, exposed_port)
+    refuse_open_access(exposed_port, None)
+    return Identities()
 
 
 def _refuse_common_words(rules: Rules) -> None:
@@ -113,4 +118,5 @@ def _refuse_common_words(rules: Rules) -> None:
 
 
 def _text_of(path: str) -> str:
+    check_file_access("--auth-file", path)
     return read_text("--auth-file", path, FILE_BYTES_MAX)

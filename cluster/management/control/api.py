@@ -392,9 +392,8 @@ class ControlApi(ControlAccess):
         actor_families(node.registry)
         node.registry.gauge(
             "hypercache_dist_access_unrestricted",
-            "1: other machines can reach this node, and it has no access control or accepts "
-            "tokens without TLS. --insecure sets it to 0.",
-        ).labels().set(float(bool(config.open_access_warning())))
+            "1: other machines can send tokens to this node without TLS. --insecure sets it to 0.",
+        ).labels().set(float(bool(config.token_warning())))
 
     async def answer(
         self,
@@ -561,7 +560,7 @@ class ControlApi(ControlAccess):
             "uptime_s": round(self._node.environment.now() - self._started_at, 3),
             "clock_offset_max_ms": self._config.clock_offset_max_ms,
             "identities": not self.access_control.authority.is_open,
-            "open": self._config.open_access_warning(),
+            "open": self._config.token_warning(),
             "lenient": self._permissive_mode.texts(),
         }
 

@@ -167,7 +167,7 @@ def _openness(situation: Situation) -> Finding:
 
 
 _OPENNESS: Final = {
-    "open": "set up identities (docs/security.md), or pass --insecure if open access is intended",
+    "open": "set up identities and TLS (docs/security.md)",
     "lenient": "finish the change (docs/security.md): nothing is protected until then",
 }
 """Advice for each field of the status in which nodes report open access."""

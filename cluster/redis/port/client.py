@@ -12,6 +12,7 @@ from cluster.errors import Overloaded, Unauthorized, Unavailable
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.redis.core.commands.answers import RESP2
 from cluster.redis.core.commands.cell import CommandError
+from cluster.wire.credentials import unchecked_token
 
 REFUSED: Final = "WRONGPASS invalid username-password pair or user is disabled."
 DEFAULT_USER: Final = b"default"
@@ -121,12 +122,14 @@ class RespClient:
             password: the token.
 
         Raises:
-            CommandError: the token is unknown, or that of another identity.
+            CommandError: the token is unknown or another identity's, or the node checks none.
             Overloaded: too many attempts have failed, or the identity has no connections left.
             Unavailable: the token verifier does not answer.
         """
         access_control = self._access_control
         is_open, token = access_control.authority.is_open, password.decode(errors="replace")
+        if token and is_open:
+            raise CommandError(f"WRONGPASS {unchecked_token('this node')}")
         if not token and not is_open:
             raise CommandError(REFUSED)
         try:

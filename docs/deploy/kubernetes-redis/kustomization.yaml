@@ -1,4 +1,4 @@
-# The same with identities from the Secret hypercache-auth, and one address for clients of Redis:
+# The same with one address for clients of Redis:
 # kubectl apply --kustomize docs/deploy/kubernetes-redis
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

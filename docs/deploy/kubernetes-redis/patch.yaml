@@ -9,9 +9,5 @@ spec:
           env:
             - {name: HYPERCACHE_RESP_ORDERED, value: "[::]:6379"}
             - {name: HYPERCACHE_RESP_REDELIVER, value: all}  # a job that a worker pops is not lost with its node
-            - {name: HYPERCACHE_AUTH_FILE, value: /etc/auth/auth.toml}
-            - {name: HYPERCACHE_TOKEN, valueFrom: {secretKeyRef: {name: hypercache-auth, key: ops.token}}}  # for preStop
           readinessProbe: {httpGet: {path: "/readyz?quorum=1"}}  # a pod that is cut off gets no new clients
           ports: [{name: redis, containerPort: 6379}]
-          volumeMounts: [{name: auth, mountPath: /etc/auth}]
-      volumes: [{name: auth, secret: {secretName: hypercache-auth, defaultMode: 0440}}]

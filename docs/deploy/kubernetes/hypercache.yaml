@@ -58,6 +58,8 @@ spec:
             - {name: HYPERCACHE_MEMORY_MAX, value: "1GiB"}
             - {name: HYPERCACHE_VALUE_MAX, value: "16MiB"}
             - {name: HYPERCACHE_DATA_DIR, value: /var/lib/hypercache}
+            - {name: HYPERCACHE_AUTH_FILE, value: /etc/auth/auth.toml}
+            - {name: HYPERCACHE_TOKEN, valueFrom: {secretKeyRef: {name: hypercache-auth, key: ops.token}}}  # for preStop
           # At least one and a half times HYPERCACHE_MEMORY_MAX, and 500 MiB
           resources: {requests: {cpu: "1", memory: 2048Mi}, limits: {memory: 2048Mi}}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
@@ -66,8 +68,13 @@ spec:
           lifecycle:  # Kubernetes drops the output of a hook, so it goes to the log of the node
             preStop: {exec: {command: [sh, -c, "python /etc/pod/pod.py stop 2>&1 | tee -a /proc/1/fd/2"]}}
           ports: [{name: cache, containerPort: 7946}, {name: http, containerPort: 8946}]
-          volumeMounts: [{name: pod, mountPath: /etc/pod}, {name: data, mountPath: /var/lib/hypercache}]
-      volumes: [{name: pod, configMap: {name: hypercache-pod}}]
+          volumeMounts:
+            - {name: pod, mountPath: /etc/pod}
+            - {name: auth, mountPath: /etc/auth}
+            - {name: data, mountPath: /var/lib/hypercache}
+      volumes:
+        - {name: pod, configMap: {name: hypercache-pod}}
+        - {name: auth, secret: {secretName: hypercache-auth, defaultMode: 0440}}
   volumeClaimTemplates:  # they stay when pods or the StatefulSet are deleted
     - metadata: {name: data}
       # With ordered databases on over 3 pods, add space for history: docs/operating/disk.md

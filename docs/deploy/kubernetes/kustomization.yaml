@@ -1,3 +1,4 @@
+# Create the Secret hypercache-auth first: see docs/operating/containers.md
 # kubectl apply --kustomize docs/deploy/kubernetes
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

@@ -189,7 +189,7 @@ async def test_a_node_that_is_open_to_everybody_is_told_of_and_is_no_fault():
     assert "n2: whoever reaches 0.0.0.0:7946" in line
     _, check, _, advice, *_ = line.split("\t")
     assert check == "nobody else gets in"
-    assert "--insecure" in advice
+    assert "set up identities" in advice
     world.nodes["n3:1"]["status"] |= {"lenient": ["without TLS", "without a secret"]}
     ran = await world.run("doctor")
     [line] = [each for each in ran.out.decode().splitlines() if each.startswith("LOOK")]

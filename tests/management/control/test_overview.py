@@ -41,7 +41,6 @@ async def test_an_overview_has_all_members_and_no_finding():
         await trio.sleep(1)
         body = await cluster.ask("n1", "overview")
         found = {each["check"]: each["word"] for each in body["findings"]}
-        assert found.pop("nobody else gets in") == "LOOK"
         assert set(found.values()) == {"ok"}
         assert [each["id"] for each in body["nodes"]] == ["n1", "n2", "n3"]
         assert [each["keys"] for each in body["nodes"]] == [50] * 3

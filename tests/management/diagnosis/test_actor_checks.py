@@ -46,7 +46,7 @@ async def doctor(shell, target):
 
 def root_causes(findings):
     roots = (each for each in findings if each["advice"] and not each["caused_by"])
-    return [each["headline"] for each in roots if each["check"] != "nobody else gets in"]
+    return [each["headline"] for each in roots]
 
 
 def problems(world):

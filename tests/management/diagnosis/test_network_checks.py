@@ -19,7 +19,7 @@ BANDWIDTH = "links have enough bandwidth"
 
 async def warnings(cluster):
     findings = json.loads((await SimulatedShell(cluster).run("doctor", "--json")).out)["findings"]
-    return {x["check"]: x for x in findings if x["advice"] and x["check"] != "nobody else gets in"}
+    return {x["check"]: x for x in findings if x["advice"]}
 
 
 @pytest.mark.slow

@@ -36,6 +36,7 @@ def command(text, number, folder, addresses=()):
     text = text.replace("\\\n", "").replace("n1", f"n{number}")
     text = text.replace("--bind 10.1.0.1", f"--bind 10.1.0.{number}")
     text = re.sub(r"10\.1\.0\.(\d):7946", lambda found: addresses[int(found[1]) - 1], text)
+    text = text.replace(" --auth-file auth.toml", "")  # the test's nodes listen on loopback
     text = text.replace("/var/lib/hypercache", f"{folder}/n{number}")
     program, *words = shlex.split(text.replace("/mnt/staging/", f"{folder}/copy-of-"))
     return [Path(sys.executable).with_name(program) if program == "hypercache" else program, *words]

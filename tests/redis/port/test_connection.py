@@ -540,6 +540,18 @@ async def test_all_keys_are_listed_by_as_few_nodes_as_are_needed(monkeypatch):
 
 @pytest.mark.slow
 @virtual()
+async def test_a_node_without_identities_refuses_every_password():
+    async with redis_cluster(1) as cluster:
+        say = await talker(cluster)
+        for command in ("AUTH default token", "AUTH web token", "HELLO 3 AUTH default token"):
+            answer = await say(command)
+            assert answer.startswith("-WRONGPASS")
+            assert "--auth-file" in answer
+        assert (await say("AUTH token")).startswith("-ERR AUTH")
+
+
+@pytest.mark.slow
+@virtual()
 async def test_identities_and_their_keys():
     async with redis_cluster(3, rules()) as cluster, cluster.client(token="all") as cache:
         await cache.set_many({"own:a": "1", "b": "2"})

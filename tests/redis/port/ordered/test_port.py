@@ -83,4 +83,3 @@ async def test_an_identity_has_the_same_keys_at_both_ports():
 def test_its_address_is_checked_as_those_of_other_ports():
     with pytest.raises(ConfigError, match=r"--resp-ordered: .* is the address of --resp;"):
         load(["--resp", "7000", "--resp-ordered", "7000"], {})
-    assert "0.0.0.0:7000" in load(["--resp-ordered", "0.0.0.0:7000"], {}).open_access_warning()
