@@ -62,6 +62,7 @@ RENAMED = {
     "docs/operating/upgrading": {"from-0-5-0": "older-releases", "by-a-backup": "from-a-backup"},
     "docs/protocol/quorum-rules": {"other-levels-and-earlier-releases": "other-levels"},
     "docs/redis": {"moving-a-program": "migrating-an-application"},
+    "docs/reference/access": {"warnings-about-unprotected-nodes": "exposed-nodes"},
     "docs/reference/client": {
         "level-one-on-a-key-of-atomic-operations": "mixing-level-one-with-atomic-operations"
     },

@@ -174,11 +174,11 @@ async def upgrade_and_protect(folder):
 
         return change
 
-    async def roll_under(load, first, *arguments):
+    async def roll_under(load, first, change, *flags):
         async with trio.open_nursery() as nursery:
             for number in range(first, first + switching.CALLERS):
                 nursery.start_soon(load.call, number)
-            await switching.roll(cluster, *arguments)
+            await switching.roll(cluster, change, (*flags, "--timeout", f"{PATIENCE_S}s"))
             nursery.cancel_scope.cancel()
 
     for node_id in ("n1", "n2", "n3"):
@@ -195,7 +195,7 @@ async def upgrade_and_protect(folder):
             after = Load(cache)
             switching.write_identities(folder, '[peer]\nsecret_file = "peer.secret"\n')
             flags = ("--token", switching.TOKEN)
-            await roll_under(after, switching.CALLERS, configure(auth), flags)
+            await roll_under(after, switching.CALLERS, configure(auth), *flags)
             assert min(len(before.written), len(after.written)) > 100
             written = before.written | after.written
             assert await cache.get_many(written) == written
