@@ -55,10 +55,12 @@ def _target(text: str) -> str:
 
 def _token(text: str) -> str:
     """Check a token; the error message does not show the text."""
+    text = text.removeprefix("\ufeff")  # `$(cat FILE)` keeps a byte order mark
     bare = text.removeprefix("Bearer ")
     if not bare.isprintable() or " " in bare or not bare:
         raise ValueError(
-            "does not contain a token: expected a string without spaces or line breaks"
+            "does not contain a token: expected a string without spaces or line breaks; if it is "
+            "from a file, save that as UTF-8"
         )
     return text
 

@@ -1,8 +1,7 @@
 """Reads the TOML file of options, in the forms in which people and editors write it.
 
-Any encoding that can be recognised is read. A key may contain dashes like the flag, and may be
-below a table header. Values may be texts, numbers or booleans if their meaning is clear. Invalid
-TOML is refused with the line, and with advice on how to fix it.
+A key may contain dashes like the flag, and may be below a table header. Values may be texts,
+numbers or booleans if their meaning is clear.
 
 Relative paths in the file are looked up in its own folder first, then in the working directory.
 """
@@ -57,13 +56,7 @@ def _parse(path: str, text: str) -> dict[str, Any]:
     try:
         return parse_toml(text)
     except TomlError as error:
-        if not error.line:
-            raise ConfigError(f"{path}: {error}") from None
-        shown = text.split("\n")[error.line - 1].strip()[:LINE_CHARS_MAX]
-        raise ConfigError(
-            f"{path}: line {error.line} is not valid TOML: {shown!r}: {error.why}; write strings "
-            'as in node_id = "n1"'
-        ) from None
+        raise ConfigError(f'{path}: {error}; write options as in node_id = "n1"') from None
 
 
 def _flat(

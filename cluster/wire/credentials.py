@@ -31,6 +31,8 @@ from cluster.wire.handshake import Challenge, Hello, Proof, Welcome
 NO_PROOF: Final = Proof()
 BEARER: Final = "Bearer "
 """Prefix of a token that may be sent to a node on the same machine."""
+BYTE_ORDER_MARK: Final = "\ufeff"
+"""Precedes a token that `Path.read_text` has read from a file with such a mark."""
 JWT_DOTS: Final = (2, 4)
 """The number of dots in a signed and in an encrypted JSON Web Token (RFC 7515 and 7516)."""
 
@@ -89,6 +91,7 @@ class TokenCredential:
         given = self._current_token()
         if given is None:
             return NO_PROOF, ()
+        given = given.removeprefix(BYTE_ORDER_MARK)
         token = given.removeprefix(BEARER)
         digest = digest_of(token)
         reveals_token = (
@@ -173,7 +176,9 @@ def unchecked_token(node: str) -> str:
 
 def check_given(given: Any) -> None:
     """Validate a client's token with `check_token`, ignoring a `Bearer` prefix."""
-    check_token(given.removeprefix(BEARER) if isinstance(given, str) else given)
+    if isinstance(given, str):
+        given = given.removeprefix(BYTE_ORDER_MARK).removeprefix(BEARER)
+    check_token(given)
 
 
 def check_token(token: Any) -> None:

@@ -6,7 +6,6 @@ counts as not found: exit code 1.
 """
 
 import argparse
-import codecs
 import os
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping
@@ -26,6 +25,7 @@ from cluster.core.storage.integers import count_of_body
 from cluster.core.storage.record import BYTES
 from cluster.core.types import Level
 from cluster.errors import BatchError, ClusterError, ConfigError, Forbidden, WrongValue
+from cluster.parsing.text_file import text_of
 
 ONE_ORDER: Final = "it always has level LINEARIZABLE"
 FROM_INPUT: Final = "-"
@@ -506,13 +506,10 @@ def _keys(shell: Shell, arguments: argparse.Namespace) -> list[bytes]:
 
 
 def _lines(shell: Shell) -> list[str]:
-    """Return the lines of standard input, decoded like arguments; empty lines are left out.
-
-    Files from other systems may begin with a byte order mark and end their lines with CR LF.
-    """
-    text = shell.open_input().read().removeprefix(codecs.BOM_UTF8)
-    lines = (line.removesuffix(b"\r") for line in text.split(b"\n"))
-    return [os.fsdecode(line) for line in lines if line]
+    """Return the lines of standard input that are not empty, in the form of arguments."""
+    text = text_of(shell.open_input().read(), "standard input")
+    lines = (line.removeprefix("\ufeff") for line in text.split("\n"))  # from joined files
+    return [os.fsdecode(line.encode()) for line in lines if line]
 
 
 async def _in_portions(

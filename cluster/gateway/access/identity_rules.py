@@ -129,7 +129,7 @@ def parse_rules(text: str, read_secrets: Callable[[str], str]) -> Rules:
         RulesError: the file is invalid; no entry is skipped silently.
     """
     try:
-        found = parse_toml(text.replace("\r\n", "\n"))
+        found = parse_toml(text)
         for each in ("token", "identity"):
             if isinstance(found.get(each), dict):
                 raise RulesError(f"[{each}]: write [[{each}]], since there can be several")

@@ -4,16 +4,16 @@ The contexts use Python's default ciphers and require TLS 1.2 or later. A contex
 files, so create a new one when they change.
 """
 
+import os
 import ssl
-from codecs import BOM_UTF8
-from collections.abc import Sequence
-from pathlib import Path
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import Final, NoReturn
 
 import attrs
 
 from cluster.errors import ConfigError
-from cluster.parsing.values import shown_path
+from cluster.parsing.text_file import read_text
 
 FILE_BYTES_MAX: Final = 4 * 1024 * 1024
 """The maximum file size. A bundle of all public CA certificates is about a tenth of this."""
@@ -100,9 +100,9 @@ def _load_own_certificate(context: ssl.SSLContext, files: TlsFiles) -> None:
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     key = files.key or files.cert
     option = "--tls-key" if files.key else "--tls-cert"
-    if "-----BEGIN CERTIFICATE-----" not in _read(files.cert, "--tls-cert"):
+    if "-----BEGIN CERTIFICATE-----" not in (cert_text := _read(files.cert, "--tls-cert")):
         raise ConfigError(f"--tls-cert: {files.cert} holds no certificate in PEM form")
-    if "PRIVATE KEY-----" not in _read(key, option):
+    if "PRIVATE KEY-----" not in (key_text := _read(key, option)):
         hint = "" if files.key else "; name the file that does with --tls-key"
         raise ConfigError(f"{option}: {key} holds no private key in PEM form{hint}")
 
@@ -113,7 +113,8 @@ def _load_own_certificate(context: ssl.SSLContext, files: TlsFiles) -> None:
         )
 
     try:
-        context.load_cert_chain(files.cert, key, password=refuse_passphrase)
+        with _in_memory(cert_text, files.cert) as cert_path, _in_memory(key_text, key) as key_path:
+            context.load_cert_chain(cert_path, key_path, password=refuse_passphrase)
     except ssl.SSLError as error:
         if error.reason == "KEY_VALUES_MISMATCH":
             raise ConfigError(
@@ -121,21 +122,29 @@ def _load_own_certificate(context: ssl.SSLContext, files: TlsFiles) -> None:
             ) from None
         reason = (error.reason or "it is not valid PEM").lower().replace("_", " ")
         raise ConfigError(f"--tls-cert: cannot use {files.cert} with {key}: {reason}") from None
-    except OSError as error:  # the file was removed since it was read
+    except OSError as error:
         raise ConfigError(f"--tls-cert: cannot read {files.cert}: {error.strerror}") from None
+
+
+@contextmanager
+def _in_memory(text: str, path: str) -> Iterator[str]:
+    """Give a path with the decoded text of a file, because `ssl` loads keys only from paths.
+
+    A key must not be copied to a disk, so systems without files in memory get the original `path`.
+    """
+    if not hasattr(os, "memfd_create"):
+        yield path
+        return
+    with os.fdopen(os.memfd_create("pem"), "w", encoding="ascii") as file:
+        file.write(text)
+        file.flush()
+        yield f"/proc/self/fd/{file.fileno()}"
 
 
 def _read(path: str, option: str) -> str:
     """Read a PEM file and check that it is complete."""
-    try:
-        with Path(path).open("rb") as file:
-            data = file.read(FILE_BYTES_MAX + 1)
-    except OSError as error:
-        raise ConfigError(f"{option}: cannot read {shown_path(path)}: {error.strerror}") from None
-    if len(data) > FILE_BYTES_MAX:
-        raise ConfigError(f"{option}: {path} is too large (maximum {FILE_BYTES_MAX:,} bytes)")
-    # Comments in the file may use any encoding, but `ssl` accepts only ASCII strings.
-    text = data.removeprefix(BOM_UTF8).decode("ascii", errors="replace").replace("\ufffd", "?")
+    # `ssl` accepts only ASCII, but comments may have other characters.
+    text = read_text(option, path, FILE_BYTES_MAX).encode("ascii", errors="ignore").decode()
     if text.count("-----BEGIN ") != text.count("-----END "):
         raise ConfigError(f"{option}: {path} is incomplete: its last entry is truncated")
     return text

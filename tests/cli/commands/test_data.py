@@ -145,6 +145,24 @@ async def test_pairs_come_from_standard_input(text):
     assert (ran.code, ran.err) == (2, "hypercache: mset: 'b' is not in the form KEY=VALUE\n")
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+async def test_lists_are_read_however_an_editor_saves_them(encoding, end):
+    world = World(stdin=f"a=1{end}é=ü{end}".encode(encoding))
+    assert (await world.run("mset", "-")).code == 0
+    assert world.cache.data == {b"a": ("1", None), "é".encode(): ("ü", None)}
+    world.stdin = f"a{end}\ufeffé{end}".encode(encoding)
+    assert (await world.run("mget", "-")).code == 0
+    assert (await world.run("del", "-")).code == 0
+    assert world.cache.data == {}
+
+
+@pytest.mark.parametrize("command", ["del", "mget", "mset"])
+async def test_a_list_that_cannot_be_decoded_is_refused(command):
+    ran = await World(stdin="é=1\n".encode("cp1252")).run(command, "-")
+    assert (ran.code, "standard input" in ran.err, "UTF-8" in ran.err) == (2, True, True)
+
+
 @pytest.mark.parametrize(("failing", "left"), [(1, 1), (1000, 2500 - 1000)])
 async def test_a_long_list_ends_early_only_if_all_keys_of_a_portion_fail(failing, left):
     """Otherwise the other keys are done, and the error names all that have failed."""

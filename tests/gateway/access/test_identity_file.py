@@ -34,20 +34,17 @@ def test_no_part_of_a_comment_in_another_encoding_is_a_secret(tmp_path):
     path, comment = tmp_path / "auth.toml", "# of all nodes… made by hand on the second of May"
     path.write_text("\n".join(LINES[1:]))
     (tmp_path / "peer.secret").write_bytes(f"{comment}\n{SECRET}\n".encode("cp1252"))
-    assert IdentityFile(str(path)).authority.rules.keys == (key_of(SECRET),)
+    with pytest.raises(ConfigError, match=r"peer\.secret .* save it as UTF-8"):
+        IdentityFile(str(path))
 
 
-def test_an_encoding_or_syntax_error_is_reported_with_its_file_and_line(tmp_path):
+def test_an_encoding_or_syntax_error_is_reported_with_its_file(tmp_path):
     path = tmp_path / "auth.toml"
     (tmp_path / "peer.secret").write_text(SECRET)
     for text, encoding, said in (
-        ("\n".join([*LINES, "[ü]"]), "latin-1", "line 9 is not in UTF-8; save the file as UTF-8"),
-        (
-            "\n".join([*LINES, 'id = "again"']),
-            "utf-8",
-            "line 9 is not valid TOML: this key appears twice",
-        ),
-        ("\n".join([*LINES[:4], "id = web"]), "utf-8", "line 5 is not valid TOML: Invalid value"),
+        ("\n".join([*LINES, "[ü]"]), "latin-1", "save it as UTF-8"),
+        ("\n".join([*LINES, 'id = "again"']), "utf-8", "Cannot overwrite a value"),
+        ("\n".join([*LINES[:4], "id = web"]), "utf-8", "not valid TOML: Invalid value"),
     ):
         path.write_bytes(text.encode(encoding))
         with pytest.raises(ConfigError) as caught:

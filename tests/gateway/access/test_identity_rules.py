@@ -93,8 +93,8 @@ def test_a_whole_file():
         (PEER + '[verifier]\nclass = "nothing"\n', "my_module:MyVerifier"),
         (PEER + "[anonymous]\nscopes = []\n", "anonymous: Length of 'scopes'"),
         (PEER + "[[token]]\nid = ", "not valid TOML"),
-        (PEER + "id = " + "9" * 5000, "a number has thousands of digits"),
-        (PEER + "id = " + "[" * 5000, "nested too deep"),
+        (PEER + "id = " + "9" * 5000, "not valid TOML"),
+        (PEER + "id = " + "[" * 5000, "not valid TOML"),
         (PEER + '[verifier]\nclass = "a:B"\noptions = 5\n', "verifier.options: expected a table"),
     ],
 )

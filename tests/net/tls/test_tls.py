@@ -1,11 +1,11 @@
 """TLS between two sides: accepted certificates, and the errors of both sides for others."""
 
 import functools
+import os
 import re
 import socket
 import ssl
 import subprocess
-from codecs import BOM_UTF8
 from pathlib import Path
 
 import attrs
@@ -376,23 +376,27 @@ def test_certificate_and_key_may_share_a_file(office, tmp_path):
 
 
 @pytest.mark.parametrize(
-    "before", ["# für alle\n".encode(), "# für alle\n".encode("latin-1"), BOM_UTF8]
+    ("encoding", "end"), [("utf-8", "\r"), ("utf-8-sig", "\r\n"), ("utf-16", "\r\n")]
 )
-def test_comments_are_in_any_encoding(office, before):
+def test_files_are_read_however_an_editor_saves_them(office, encoding, end):
     files = office.files()
-    certificates = Certificates(files, "required")
-    for path in files.paths:
-        Path(path).write_bytes(before + Path(path).read_bytes())
-    ssl.create_default_context(cafile=files.ca)  # takes it, too
-    certificates.reload()
-    assert not certificates.current.why_rejected
+    for path in map(Path, files.paths if hasattr(os, "memfd_create") else [files.ca]):
+        path.write_text(f"# für alle\n{path.read_text()}", encoding, newline=end)
+    assert not Certificates(files, "required").current.why_rejected
+
+
+def test_a_file_that_cannot_be_decoded_is_named(office):
+    files = office.files()
+    Path(files.ca).write_text(f"# für alle\n{Path(files.ca).read_text()}", "latin-1")
+    with pytest.raises(ConfigError, match=r"ca\.pem .* save it as UTF-8"):
+        Certificates(files, "required")
 
 
 def test_an_oversized_file_is_refused_rather_than_read_in_part(office):
     files = office.files()
     whole = Path(files.ca).read_text()
     Path(files.ca).write_text(whole + "\n" * FILE_BYTES_MAX + whole)
-    with pytest.raises(ConfigError, match="too large"):
+    with pytest.raises(ConfigError, match="larger than"):
         Certificates(files, "required")
 
 
