@@ -21,6 +21,7 @@ from cluster.net.tls.files import TlsFiles, dialling_context
 from cluster.net.tls.trust import ClientTrust
 from cluster.parsing.plugin_classes import plugin_of
 from cluster.plugins import StreamTransport
+from cluster.unix import IS_UNIX
 
 
 def run(
@@ -47,6 +48,7 @@ def run(
             remarks=sys.stderr,
             as_json=options.as_json,
             for_people=sys.stdout is not None and sys.stdout.isatty(),
+            is_mixed=_is_output_mixed(),
         ),
         connect=partial(connect, tls=context, token=options.token, transport=streams),
         ask_node=TargetsAsker(options.targets, trust=trust, streams=streams, token=options.token),
@@ -82,6 +84,14 @@ def _run_in_trio(main: Callable[..., Awaitable[int]], *arguments: Any) -> int:
 def _standard_output() -> BinaryIO:
     """Return standard output; if it was closed at the start, all output is discarded."""
     return open(os.devnull, "wb") if sys.stdout is None else sys.stdout.buffer  # noqa: PTH123
+
+
+def _is_output_mixed() -> bool:
+    """Whether standard output and error are one file. Windows cannot tell pipes apart."""
+    try:
+        return IS_UNIX and os.path.sameopenfile(sys.stdout.fileno(), sys.stderr.fileno())
+    except (AttributeError, OSError):  # one of them is closed, or is no file
+        return False
 
 
 def _standard_input() -> BinaryIO:

@@ -55,8 +55,8 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     },
     "Back up and restore": {
         "export": "export all keys to a file",
-        "import": "import keys from a file or a running Redis, overwriting existing values",
-        "restore": "restore missing keys from quarantined records (.old files)",
+        "import": "import keys from a file or a running Redis",
+        "restore": "restore keys from quarantined records (.old files) or disk snapshots",
     },
 }
 """All commands and programs as the help lists them: the most used ones first."""

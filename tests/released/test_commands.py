@@ -38,7 +38,7 @@ ON_KEYS = (
     "del a absent",
     "keys --prefix c",
 )
-ON_FILES = ("export keys.hc", "import keys.hc", "restore n1")
+ON_FILES = ("export keys.hc", "import keys.hc --overwrite", "restore n1 --skip-existing")
 ON_NODES = (
     "status",
     "ring",
@@ -80,7 +80,9 @@ async def documents_of(cluster, commands):
     for command in commands:
         ran = await printed(cluster, command)
         assert len(ran["out"]) == 1, (command, ran)
-        documents[command] = ran["out"][0]
+        documents[command.removesuffix(" --overwrite").removesuffix(" --skip-existing")] = ran[
+            "out"
+        ][0]
     return documents
 
 

@@ -13,7 +13,7 @@ import pytest
 from actors.testing import virtual
 from tests.runbooks.conditions import CONDITIONS
 from tests.runbooks.deployment import new_deployment
-from tests.runbooks.runbooks import RUNBOOKS, Refusal, must
+from tests.runbooks.runbooks import RUNBOOKS, Refusal
 
 REFUSALS = {
     ("void_member", "drain"): "n3 is void",
@@ -49,7 +49,8 @@ async def test_runbook(condition, runbook, tmp_path, any_seed):
         assert not deployment.failed_calls
     if load_command:
         async with new_deployment(tmp_path / "new", CONDITIONS[condition](), any_seed) as target:
-            ran = await must(target, *load_command, "--json")
+            ran = await target.run(*load_command, "--json")
             # Loaded keys have no record of reads, so a full cache may evict any of them.
             evicted = json.loads(ran.out)["evicted"] if condition == "full_cache" else 0
+            assert ran.code == bool(evicted), ran.err
             await target.check_data(values_before, evicted)

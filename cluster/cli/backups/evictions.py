@@ -4,7 +4,6 @@ A full node takes every write, and evicts other keys for it. So the number of wr
 tell whether a backup has fit. The owners are asked for their counts before and after the import.
 """
 
-from contextlib import suppress
 from typing import Final
 
 import attrs
@@ -13,7 +12,7 @@ from cluster.client.control.answers import partitions_of, replicas_per_key
 from cluster.client.control.key_listing import Control
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.core.values import quorum
-from cluster.errors import ClusterError
+from cluster.errors import Unavailable
 
 _EVICTED: Final = "hypercache_dist_evicted_total"
 
@@ -38,7 +37,9 @@ class _OwnerCounts:
 
 
 class EvictionWatch:
-    """Compares the counts of the owners before and after an import. Silent ones are left out.
+    """Compares the counts of the owners before and after an import.
+
+    Its methods raise `ClusterError` if too few owners answer.
 
     Args:
         control: asks any node.
@@ -67,17 +68,15 @@ class EvictionWatch:
             baseline = before.evicted if before.boot == after.boot else 0  # a restart resets it
             self.evicted += after.evicted - baseline
 
-    def warning(self, written: int) -> str:
-        """Return a warning for an import that has written so many keys; empty: none was evicted."""
-        if not self.evicted:
-            return ""
+    def loss(self, written: int) -> str:
+        """Describe the evictions during an import that has written so many keys."""
         owners = self._after.values()
         keys = round(sum(each.keys for each in owners) / sum(each.share for each in owners))
         ordered = " outside ordered databases" if any(x.has_ordered for x in owners) else ""
         return (
             f"memory is full: {written} keys were written, but about {self.evicted} were evicted "
             f"meanwhile, and the cluster now has about {keys}{ordered}: raise --memory-max and "
-            "import again, or select keys with --prefix"
+            "run it again with --skip-existing, or select keys with --prefix"
         )
 
     async def _counts(self) -> dict[str, _OwnerCounts]:
@@ -95,9 +94,12 @@ class EvictionWatch:
                 has_ordered=bool(status.get("ordered_records")),
             )
 
-        with suppress(ClusterError):  # then the writes of the import fail, and name the cause
-            ring = await self._control("ring")
-            owned = {each["id"]: each["copies"] for each in ring["nodes"] if each["copies"]}
-            replicas = replicas_per_key(ring)
-            await self._poll([*owned], max(replicas - quorum(replicas), 0), ask)
+        ring = await self._control("ring")
+        owned = {each["id"]: each["copies"] for each in ring["nodes"] if each["copies"]}
+        replicas = replicas_per_key(ring)
+        spared = max(replicas - quorum(replicas), 0)
+        _, errors = await self._poll([*owned], spared, ask)
+        if not counts or len(errors.keys() & self._before.keys()) > spared:
+            why = "; ".join(f"{owner}: {error}" for owner, error in errors.items())
+            raise Unavailable(f"cannot check for evicted keys: {why or 'the cluster has no ring'}")
         return counts

@@ -19,8 +19,9 @@ from cluster.client.control.key_listing import Control, KeyListing, ListedPage
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.core.journal.frames import Damage, Stored
 from cluster.core.key_limits import LISTED_KEYS_MAX
-from cluster.core.storage.record import is_client_lease, is_visible
-from cluster.errors import ClusterError, ConfigError
+from cluster.core.storage.record import has_value, is_client_lease
+from cluster.core.types import KEY_BYTES_MAX
+from cluster.errors import ClusterError, ConfigError, Forbidden
 from cluster.gateway.own_client import ClientStore
 from cluster.management.exports.export_file import PART_BYTES, check_start, parts_of
 
@@ -120,6 +121,7 @@ class Exporter:
             ClusterError: the cluster does not answer, or the file cannot be written.
         """
         place = self.place
+        await retry(self._check_access)
         if not place.end:
             await self._begin(retry)
         page = None
@@ -130,6 +132,14 @@ class Exporter:
             show(page.partitions, page.partitions - page.partition, "")
             page = next_page
         self._writer.put(total=place.keys)
+
+    async def _check_access(self) -> None:
+        """Refuse a token that may read only some of the keys: nodes would list just those."""
+        (outcome,) = await self._store.read([self._prefix[:KEY_BYTES_MAX] or b"\0"])
+        if isinstance(outcome, Forbidden):
+            raise Forbidden(f"export: {outcome}; use another token, or select keys with --prefix")
+        if isinstance(outcome, ClusterError):
+            raise outcome
 
     async def _begin(self, retry: Retry) -> None:
         """Write the first frame, and the keys of the ordered databases."""
@@ -201,11 +211,10 @@ class Exporter:
     async def _read(self, keys: list[bytes]) -> dict[bytes, bytes]:
         """Return the records of these keys, without those that have disappeared, and locks."""
         found: dict[bytes, bytes] = {}
-        wall_ms = int(self._shell.wall_s() * 1000)
         for key, record in zip(keys, await self._store.read(keys), strict=True):
             if isinstance(record, ClusterError):
                 raise record
-            if record is None or not is_visible(record, wall_ms):
+            if not has_value(record):
                 continue
             if is_client_lease(key, record):  # its holder is gone by the time of an import
                 self.leases += 1

@@ -72,7 +72,8 @@ class RedisCopy:
     Attributes:
         advice: lines for the end.
         is_stale: whether the server is a replica without a link to its master.
-        has_unordered: whether a target was one of the databases 0 to 15.
+        is_shard: whether it is a node of a Redis Cluster.
+        targets: the target database of each source database.
     """
 
     def __init__(self, link: RedisSource, importer: Importer, show: Show, retry: Retry) -> None:
@@ -82,38 +83,48 @@ class RedisCopy:
         self._retry: Final = retry
         self._database = self._target = 0
         self._may_fields_expire = True
-        self._has_expiretime = self.is_stale = False
-        self.has_unordered = False
+        self._has_expiretime = self.is_stale = self.is_shard = False
+        self._total = 0
+        self.targets: Final = dict[int, int]()
         self.advice: Final = set[str]()
 
-    async def run(self, only: int | None, target: int | None, port: PortKind) -> None:
-        """Copy one database, or all; into a target, or each into that of its own number.
+    async def plan(self, only: int | None, target: int | None, port: PortKind) -> None:
+        """Choose one database or all, to be copied into a target or under their own numbers.
 
         The numbers are those that clients of this kind of port will select.
 
         Raises:
-            ClusterError: Redis or the cluster does not answer, or refuses.
+            ClusterError: Redis does not answer, or refuses.
         """
+        (answer,) = await self._link.ask([(b"PEXPIRETIME", b"")])
+        if isinstance(answer, SourceRefusal) and "LOADING" in answer.text:
+            raise Unavailable("Redis is still loading its keys; import them when it is ready")
+        self._has_expiretime = isinstance(answer, int)
         sizes = await self._sizes(only)
         if target is not None and len(sizes) > 1:
             used = ", ".join(f"/{each}" for each in sizes)
             raise ConfigError(
                 f"import: --database needs one source: end the URL with one of {used}"
             )
-        (answer,) = await self._link.ask([(b"PEXPIRETIME", b"")])
-        self._has_expiretime = isinstance(answer, int)
-        total = sum(sizes.values())
-        seen = 0
+        self._total = sum(sizes.values())
         for database, size in sizes.items():
             number = database if target is None else target
             if number >= len(port.databases):
                 last = len(port.databases) - 1
                 why = f"nodes have databases 0 to {last}; name one with --database"
                 self._importer.leave_out(f"database {database} with {size} keys", why, size)
-                continue
-            self._target = port.databases[number]
-            if self._target not in ORDERED:
-                self.has_unordered = True
+            else:
+                self.targets[database] = port.databases[number]
+
+    async def run(self) -> None:
+        """Copy the databases that `plan` has chosen.
+
+        Raises:
+            ClusterError: Redis or the cluster does not answer, or refuses.
+        """
+        seen = 0
+        for database, target in self.targets.items():
+            self._target = target
             _required(await self._select(database), "SELECT")
             cursor = None
             while cursor != b"0":
@@ -122,7 +133,7 @@ class RedisCopy:
                 cursor, keys = _required(answer, "SCAN")
                 await self._copy([key for key in dict.fromkeys(keys) if self._is_wanted(key)])
                 seen += len(keys)
-                self._show(total, max(0, total - seen), "")
+                self._show(self._total, max(0, self._total - seen), "")
 
     async def _sizes(self, only: int | None) -> dict[int, int]:
         """Return the number of keys in each database that has some."""
@@ -134,6 +145,7 @@ class RedisCopy:
         if b"_mode:sentinel" in info:
             raise ConfigError("import: this is a sentinel; name the address of its master")
         if b"cluster_enabled:1" in info:
+            self.is_shard = True
             self.advice.add("a node of a Redis Cluster has only its own keys: import each master")
         if b"master_link_status:down" in info:
             self.is_stale = True
@@ -238,6 +250,8 @@ class RedisCopy:
             if isinstance(names, list) and names:
                 question = (b"HPTTL", key, b"FIELDS", b"%d" % len(names), *names)
                 (times,) = await self._link.ask([question])  # refused where no field can expire
+                if isinstance(times, SourceRefusal) and "NOPERM" in times.text:
+                    return times.text
                 if isinstance(times, list) and max(times, default=-1) >= 0:
                     return "some of its fields expire, but HyperCache can only expire whole keys"
         return ""

@@ -8,8 +8,8 @@ that the nodes refuse is reported, and the import continues. Keys of ordered dat
 """
 
 from collections import defaultdict
-from collections.abc import AsyncIterator, Iterable
-from contextlib import asynccontextmanager
+from collections.abc import Iterable
+from functools import partial
 from itertools import islice
 from typing import Any, Final
 
@@ -29,7 +29,6 @@ from cluster.client.drivers.base import Driver
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
 from cluster.core.journal.frames import Damage
 from cluster.core.messages.operations import NO_LOCK, AtomicKind
-from cluster.core.replicator.replication.admission import TTL_MS_MAX
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, is_ballot
 from cluster.core.types import VALUE_BYTES_MAX, Level
@@ -50,8 +49,6 @@ NAMED_MAX: Final = 20
 """Most keys that are named in messages; further ones are only counted."""
 OF_ONE_KEY: Final = (InvalidKey, InvalidValue, LevelConflict, WrongValue)
 """Errors that say nothing about the other keys, as does `ValueTooLarge`."""
-_FILL_REFUSAL: Final = "an atomic operation has level 4"
-"""How releases up to 0.7.0 refuse an `add` at QUORUM."""
 
 
 def record_of(body: bytes, expiry_ms: int) -> bytes:
@@ -98,16 +95,24 @@ class Imported:
         names = ("written", "expired", "existing", "too_large", "refused", "left_out", "evicted")
         return {name: getattr(self, name) for name in names}
 
-    def lacks(self, *, from_start: bool) -> str:
+    @property
+    def has_lost_keys(self) -> bool:
+        """Whether keys were read from the source but not stored, or were evicted."""
+        return bool(self.too_large or self.refused or self.left_out or self.evicted)
+
+    def lacks(self, size: int, *, from_start: bool) -> str:
         """Return what is missing in the file; empty: nothing.
 
         Args:
+            size: bytes of the file.
             from_start: whether the file was read from its beginning.
         """
         if self.total is None:
             count = f"all keys after the first {self.read}" if from_start else "some keys"
             return f"the end of the file is missing, and with it {count}"
-        if self.damaged:
+        if self.end < size:
+            return f"the {size - self.end} bytes after the end of the export cannot be read"
+        if self.damaged or (from_start and self.read != self.total):
             missing = f"{self.total - self.read} of {self.total}" if from_start else "some"
             return f"the file is damaged: {missing} keys are missing"
         return lacking_databases(self.incomplete)
@@ -142,9 +147,9 @@ class Importer:
         self._named = 0
         self._records: Final[dict[bytes, bytes]] = {}
         """The records of the current part that are not stored yet."""
-        self._nodes_take_fixed_expiry = True
-        """Whether the nodes take a `FIXED_EXPIRY`, as far as is known."""
-        self._nodes_take_fills = True
+        self._evictions: Final = EvictionWatch(control)
+        self._clock_ahead_ms = 0
+        """How far this machine's clock is ahead of the cluster's."""
         self._recent_deletes: Final = RecentDeletes(shell.output.remark)
         self._unanswered: Final[set[bytes]] = set()
         """The keys among `_records` that a failed attempt may have stored."""
@@ -162,17 +167,19 @@ class Importer:
         """Most bytes of a value that the nodes store."""
         return int(min(self._driver.core.value_bytes_max, VALUE_BYTES_MAX))
 
-    @asynccontextmanager
-    async def watching_evictions(self) -> AsyncIterator[None]:
-        """Count the keys that nodes evict during the block, and warn if there are any."""
-        watch = EvictionWatch(self._control)
-        await watch.begin()
-        yield
+    async def begin(self, retry: Retry) -> None:
+        """Read the cluster's clock and eviction counts. Call it before the first write."""
+        status = await retry(partial(self._control, "status"))
+        self._clock_ahead_ms = self.wall_ms() - status["wall_ms"]
+        await retry(self._evictions.begin)
+
+    async def finish(self, retry: Retry) -> None:
+        """Count and report the keys that nodes have evicted since `begin`."""
         if self.done.written:
-            await watch.end()
-        self.done.evicted = watch.evicted
-        if warning := watch.warning(self.done.written):
-            self._shell.output.remark(warning)
+            await retry(self._evictions.end)
+        self.done.evicted = self._evictions.evicted
+        if self.done.evicted:
+            self._shell.output.remark(self._evictions.loss(self.done.written))
 
     async def run(
         self, parts: Iterable[ExportPart | Damage], size: int, show: Show, retry: Retry
@@ -249,7 +256,7 @@ class Importer:
         groups: dict[tuple[int, Level], list[bytes]] = defaultdict(list)
         sample_left = self._recent_deletes.sample_left if self._skip_existing else 0
         for key, record in islice(self._records.items(), sample_left or None):
-            is_atomic = self._skip_existing and not self._is_filled(record)
+            is_atomic = self._skip_existing and is_ballot(record)
             level = Level.LINEARIZABLE if is_atomic else Level.QUORUM
             groups[rec.expiry_of(record), level].append(key)
         errors: list[ClusterError] = []
@@ -259,13 +266,8 @@ class Importer:
             async with limit:
                 operation = self._writing(expiry_ms, level, keys)
                 await self._driver.run(operation)
-            refusal = f"ms, not {rec.FIXED_EXPIRY + expiry_ms}"  # in the words of release 0.2.0
             for key, outcome in zip(keys, operation.outcomes, strict=True):
-                if isinstance(outcome, InvalidValue) and refusal in str(outcome):
-                    self._fall_back_to_ttl()
-                elif isinstance(outcome, InvalidValue) and _FILL_REFUSAL in str(outcome):
-                    self._fall_back_to_add()
-                elif not self._stored(key, outcome):
+                if not self._stored(key, outcome):
                     self._unanswered.add(key)
                     errors.append(outcome)
 
@@ -275,35 +277,11 @@ class Importer:
         if errors:
             raise errors[0]
 
-    def _is_filled(self, record: bytes) -> bool:
-        """Whether `skip_existing` writes this record with a fill instead of an atomic `add`."""
-        return self._nodes_take_fills and not is_ballot(record)
-
-    def _fall_back_to_ttl(self) -> None:
-        if self._nodes_take_fixed_expiry:
-            self._nodes_take_fixed_expiry = False
-            self._shell.output.remark(
-                "a node runs an earlier release: keys expire a few ms late, and within 100 years"
-            )
-
-    def _fall_back_to_add(self) -> None:
-        if self._nodes_take_fills:
-            self._nodes_take_fills = False
-            self._shell.output.remark(
-                "a node runs an earlier release: keys become LINEARIZABLE, and are evicted slowly"
-            )
-
     def _writing(self, expiry_ms: int, level: Level, keys: list[bytes]) -> BatchOperation:
         """Return the operation that stores keys with the same expiry (0: never)."""
         bodies = [rec.body_of(self._records[key]) for key in keys]
         deadline = self._driver.deadline(self._shell.options.timeout_s)
-        left_ms = min(max(1, expiry_ms - self.wall_ms()), TTL_MS_MAX)
-        if not expiry_ms:
-            ttl_ms = 0
-        elif self._nodes_take_fixed_expiry:
-            ttl_ms = rec.FIXED_EXPIRY + expiry_ms
-        else:
-            ttl_ms = left_ms
+        ttl_ms = rec.FIXED_EXPIRY + expiry_ms if expiry_ms else 0
         if self._skip_existing:
             conditions = [b"" if rec.is_lock(self._records[key]) else NO_LOCK for key in keys]
             return AtomicOperation(
@@ -323,7 +301,7 @@ class Importer:
             was_added, found = outcome
             is_register = bool(was_added) and is_ballot(was_added)
             self._recent_deletes.count(
-                became_register=is_register and self._is_filled(self._records[key])
+                became_register=is_register and not is_ballot(self._records[key])
             )
             if found and key in self._unanswered:
                 was_added = rec.body_of(found) == rec.body_of(self._records[key])
@@ -347,5 +325,5 @@ class Importer:
             self._shell.output.remark("further keys that are not restored are only counted")
 
     def wall_ms(self) -> int:
-        """Return the wall clock."""
-        return int(self._shell.wall_s() * 1000)
+        """Return the cluster's wall clock, which decides whether a key has expired."""
+        return int(self._shell.wall_s() * 1000) - self._clock_ahead_ms

@@ -9,6 +9,7 @@ This is stored data: every later release has to read it.
 """
 
 import base64
+import codecs
 import io
 import json
 import re
@@ -32,6 +33,7 @@ from cluster.core.storage import record as rec
 from cluster.core.types import VALUE_BYTES_MAX, WALL_MS_MAX, CoreError, check_key
 from cluster.errors import InvalidValue
 from cluster.management.exports.export_file import PART_BYTES, ExportPart
+from cluster.parsing.text_file import UNDECODABLE, text_stream
 from cluster.redis.core.commands.packed import (
     TYPE_NAMES,
     Collection,
@@ -63,19 +65,28 @@ _NAMES: Final = {encoding: name for name, encoding in _ENCODINGS.items()}
 _UNFIT: Final = (ValueError, TypeError, OverflowError, RecursionError, CoreError, InvalidValue)
 _PYTHON: Final = "python"
 """The type of a value in which objects such as `{"$date": "2030-01-31"}` stand for other types."""
-LAYOUT_BYTES: Final = 4096
+_LAYOUT_CHARS: Final = 4096
 """How much of a file `wrong_layout` needs."""
 
 
 def is_json_lines(start: bytes) -> bool:
-    """Whether a file begins with JSON, in any Unicode encoding."""
-    text = start.decode(json.detect_encoding(start), errors="replace")
-    return text.lstrip()[:1] in {"{", "["}
+    """Whether a file begins with JSON. `start` may be binary, or end within a character."""
+    return text_stream(io.BytesIO(start), errors="replace").read().lstrip()[:1] in {"{", "["}
 
 
-def wrong_layout(start: bytes) -> str:
+def check_encoding(data: Stored) -> None:
+    """Raise `CoreError` unless the whole file can be decoded."""
+    with text_stream(_Reader(data)) as text:
+        try:
+            while text.read(PART_BYTES):
+                pass
+        except UnicodeError:
+            raise CoreError(f"it {UNDECODABLE}") from None
+
+
+def wrong_layout(data: Stored) -> str:
     """Describe a JSON array or indented objects, whose lines mean nothing alone; else return ""."""
-    text = start.decode(json.detect_encoding(start), errors="replace").lstrip()
+    text = text_stream(_Reader(data)).read(_LAYOUT_CHARS).lstrip()
     advice = "but import needs one object on each line (JSON Lines); convert it with: jq -c"
     if re.match(r"\[\s*[{\]]", text):
         return f"it is a JSON array, {advice} '.[]' FILE"
@@ -169,7 +180,7 @@ def parts_in(
     part has only the number of all keys.
 
     Args:
-        data: the whole file.
+        data: the whole file, which has passed `check_encoding`.
         begin: lines that end before this offset are passed over.
         value_max: most bytes of a value; much longer lines are not read.
         wall_ms: the clock, from which a `ttl` counts.
@@ -234,6 +245,7 @@ def _may_join(
 
 def count_keys(data: Stored) -> int:
     """Count the keys of a file by its good lines; a large key may have several."""
+    check_encoding(data)
     parts = parts_in(data, 0, VALUE_BYTES_MAX, wall_ms=lambda: 0, leave_out=lambda *_: None)
     return sum(part.total or 0 for part in parts)
 
@@ -256,28 +268,17 @@ class _Reader(io.RawIOBase):
 
 
 def _lines(data: Stored, chars_max: int) -> Iterator[tuple[str | None, int]]:
-    """Yield each line, or None if it is too long, and the offset of its end.
-
-    Raises:
-        CoreError: a file in UTF-16 or UTF-32 is damaged.
-    """
-    start = data[:4]
-    encoding = json.detect_encoding(start).removesuffix("-sig")
-    if encoding in {"utf-16", "utf-32"}:  # so that the byte order mark is counted once
-        encoding += "-le" if start.startswith(b"\xff") else "-be"
-    errors = "surrogateescape" if encoding == "utf-8" else "strict"
+    """Yield each line, or None if it is too long, and the offset of its end."""
     end, is_long = 0, False
-    with io.TextIOWrapper(io.BufferedReader(_Reader(data)), encoding, errors, newline="") as text:
-        try:
-            for line in iter(partial(text.readline, chars_max), ""):
-                end += len(line.encode(encoding, errors))
-                if len(line) == chars_max and not line.endswith(("\n", "\r")) and end < len(data):
-                    is_long = True
-                    continue
-                yield None if is_long else line, end
-                is_long = False
-        except UnicodeDecodeError:
-            raise CoreError(f"it is not valid {encoding.upper()} after byte {end}") from None
+    with text_stream(_Reader(data), newline="") as text:
+        encoder = codecs.getincrementalencoder(text.encoding)()  # it counts a byte order mark once
+        for line in iter(partial(text.readline, chars_max), ""):
+            end += len(encoder.encode(line))
+            if len(line) == chars_max and not line.endswith(("\n", "\r")) and end < len(data):
+                is_long = True
+                continue
+            yield None if is_long else line, end
+            is_long = False
 
 
 def _parsed(line: str | None, wall_ms: Callable[[], int]) -> _RecordLine | _PieceLine | None:
@@ -287,7 +288,6 @@ def _parsed(line: str | None, wall_ms: Callable[[], int]) -> _RecordLine | _Piec
     line = line.removeprefix("\ufeff").rstrip()  # files that were joined have several marks
     if not line:
         return None
-    line.encode()  # refuses bytes of another encoding
     if line.startswith("["):
         raise ValueError(
             "it starts a JSON array; write one object on each line, as jq -c '.[]' does"
@@ -344,8 +344,6 @@ def _piece_in(key: bytes, fields: dict[str, Any], expiry_ms: int) -> KeyPiece:
 def _reason(error: Exception) -> str:
     if isinstance(error, json.JSONDecodeError):
         return f"it is not a complete JSON object (column {error.colno}: {error.msg})"
-    if isinstance(error, UnicodeError):
-        return "it has characters that are not in UTF-8; save the file as UTF-8"
     return "it is nested too deeply" if isinstance(error, RecursionError) else str(error)
 
 

@@ -8,7 +8,7 @@ import argparse
 import os
 import signal
 import stat
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
@@ -30,12 +30,13 @@ from cluster.cli.backups.formats import (
 )
 from cluster.cli.backups.from_redis import RedisCopy
 from cluster.cli.backups.importing import Imported, Importer
-from cluster.cli.backups.json_lines import LAYOUT_BYTES, is_json_lines, parts_in, wrong_layout
+from cluster.cli.backups.json_lines import check_encoding, is_json_lines, parts_in, wrong_layout
 from cluster.cli.backups.ordered_keys import lacking_databases
 from cluster.cli.backups.redis_link import is_url, linked, parse_url
 from cluster.cli.backups.replacing import keep_if_fuller
 from cluster.cli.backups.restoring import RestoredRecords, parts_with, read_offline_journals
 from cluster.cli.backups.retrying import retrying
+from cluster.cli.backups.target import has_keys
 from cluster.cli.exits import DONE, INTERRUPTED, NOT_FOUND
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
@@ -46,7 +47,7 @@ from cluster.config.redis_ports import PortKind
 from cluster.core.journal.frames import Stored
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.types import CoreError
-from cluster.errors import ClusterError, ConfigError, Unavailable
+from cluster.errors import ClusterError, ConfigError, Forbidden, Unavailable
 from cluster.gateway.own_client import ClientStore
 from cluster.management.exports.export_file import (
     PART_BYTES,
@@ -72,6 +73,10 @@ PARTIAL: Final = ".partial"
 MODE: Final = 0o600
 """An export holds what only its owner should read."""
 OFFSET_MAX: Final = 1 << 62
+CHOOSE: Final = (
+    "add --skip-existing to keep existing values, or --overwrite to replace them; either one "
+    "brings back deleted keys"
+)
 
 
 def add_commands(commands: Commands) -> None:
@@ -103,11 +108,6 @@ def add_commands(commands: Commands) -> None:
         metavar="SOURCE",
         help="an export or JSON Lines file, optionally gzipped; - for standard input; or "
         "redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]",
-    )
-    load.add_argument(
-        "--skip-existing",
-        action="store_true",
-        help="keep existing values; keys deleted since the export are still restored",
     )
     load.add_argument(
         "--database",
@@ -152,6 +152,17 @@ def add_commands(commands: Commands) -> None:
         metavar="FILE",
         help="write the keys to an export file instead of the cluster",
     )
+    for each in (load, restore):
+        each.add_argument(
+            "--skip-existing",
+            action="store_true",
+            help="allow a target that has keys, and keep their values; deleted keys come back",
+        )
+        each.add_argument(
+            "--overwrite",
+            action="store_true",
+            help="allow a target that has keys, and replace their values, even newer ones",
+        )
     for each in (export, load, restore):
         text = "only keys with this prefix"
         each.add_argument("--prefix", type=unquoted_prefix, metavar="TEXT", default=b"", help=text)
@@ -163,12 +174,7 @@ def add_commands(commands: Commands) -> None:
 async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
     kind = arguments.format or format_of(arguments.file)
     if arguments.file == STREAM:
-        if arguments.resume or arguments.force:
-            raise ConfigError("export: --force and --resume need a FILE, not standard output")
-        if shell.output.for_people and kind != LINES:
-            raise ConfigError("export: a terminal cannot show this; name a FILE, or use a pipe")
-        await _write_keys(shell, arguments, shell.output.data, kind, place := Place())
-        return _report_missing(shell, lacking_databases(place.incomplete), "exported")
+        return await _export_to_stream(shell, arguments, kind)
     require_unix("export: a FILE", "in cmd.exe, use hypercache export - > FILE")
     if arguments.resume and kind != BINARY:
         raise ConfigError(
@@ -199,6 +205,23 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
     return _report_missing(shell, lacking_databases(place.incomplete), "exported")
 
 
+async def _export_to_stream(shell: Shell, arguments: argparse.Namespace, kind: str) -> int:
+    if arguments.resume or arguments.force:
+        raise ConfigError("export: --force and --resume need a FILE, not standard output")
+    if shell.output.for_people and kind != LINES:
+        raise ConfigError("export: a terminal cannot show this; name a FILE, or use a pipe")
+    if shell.output.is_mixed:
+        raise ConfigError(
+            "export: messages on standard error would end up among the keys; name a FILE, or "
+            "redirect only standard output (without 2>&1, or the -t of ssh, docker and kubectl)"
+        )
+    try:
+        await _write_keys(shell, arguments, shell.output.data, kind, place := Place())
+    except BrokenPipeError:
+        raise Unavailable("the export is incomplete: its reader has closed the pipe") from None
+    return _report_missing(shell, lacking_databases(place.incomplete), "exported")
+
+
 def _keep_rights(shell: Shell, path: Path, file: IO[bytes]) -> None:
     """Give a finished export the rights of the file that it replaces, if any; or say why not."""
     if not path.exists():
@@ -214,12 +237,10 @@ def _keep_rights(shell: Shell, path: Path, file: IO[bytes]) -> None:
 
 def _target(shell: Shell, path: Path, partial_path: Path, place: Place) -> Path:
     """Return the name for a finished export. An old file that may have lost keys is kept."""
-    if not path.exists():
-        return path
     if place.incomplete:
-        shell.output.remark(f"{path} may contain the lost keys and was kept; see {path}.incomplete")
+        shell.output.remark(f"{path} is not written; the readable keys are in {path}.incomplete")
         return Path(f"{path}.incomplete")
-    if warning := keep_if_fuller(path, place.keys, partial_path.stat().st_size):
+    if path.exists() and (warning := keep_if_fuller(path, place.keys, partial_path.stat().st_size)):
         shell.output.remark(warning)
     return path
 
@@ -290,7 +311,8 @@ async def _write_keys(
         store = _store(shell, cache)
         writer = ExportWriter(partial(write, file), kind, place.end)
         exporter = Exporter(shell, cache.control, store, writer, place, arguments.prefix)
-        with _progress(shell, "export") as show:
+        # A stream may lead to the terminal that would show the bar, as with `ssh -t`.
+        with _progress(shell, "export", is_hidden=arguments.file == STREAM) as show:
             await exporter.run(show, retrying(shell.output.remark))
     for name, why in exporter.silent.items():
         shell.output.remark(f"node {name} is silent: {why}; the others have listed all its keys")
@@ -301,6 +323,7 @@ async def _write_keys(
 
 
 async def _import(shell: Shell, arguments: argparse.Namespace) -> int:
+    _check_choice(arguments)
     if is_url(arguments.file):
         return await _import_redis(shell, arguments)
     if arguments.ordered or arguments.database is not None:
@@ -316,7 +339,7 @@ async def _import(shell: Shell, arguments: argparse.Namespace) -> int:
 async def _import_file(
     shell: Shell, arguments: argparse.Namespace, data: Stored, *, is_lines: bool
 ) -> int:
-    if is_lines and (problem := wrong_layout(data[:LAYOUT_BYTES])):
+    if is_lines and (problem := wrong_layout(data)):
         shell.output.remark(f"import: {arguments.file}: {problem}")
         if shell.output.as_json:
             _print_counts(shell, Imported(left_out=1).counts())
@@ -325,24 +348,27 @@ async def _import_file(
     begin = max(first, arguments.from_byte)
     if begin > len(data):
         raise ConfigError(f"import: --from-byte: the file has {len(data)} bytes")
+    retry = retrying(shell.output.remark)
     async with _connected(shell) as cache:
-        importer = _importer(shell, cache, arguments)
+        await _check_target(shell, cache, arguments)
+        importer = await _importer(
+            shell, cache, arguments.prefix, skip_existing=arguments.skip_existing
+        )
         importer.done.end = begin
         parts = (
             parts_in(data, begin, importer.value_max, importer.wall_ms, importer.leave_out)
             if is_lines
             else parts_of(data, begin)
         )
-        async with importer.watching_evictions():
-            with _progress(shell, "import") as show:
-                work = partial(importer.run, parts, len(data), show, retrying(shell.output.remark))
-                ended = await _until_interrupted(work)
-    if ended is not None:
-        return _stopped(shell, importer, ended, f"continue with --from-byte {importer.done.end}")
+        with _progress(shell, "import") as show:
+            ended = await _until_interrupted(partial(importer.run, parts, len(data), show, retry))
+        if ended is not None:
+            advice = f"continue with --from-byte {importer.done.end} {_to_resume(arguments)}"
+            return _stopped(shell, importer, ended, advice)
+        await importer.finish(retry)
     code = _imported(shell, importer)
-    return (
-        _report_missing(shell, importer.done.lacks(from_start=begin == first), "imported") or code
-    )
+    lacking = importer.done.lacks(len(data), from_start=begin == first)
+    return _report_missing(shell, lacking, "imported") or code
 
 
 async def _import_redis(shell: Shell, arguments: argparse.Namespace) -> int:
@@ -354,31 +380,78 @@ async def _import_redis(shell: Shell, arguments: argparse.Namespace) -> int:
         raise ConfigError(
             f"import: with --ordered, --database must be 0 to {len(port.databases) - 1}"
         )
+    retry = retrying(shell.output.remark)
     async with _connected(shell) as cache, linked(url) as link:
         status = await cache.control("status")
-        importer = _importer(shell, cache, arguments)
-        async with importer.watching_evictions():
-            with _progress(shell, "import") as show:
-                copy = RedisCopy(link, importer, show, retrying(shell.output.remark))
-                work = partial(copy.run, url.database, arguments.database, port)
-                ended = await _until_interrupted(work)
-    if isinstance(ended, ClusterError) and not importer.done.written:
-        raise ended
-    if ended is not None:
-        return _stopped(shell, importer, ended, "run it again for the rest")
+        importer = await _importer(
+            shell, cache, arguments.prefix, skip_existing=arguments.skip_existing
+        )
+        with _progress(shell, "import") as show:
+            copy = RedisCopy(link, importer, show, retry)
+            await copy.plan(url.database, arguments.database, port)
+            if copy.is_shard and not _has_chosen(arguments):
+                raise ConfigError(
+                    "import: this node of a Redis Cluster has only some of the keys; import each "
+                    "master with --skip-existing"
+                )
+            await _check_target(shell, cache, arguments, copy.targets.values())
+            ended = await _until_interrupted(copy.run)
+        if isinstance(ended, ClusterError) and not importer.done.written:
+            raise ended
+        if ended is not None:
+            return _stopped(shell, importer, ended, f"run it again with {_to_resume(arguments)}")
+        await importer.finish(retry)
     code = _imported(shell, importer)
-    if copy.has_unordered and status.get(PortKind.ORDERED):
+    if status.get(PortKind.ORDERED) and any(x not in DATABASES for x in copy.targets.values()):
         copy.advice.add("clients of --resp-ordered do not see these keys: for them, add --ordered")
     for line in sorted(copy.advice):
         shell.output.remark(line)
     return NOT_FOUND if copy.is_stale else code
 
 
-def _importer(shell: Shell, cache: Any, arguments: argparse.Namespace) -> Importer:
+def _check_choice(arguments: argparse.Namespace) -> None:
+    if arguments.overwrite and arguments.skip_existing:
+        raise ConfigError(f"{arguments.command}: give either --overwrite or --skip-existing")
+
+
+def _has_chosen(arguments: argparse.Namespace) -> bool:
+    """Whether the command line says what happens to existing keys."""
+    return bool(arguments.overwrite or arguments.skip_existing)
+
+
+def _to_resume(arguments: argparse.Namespace) -> str:
+    """Return the option that a second run needs, since the first one has written keys."""
+    return "--overwrite" if arguments.overwrite else "--skip-existing"
+
+
+async def _check_target(
+    shell: Shell,
+    cache: Any,
+    arguments: argparse.Namespace,
+    databases: Iterable[int | None] = (None,),
+) -> None:
+    """Refuse a target that has keys, unless the user has chosen what happens to them."""
+    if _has_chosen(arguments):
+        return
+    store, retry = _store(shell, cache), retrying(shell.output.remark)
+    for database in databases:
+        try:
+            is_used = await has_keys(cache.control, store, retry, arguments.prefix, database)
+        except Forbidden as error:
+            raise Forbidden(
+                f"{arguments.command}: cannot check that the target is empty: {error}; or add "
+                "--overwrite, which replaces existing values"
+            ) from None
+        if is_used:
+            target = "the cluster" if database is None else f"database {database}"
+            raise ConfigError(f"{arguments.command}: {target} already has keys; {CHOOSE}")
+
+
+async def _importer(shell: Shell, cache: Any, prefix: bytes, *, skip_existing: bool) -> Importer:
     driver = cache._driver  # noqa: SLF001 - as in `_store`
-    return Importer(
-        shell, driver, cache.control, prefix=arguments.prefix, skip_existing=arguments.skip_existing
-    )
+    importer = Importer(shell, driver, cache.control, prefix=prefix, skip_existing=skip_existing)
+    await importer.begin(retrying(shell.output.remark))
+    return importer
 
 
 async def _until_interrupted(
@@ -415,7 +488,7 @@ def _imported(shell: Shell, importer: Importer) -> int:
     """Print the counts of an import, and return its exit code."""
     done = importer.done
     _print_counts(shell, done.counts())
-    return NOT_FOUND if done.too_large or done.refused or done.left_out else DONE
+    return NOT_FOUND if done.has_lost_keys else DONE
 
 
 @contextmanager
@@ -457,6 +530,8 @@ def _read(shell: Shell, name: str) -> Iterator[tuple[Stored, bool]]:
                 raise CoreError(
                     "nothing is imported, since any value may be wrong; unpack and check it"
                 )
+            if found_json_lines:
+                check_encoding(data)
             yield data, found_json_lines
     except OSError as error:
         raise ConfigError(f"import: {name}: {error.strerror}") from error
@@ -466,6 +541,7 @@ def _read(shell: Shell, name: str) -> Iterator[tuple[Stored, bool]]:
 
 
 async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
+    _check_choice(arguments)
     name = arguments.to_file
     if name is not None:
         require_unix("restore: --to-file", "run it on the machine of the node")
@@ -479,12 +555,13 @@ async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
         for line in found.lines():
             shell.output.line(line)
     if name is None:
-        counts = await _add_missing(shell, found, expects_empty=arguments.snapshots)
+        done = await _store_restored(shell, arguments, found)
+        counts, has_lost_keys = done.counts(), done.has_lost_keys
     else:
         with _written(Path(name), lambda: Path(name)) as (file, _):
             file.truncate()
             writer = ExportWriter(partial(write, file), format_of(name))
-            counts = found.export(writer, wall_ms)
+            counts, has_lost_keys = found.export(writer, wall_ms), False
     counts["locks_left_out"] = found.locks
     shown = attrs.filters.exclude("cluster_ids")
     _print_counts(shell, counts, journals=[attrs.asdict(x, filter=shown) for x in found.journals])
@@ -492,31 +569,31 @@ async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
     databases = lacking_databases(each.incomplete for each in found.ordered if each.incomplete)
     if lacking := "; ".join(filter(None, (found.lacking, databases))):
         return _report_missing(shell, lacking, "restored")
-    has_rejected_keys = counts.get("too_large") or counts.get("refused")
-    return DONE if is_whole and not has_rejected_keys else NOT_FOUND
+    return DONE if is_whole and not has_lost_keys else NOT_FOUND
 
 
-async def _add_missing(
-    shell: Shell, found: RestoredRecords, *, expects_empty: bool
-) -> dict[str, int]:
-    """Store the records whose keys have no value in the cluster; returns the counts."""
+async def _store_restored(
+    shell: Shell, arguments: argparse.Namespace, found: RestoredRecords
+) -> Imported:
     _, status = await first_answer(shell, "status", {})
     if found.cluster not in {"", status["cluster"]}:
         raise ConfigError(
             f"restore: the records belong to cluster {found.cluster}, but this is "
             f"{status['cluster']}: name another --target, or move them with --to-file"
         )
+    retry = retrying(shell.output.remark)
     async with _connected(shell) as cache:
-        importer = Importer(shell, cache._driver, cache.control, skip_existing=True)  # noqa: SLF001 - as in `_store`
+        await _check_target(shell, cache, arguments)
+        importer = await _importer(shell, cache, b"", skip_existing=not arguments.overwrite)
         parts = [*parts_with(found.records.items()), *found.ordered]
         numbered = (attrs.evolve(part, end=at) for at, part in enumerate(parts, 1))
         try:
-            async with importer.watching_evictions():
-                with _progress(shell, "restore") as show:
-                    await importer.run(numbered, len(parts), show, retrying(shell.output.remark))
+            with _progress(shell, "restore") as show:
+                await importer.run(numbered, len(parts), show, retry)
         except ClusterError:
             shell.output.remark(
-                f"{importer.done.written} keys were added; run it again for the rest"
+                f"{importer.done.written} keys were added; run it again with "
+                f"{_to_resume(arguments)}"
             )
             raise
         finally:
@@ -524,12 +601,11 @@ async def _add_missing(
                 shell.output.remark("keys that were deleted since these records may have come back")
                 if found.ordered:
                     shell.output.remark("tasks that were done since then may run again")
+        await importer.finish(retry)
     done = importer.done
-    if expects_empty and done.existing > done.retried:
-        shell.output.remark("the cluster was not empty: existing keys and queues were not restored")
     if done.retried:
         shell.output.remark(f"{done.retried} existing keys may be from an attempt that was retried")
-    return done.counts()
+    return done
 
 
 # ------------------------------------------------------------------ all
@@ -551,9 +627,9 @@ def _store(shell: Shell, cache: Any) -> ClientStore:
 
 
 @contextmanager
-def _progress(shell: Shell, what: str) -> Iterator[Show]:
+def _progress(shell: Shell, what: str, *, is_hidden: bool = False) -> Iterator[Show]:
     """Show progress on a terminal only, so that a job of cron prints nothing unless it fails."""
-    if not shell.output.remarks.isatty():
+    if is_hidden or not shell.output.remarks.isatty():
         yield lambda *_: None
         return
     with shown_progress(shell.output, what) as show:

@@ -107,6 +107,8 @@ class Printer:
     as_json: bool
     for_people: bool
     """Whether standard output is a terminal."""
+    is_mixed: bool = False
+    """Whether data and remarks go to the same terminal, pipe or file."""
 
     def json(self, value: Any) -> None:
         """Print one JSON document on a line of its own."""

@@ -318,8 +318,8 @@ def for_strays(situation: Situation) -> str:
     ]
     if imports:
         steps.append(
-            "a key that exists in both clusters keeps the larger cluster's value, unless you omit "
-            "--skip-existing"
+            "a key that exists in both clusters keeps the larger cluster's value, unless you use "
+            "--overwrite instead"
         )
     return joined(*steps)
 

@@ -313,8 +313,8 @@ def _quarantined(situation: Situation) -> Finding:
         names and f"records that the cluster may lack were quarantined in .old files on {names}",
         when_settled(
             situation,
-            "if keys are missing, hypercache restore DIR adds them from the --data-dir of these "
-            "nodes, including deleted ones; if none are, delete the .old files "
+            "if keys are missing, hypercache restore DIR --skip-existing adds them from the "
+            "--data-dir of these nodes, including deleted ones; if none are, delete the .old files "
             "(docs/operating/disk.md#records-that-were-set-aside)",
         ),
         "as far as the nodes know",

@@ -99,8 +99,8 @@ async def test_values_of_every_kind_come_back_byte_for_byte(tmp_path):
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
     assert list(tmp_path.iterdir()) == [file]
     async with memory_cluster(1, seed=2) as other:
-        for _ in range(2):  # a second import changes nothing
-            ran = await run(other, "import", file)
+        for options in ([], ["--overwrite"]):  # a second import changes nothing
+            ran = await run(other, "import", file, *options)
             assert (ran.code, ran.out, ran.err) == (0, b"7 written\n", "")
             assert await bodies(other, *keys) == before
         async with other.client() as cache:
@@ -189,7 +189,7 @@ async def test_an_export_that_lacks_a_majority_ends_and_goes_on_later(tmp_path, 
         assert (ran.code, ran.out) == (2, b"")
         ran = await run(cluster, "export", file, "--resume")
         assert (ran.code, ran.out) == (0, b"2500 keys\n")
-        ran = await run(cluster, "import", file)
+        ran = await run(cluster, "import", file, "--overwrite")
         assert (ran.code, ran.out) == (0, b"2500 written\n")
 
 
@@ -209,7 +209,7 @@ async def test_a_damaged_or_truncated_file_gives_what_is_whole(tmp_path, monkeyp
         assert (ran.code, ran.out) == (1, b"2000 written\n")
         assert "damaged: 500 of 2500 keys are missing" in ran.err
         assert len(await cache.get_many(NUMBERED)) == 2000
-        ran = await run(cluster, "import", "-", stdin=bytes(data[: len(data) // 2]))
+        ran = await run(cluster, "import", "-", "--overwrite", stdin=bytes(data[: len(data) // 2]))
         assert (ran.code, ran.out) == (1, b"1000 written\n")
         assert (
             "the end of the file is missing, and with it all keys after the first 1000" in ran.err
@@ -269,9 +269,13 @@ async def test_ctrl_c_ends_an_import_between_two_portions(tmp_path, monkeypatch)
             await write(self, part, retry)
 
         monkeypatch.setattr(importing.Importer, "write", interrupted)
+        await cache.delete_many(NUMBERED)
         ran = await run(cluster, "import", file)
         assert (ran.code, ran.out) == (130, b"")
-        assert "1000 keys were imported; continue with --from-byte " in ran.err
+        options = ran.err.split("1000 keys were imported; continue with ")[1].split()
+        ran = await run(cluster, "import", file, *options)
+        assert (ran.code, ran.out) == (0, b"1500 written\n")
+        assert await cache.get_many(NUMBERED) == NUMBERED
 
 
 @pytest.mark.slow
@@ -296,11 +300,15 @@ async def test_a_client_exports_and_imports_what_it_may_use(tmp_path, monkeypatc
     async with memory_cluster(3, auth_file=str(auth)) as cluster, cluster.client(token="web") as c:
         await c.set_many(dict.fromkeys(keys, 1))
         ran = await run(cluster, "export", file, token="jobs")
-        assert (ran.code, ran.out) == (0, b"60 keys\n")
+        assert (ran.code, "--prefix" in ran.err, file.exists()) == (4, True, False)
+        assert (await run(cluster, "export", file, "--prefix", "jo", token="jobs")).code == 4
+        ran = await run(cluster, "export", file, "--prefix", "job:", token="jobs")
+        assert (ran.code, ran.out) == (0, b"30 keys\n")
         assert (await run(cluster, "export", file, "--force", token="web")).out == b"90 keys\n"
         await c.delete_many(keys)
         for wrong in ("reader", "jobs", "nobody"):
             assert (await run(cluster, "import", file, token=wrong)).code == 4
+        await c.delete_many(keys)  # `jobs` has stored some
         ran = await run(cluster, "import", file, "--prefix", "a:", token="jobs")
         assert (ran.code, ran.out) == (0, b"30 written\n")
 
@@ -399,22 +407,18 @@ async def test_all_that_nodes_can_hold_is_restored(tmp_path, options):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_old", [False, True])
 @pytest.mark.parametrize("options", [[], ["--skip-existing"]])
 @virtual()
-async def test_expiry_is_exact_unless_nodes_are_older(monkeypatch, options, is_old):
-    """Older nodes accept no fixed expiry: the import warns once, and may be 100 ms off."""
-    if is_old:
-        monkeypatch.setattr(admission, "_FIXED_EXPIRIES", ())
+async def test_expiry_is_exact(options):
     ends = {b"k%d" % number: 3_000_000_000_000 + number for number in range(50)}
     parts = ({"keys": [key], "records": [make(b"\1" * 16, b"\1v", ends[key])]} for key in ends)
     async with memory_cluster(3) as cluster:
         for node in ("n1", "n2", "n3"):
             cluster.network.faults.delay("shell", node, 0.02, 0.02)
         ran = await run(cluster, "import", "-", *options, stdin=export_of(*parts, {"total": 50}))
-        assert (ran.code, ran.out, ran.err.count("earlier release")) == (0, b"50 written\n", is_old)
+        assert (ran.code, ran.out, ran.err) == (0, b"50 written\n", "")
         found = await bodies(cluster, *ends, part=expiry_of)
-    assert found == pytest.approx([*ends.values()], abs=100 * is_old)
+    assert found == [*ends.values()]
 
 
 @pytest.mark.slow
@@ -439,7 +443,6 @@ async def test_invalid_items_of_a_file_do_not_end_an_import():
 async def test_keys_that_nodes_refuse_are_named_and_all_others_stored(monkeypatch):
     monkeypatch.setattr(importing, "NAMED_MAX", 2)
     monkeypatch.setattr(admission, "_FIXED_EXPIRIES", ())
-    monkeypatch.setattr(importing, "TTL_MS_MAX", WALL_MS_MAX)  # more than nodes accept
     far = make(b"\1" * 16, b"\1v", WALL_MS_MAX)
     data = export_of(
         {"keys": [b"a", b"b", b"c", b"d"], "records": [far, far, far, record_of(b"v")]},
@@ -489,13 +492,13 @@ async def test_a_compressed_file_gives_what_is_readable(tmp_path):
         file.write_bytes(gzip.compress(data[:5]) + gzip.compress(data[5:]))
         for ran in (
             await run(cluster, "import", file),
-            await run(cluster, "import", "-", stdin=packed),
+            await run(cluster, "import", "-", "--overwrite", stdin=packed),
         ):
             assert (ran.code, ran.out, ran.err) == (0, b"9 written\n", "")
-        ran = await run(cluster, "import", "-", stdin=packed[: len(packed) // 2])
+        ran = await run(cluster, "import", "-", "--overwrite", stdin=packed[: len(packed) // 2])
         assert (ran.code, ran.out) == (1, b"4 written\n")
         assert "the end of the compressed data is missing" in ran.err
-        ran = await run(cluster, "import", "-", stdin=packed[:-8] + bytes(8))
+        ran = await run(cluster, "import", "-", "--overwrite", stdin=packed[:-8] + bytes(8))
         assert (ran.code, ran.out) == (0, b"9 written\n"), "each frame has its own digest"
         assert "the compressed data is damaged" in ran.err
         for wrong in (gzip.compress(b""), gzip.compress(bytes(99)), packed[:2]):

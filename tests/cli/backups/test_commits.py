@@ -130,7 +130,7 @@ async def test_a_busy_database_is_restored_although_journals_were_compacted(tmp_
         assert await cache.get("ordinary") == 1
         for file in tmp_path.glob(f"*/*{HISTORY}"):
             file.unlink()
-        assert (await run(cluster, *command)).code == 1
+        assert (await run(cluster, *command, "--skip-existing")).code == 1
 
 
 async def test_a_directory_without_a_journal_is_refused(tmp_path):

@@ -7,6 +7,8 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from cluster.cli.backups import retrying
+from cluster.cli.backups.importing import Importer
 from tests.cli.backups.test_backup import run
 from tests.cli.backups.test_from_redis import URL, Redis
 from tests.cli.backups.test_restore import set_aside, states, value
@@ -44,14 +46,14 @@ async def from_redis(_tmp_path, monkeypatch):
 @pytest.mark.slow
 @pytest.mark.parametrize("source", [from_lines, from_export, from_redis])
 @virtual()
-async def test_an_import_that_does_not_fit_warns_with_both_numbers(tmp_path, monkeypatch, source):
+async def test_an_import_that_does_not_fit_fails_with_both_numbers(tmp_path, monkeypatch, source):
     command = await source(tmp_path, monkeypatch)
     async with memory_cluster(3, **SMALL) as cluster, cluster.client() as cache:
         ran = await run(cluster, *command, "--json")
         remaining = len(await cache.get_many([*TEXTS]))
     counts = json.loads(ran.out)
     written, evicted, held = map(int, WARNING.search(ran.err).groups())
-    assert (ran.code, counts["written"], counts["evicted"]) == (0, written, evicted)
+    assert (ran.code, counts["written"], counts["evicted"]) == (1, written, evicted)
     assert written == len(TEXTS) > 1.5 * remaining
     assert abs(held - remaining) <= 3
     assert abs(written - evicted - remaining) <= 10, "two owners may evict the same key"
@@ -68,7 +70,7 @@ async def test_only_evictions_during_the_import_count_also_while_a_node_is_away(
         cluster.kill("n3")
         ran = await run(cluster, "import", lines_in(tmp_path, {"a": "b"}))
         assert (ran.code, ran.out, ran.err) == (0, b"1 written\n", "")
-        ran = await run(cluster, "import", lines_in(tmp_path))
+        ran = await run(cluster, "import", lines_in(tmp_path), "--overwrite")
         assert re.fullmatch(rb"150 written, \d+ evicted\n", ran.out)
         _written, _evicted, held = map(int, WARNING.search(ran.err).groups())
         assert 70 < held < 84, "16 MiB have room for at most 83 of these values"
@@ -76,13 +78,30 @@ async def test_only_evictions_during_the_import_count_also_while_a_node_is_away(
 
 @pytest.mark.slow
 @virtual()
-async def test_restored_keys_that_push_others_out_get_the_warning(tmp_path):
+async def test_restored_keys_that_push_others_out_fail_the_restore(tmp_path):
     texts = {f"old{number}": value(1, "x" * 200_000) for number in range(15)}
     set_aside(tmp_path / "n1", [states(**texts)], cluster="default")
     async with memory_cluster(1, **SMALL) as cluster:
         async with cluster.client() as cache:
             for key in [*TEXTS][:70]:
                 await cache.set(key, TEXTS[key])
-        ran = await run(cluster, "restore", tmp_path / "n1")
+        ran = await run(cluster, "restore", tmp_path / "n1", "--skip-existing")
     written, evicted, held = map(int, WARNING.search(ran.err).groups())
-    assert (ran.code, written, held) == (0, 15, 70 + 15 - evicted)
+    assert (ran.code, written, held) == (1, 15, 70 + 15 - evicted)
+
+
+@pytest.mark.slow
+@virtual()
+async def test_an_import_fails_if_evictions_cannot_be_counted(tmp_path, monkeypatch):
+    monkeypatch.setattr(retrying, "PATIENCE_S", 1.0)
+    write = Importer.run
+
+    async def then_kill_majority(*arguments):
+        await write(*arguments)
+        cluster.kill("n2")
+        cluster.kill("n3")
+
+    monkeypatch.setattr(Importer, "run", then_kill_majority)
+    async with memory_cluster(3, **SMALL) as cluster:
+        ran = await run(cluster, "import", lines_in(tmp_path, {"a": "b"}))
+    assert (ran.code, "cannot check for evicted keys" in ran.err) == (3, True)

@@ -12,7 +12,6 @@ from cluster.cli.backups import recent_deletes
 from cluster.cli.backups.ordered_import import PieceSender
 from cluster.client.machine.operation import AtomicOperation
 from cluster.core.messages.operations import NO_LOCK, AtomicKind
-from cluster.core.replicator.replication import admission
 from cluster.core.replicator.requests.fills import _fill_id
 from cluster.core.storage.clock import is_ballot
 from cluster.core.storage.record import STR, is_lock
@@ -51,15 +50,12 @@ async def take_snapshot(directory):
         await copy_disk(cluster.disks["n1"], directory)
 
 
-@pytest.mark.parametrize("is_old", [False, True])
 @virtual()
-async def test_keys_keep_their_kind_unless_nodes_refuse_fills(tmp_path, monkeypatch, is_old):
+async def test_keys_keep_their_kind(tmp_path):
     await take_snapshot(tmp_path / "n1")
-    if is_old:
-        monkeypatch.setattr(admission, "NO_LOCK", None)
     async with memory_cluster() as cluster:
         assert (await run(cluster, "restore", "--snapshots", tmp_path / "n1")).code == 0
-        assert await bodies(cluster, *KEYS, part=is_ballot) == [is_old, True, True]
+        assert await bodies(cluster, *KEYS, part=is_ballot) == [False, True, True]
         assert await bodies(cluster, *KEYS, part=is_lock) == [False, False, True]
 
 
@@ -83,9 +79,10 @@ async def test_a_retry_does_not_take_its_own_keys_for_existing_ones(tmp_path, mo
     monkeypatch.setattr(PieceSender, "_store", lose_first_reply)
     async with memory_cluster() as cluster:
         for written in 3, 0:
-            done = await run(cluster, "restore", "--json", "--snapshots", tmp_path / "n1")
+            done = await run(
+                cluster, "restore", "--json", "--skip-existing", "--snapshots", tmp_path / "n1"
+            )
             assert json.loads(done.out)["written"] == written
-            assert ("not empty" in done.err) == (not written)
     assert lost == {*KEYS, "jobs"}
 
 

@@ -125,6 +125,9 @@ async def test_all_databases_and_types_are_copied_and_the_rest_is_named(monkeypa
         ran = await run(cluster, "import", URL, "--prefix", "count", "--skip-existing")
         assert ran.out.startswith(b"1 existing")
         ran = await run(cluster, "import", f"{URL}/2")
+        assert (ran.code, "database 2 already has keys" in ran.err) == (2, True)
+        await cache.delete("redis-db2:k")
+        ran = await run(cluster, "import", f"{URL}/2")
         assert (ran.code, ran.out, ran.err) == (0, b"1 written\n", "")
 
 
@@ -137,7 +140,8 @@ async def test_all_databases_and_types_are_copied_and_the_rest_is_named(monkeypa
         (dict.fromkeys(("INFO", "DBSIZE"), "NOAUTH required"), 4, "set REDISCLI_AUTH"),
         (dict.fromkeys(("INFO", "SELECT"), "NOPERM no"), 4, "end the URL with /0"),
         ({"INFO": b"redis_mode:sentinel"}, 2, "its master"),
-        ({"INFO": b"cluster_enabled:1"}, 0, "import each master"),
+        ({"INFO": b"cluster_enabled:1"}, 2, "import each master with --skip-existing"),
+        ({"PEXPIRETIME": "LOADING wait", "INFO": b"# Keyspace"}, 3, "still loading"),
         ({"INFO": b"master_link_status:down"}, 1, "replica has no link"),
         ({"SCAN": "LOADING wait"}, 3, "LOADING"),
         ({"GET": "WRONGTYPE changed"}, 1, "k of database 0 is skipped"),
@@ -312,3 +316,12 @@ async def test_an_import_says_how_django_can_find_the_keys_of_a_numbered_databas
         ran = await run(cluster, "import", f"{URL}/1", "--database", "0")
         assert (ran.code, ran.err) == (0, "")
         assert await cache.exists(":1:k")
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_hash_is_left_out_if_the_expiry_of_its_fields_may_not_be_read(monkeypatch):
+    Redis(monkeypatch, {0: {b"h": (b"hash", [b"f", b"v"], -1)}}, HPTTL="NOPERM no")
+    async with memory_cluster(1) as cluster:
+        ran = await run(cluster, "import", URL)
+    assert (ran.code, ran.out) == (1, b"1 left out\n")

@@ -92,7 +92,6 @@ def test_files_are_read_as_people_save_them(encoding, end):
         (b'{"key": "x"}', 'with "key" and "value"'),
         (b'{"key": 1, "value": 1}', "the key must be a string"),
         (b'{"key": "", "value": 1}', "empty"),
-        (b'{"key": "\xe9", "value": 1}', "save the file as UTF-8"),
         (b'{"key": "x", "value": 1, "expires": 5}', "'expires' is not one of"),
         (b'{"key": "x", "value": 1, "ttl": 0}', "positive number"),
         (b'{"key": "x", "value": 1, "ttl": 1, "expires_at": 1}', "both"),
@@ -112,6 +111,17 @@ def test_a_bad_line_is_named_by_its_number_and_the_others_are_read(line, reason)
     assert found == OF_TEXT
     assert list(bad) == ["line 2"]
     assert reason in bad["line 2"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("bad", [TEXT.encode("cp1252", "replace"), TEXT.encode("utf-16")[:-1]])
+@virtual()
+async def test_nothing_is_imported_from_a_file_that_cannot_be_decoded(tmp_path, bad):
+    (file := tmp_path / "a.jsonl").write_bytes(bad)
+    async with memory_cluster(1) as cluster, cluster.client() as cache:
+        ran = await run(cluster, "import", file)
+        assert (ran.code, str(file) in ran.err, "as UTF-8" in ran.err) == (2, True, True)
+        assert await cache.get_many(["a", "b"]) == {}
 
 
 @pytest.mark.slow
@@ -148,7 +158,9 @@ async def test_the_name_chooses_the_format_and_the_content_is_recognised(tmp_pat
         assert "--resume needs --format hc" in ran.err
         # Earlier releases wrote the binary format under any name.
         await run(cluster, "export", tmp_path / "old.jsonl", "--format", "hc")
-        assert (await run(cluster, "import", tmp_path / "old.jsonl")).out == b"2500 written\n"
+        assert (
+            await run(cluster, "import", tmp_path / "old.jsonl", "--overwrite")
+        ).out == b"2500 written\n"
 
 
 @pytest.mark.slow
@@ -164,7 +176,7 @@ async def test_an_import_counts_bad_lines_and_refuses_damaged_compression(tmp_pa
         assert ran.err.startswith("hypercache: line 1 is skipped: ")
         assert await cache.get("b") == 2
         file.write_bytes(b"")
-        assert (await run(cluster, "import", file)).code == 0
+        assert (await run(cluster, "import", file, "--overwrite")).code == 0
 
 
 @pytest.mark.slow

@@ -109,7 +109,7 @@ async def test_keys_of_every_kind_come_back(tmp_path, name):
         before = await call(cluster, *GROUP_LOOKS, *LOOKS)
     async with memory_cluster(1, seed=2) as other:
         await call(other, ["sadd", "queue", "x"], ["set", "job", 1, "ex", 100])
-        ran = await run(other, "import", file)
+        ran = await run(other, "import", file, "--overwrite")
         assert (ran.code, ran.out, ran.err) == (0, b"12 written\n", "")
         assert await call(other, *GROUP_LOOKS, *LOOKS) == before
         assert await call(other, ["get", "other"], database=31) == [b"1"]
@@ -147,7 +147,7 @@ async def test_the_last_release_imports_the_keys_beside_a_long_one(tmp_path, mon
 async def test_a_file_of_format_2_stays_readable():
     async with memory_cluster(1, **SMALL) as cluster:
         await call(cluster, *EVERY_KIND, database=17)
-        assert (await run(cluster, "import", FORMAT_2)).out == b"9 written\n"
+        assert (await run(cluster, "import", FORMAT_2, "--overwrite")).out == b"9 written\n"
         assert await call(cluster, *LOOKS) == await call(cluster, *LOOKS, database=17)
     lines = [*described_export(FORMAT_2.read_bytes(), keys=True)]
     assert f"'redis-db16:queue' ordered list of length 999, expires {FAR_MS}" in lines
@@ -240,7 +240,7 @@ async def test_a_key_that_lacks_a_piece_is_not_stored(missing):
         await call(cluster, ["ltrim", "queue", 0, 0])
         del lines[missing]
         lines.append(b'{"database": 16, "key": "next", "value": "1"}')
-        ran = await run(cluster, "import", "-", stdin=b"\n".join(lines))
+        ran = await run(cluster, "import", "-", "--overwrite", stdin=b"\n".join(lines))
         assert (ran.code, ran.out) == (1, b"1 written, 1 refused\n")
         assert "redis-db16:queue is not restored: a part of it is missing" in ran.err
         assert await call(cluster, ["llen", "queue"]) == [1]
@@ -280,7 +280,7 @@ async def test_a_bad_line_is_named_and_changes_nothing(fields, why):
     async with memory_cluster(1, **SMALL) as cluster:
         await call(cluster, ["set", "a", "old"])
         line = json.dumps({"database": 16, "key": "a", "value": "new"} | fields)
-        ran = await run(cluster, "import", "-", stdin=line.encode())
+        ran = await run(cluster, "import", "-", "--overwrite", stdin=line.encode())
         assert (ran.code, why in ran.err) == (1, True), ran.err
         assert await call(cluster, ["get", "a"]) == [b"old"]
 
@@ -302,15 +302,20 @@ async def test_rights_are_those_of_the_names_with_the_prefix_of_the_database(tmp
     async with with_queue(auth_file=str(tmp_path / "auth.toml")) as cluster:
         await call(cluster, ["set", "job:1", 1])
         await call(cluster, ["set", "job:2", 2], database=17)
-        some = (await run(cluster, "export", "-", token="jobs")).out
+        only = "--prefix", "redis-db16:job:"
+        some = (await run(cluster, "export", "-", *only, token="jobs")).out
         assert [each.key for part in parts_of(some) for each in part.pieces] == [b"job:1"]
         assert (await run(cluster, "export", "-", token="writer")).code == 4
         backup = (await run(cluster, "export", "-", token="reader")).out
         await call(cluster, ["flushdb"])
-        for token, *more in (["reader"], ["jobs"], ["writer", "--skip-existing"]):
+        for token, *more in (
+            ["reader", "--overwrite"],
+            ["jobs", "--overwrite"],
+            ["writer"],
+            ["writer", "--skip-existing"],
+        ):
             assert (await run(cluster, "import", "-", *more, stdin=backup, token=token)).code == 4
         assert await call(cluster, ["exists", "queue"]) == [0]
-        only = "--prefix", "redis-db16:job:"
         ran = await run(cluster, "import", "-", *only, stdin=backup, token="jobs")
         assert (ran.code, ran.out) == (0, b"1 written\n")
 
@@ -320,7 +325,7 @@ async def test_no_file_writes_a_page_or_a_register():
     keys = [register_key(16), page_prefix(16) + b"1", b"ordinary"]
     file = START + frame_of(len(START), keys=keys, records=[make(b"\1" * 16, b"\1x")] * 3, total=3)
     async with with_queue() as cluster:
-        ran = await run(cluster, "import", "-", stdin=file)
+        ran = await run(cluster, "import", "-", "--overwrite", stdin=file)
         assert (ran.code, ran.out) == (1, b"1 written, 2 refused\n")
         assert await call(cluster, ["llen", "queue"]) == [len(TASKS)]
 
@@ -362,11 +367,17 @@ async def test_status_doctor_and_info_count_keys_and_name_lost_pages(tmp_path):
             await ReservedSession(cluster, "n1").write(lost, b"", ttl_ms=1)
             ran = await run(cluster, "export", "-")
             assert (ran.code, "has lost pages" in ran.err) == (1, True)
-            ran = await run(cluster, "import", "-", "--prefix", "redis-db17:", stdin=ran.out)
+            ran = await run(
+                cluster, "import", "-", "--prefix", "redis-db17:", "--overwrite", stdin=ran.out
+            )
             assert (ran.code, ran.out) == (1, b"1 written\n")
             assert "ordered database 16 could not be read completely" in ran.err
         (backup := tmp_path / "nightly.hc").write_text("the last whole one")
         ran = await run(cluster, "export", "--force", str(backup))
         assert (ran.code, backup.read_text()) == (1, "the last whole one")
-        ran = await run(cluster, "import", f"{backup}.incomplete", "--prefix", "redis-db17:")
+        ran = await run(
+            cluster, "import", f"{backup}.incomplete", "--prefix", "redis-db17:", "--overwrite"
+        )
         assert ran.out == b"1 written\n"
+        ran = await run(cluster, "export", first := tmp_path / "first.hc")
+        assert (ran.code, first.exists()) == (1, False)

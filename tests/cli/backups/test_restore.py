@@ -101,7 +101,7 @@ async def test_journals_of_nodes_fill_the_gaps_of_a_running_cluster(tmp_path, mo
     async with memory_cluster(1) as cluster, cluster.client() as cache:
         shell = SimulatedShell(cluster)
         await cache.set("written", "new")
-        ran = await shell.run("restore", *(tmp_path / name for name in NAMES))
+        ran = await shell.run("restore", "--skip-existing", *(tmp_path / name for name in NAMES))
         *journals, counts = ran.out.decode().splitlines()
         assert (ran.code, counts) == (0, "3 written, 1 existing, 1 locks left out")
         assert ["the newest from " in line for line in journals] == [True] * 3
@@ -110,7 +110,9 @@ async def test_journals_of_nodes_fill_the_gaps_of_a_running_cluster(tmp_path, mo
         assert found == {"lost": "old", "written": "new", "count": 7, "lasting": "old"}
         assert 3500 < float((await shell.run("ttl", "lasting")).out) <= 3600
         shell.environment = cluster._environment("later", "later")  # a client with another id
-        again = json.loads((await shell.run("restore", tmp_path / "n2", "--json")).out)
+        again = json.loads(
+            (await shell.run("restore", tmp_path / "n2", "--json", "--skip-existing")).out
+        )
         assert (again["written"], again["existing"], again["journals"][0]["node"]) == (0, 4, "n2")
         set_aside(tmp_path / "other", [states(a=value(1, "a"))], cluster="staging")
         ran = await shell.run("restore", tmp_path / "other")
@@ -197,10 +199,12 @@ async def test_ordered_databases_come_back(tmp_path):
         before = await call(cluster, *LOOKS)
     async with memory_cluster(1) as cluster:
         await call(cluster, ["set", "kept", "new"], database=17)
-        ran = await run(cluster, "restore", tmp_path)
+        ran = await run(cluster, "restore", tmp_path, "--skip-existing")
         assert (ran.code, "may run again" in ran.err) == (0, True)
         assert await call(cluster, *LOOKS) == before
         assert await call(cluster, ["get", "kept"], ["del", "lost"], database=17) == [b"new", 1]
         file = tmp_path / "look.hc"
         await run(cluster, "restore", tmp_path, "--to-file", file, "--prefix", "redis-db17:l")
-        assert (await run(cluster, "import", file)).out == b"1 written\n"
+        assert (
+            await run(cluster, "import", file, "--prefix", "redis-db17:l")
+        ).out == b"1 written\n"

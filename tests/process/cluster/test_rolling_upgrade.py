@@ -276,7 +276,7 @@ async def assert_all_replicas_answer_with(cluster, expected):
 async def assert_this_release_imports(backup, node):
     with redis_at(node) as client:
         assert client.delete("saved") == 1
-        importing = ["-m", "cluster", "import", backup, "--target", node.ws]
+        importing = ["-m", "cluster", "import", backup, "--overwrite", "--target", node.ws]
         await trio.run_process([*python_with(ROOT), *importing])
         assert client.hgetall("saved") == {b"field": b"value"}
         assert client.ttl("saved") > 0
