@@ -502,14 +502,20 @@ def _keys(shell: Shell, arguments: argparse.Namespace) -> list[bytes]:
     """Return the keys from the command line, or from the lines of standard input."""
     if arguments.keys != [FROM_INPUT]:
         return [unquoted(each) for each in arguments.keys]
-    return [unquoted(line) for line in _lines(shell)]
+    lines = _lines(shell)
+    if padded := next((line for line in lines if line != line.strip()), None):
+        raise ConfigError(
+            f"{arguments.command}: the line {padded!r:.80} begins or ends with white space; remove "
+            f"it, or write {quoted_key(os.fsencode(padded)):.80} if it is part of the key"
+        )
+    return [unquoted(line) for line in lines]
 
 
 def _lines(shell: Shell) -> list[str]:
-    """Return the lines of standard input that are not empty, in the form of arguments."""
+    """Return the lines of standard input that are not blank, in the form of arguments."""
     text = text_of(shell.open_input().read(), "standard input")
     lines = (line.removeprefix("\ufeff") for line in text.split("\n"))  # from joined files
-    return [os.fsdecode(line.encode()) for line in lines if line]
+    return [os.fsdecode(line.encode()) for line in lines if line.strip()]
 
 
 async def _in_portions(

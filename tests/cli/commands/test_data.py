@@ -157,6 +157,15 @@ async def test_lists_are_read_however_an_editor_saves_them(encoding, end):
     assert world.cache.data == {}
 
 
+async def test_a_key_with_white_space_around_it_must_be_quoted():
+    world = World(FakeCache({b"a": ("1", None), b"a ": ("2", None)}), stdin=b"a \n")
+    ran = await world.run("del", "-")
+    assert (ran.code, "$'a '" in ran.err) == (2, True)
+    world.stdin = b"$'a '\n  \n"
+    assert (await world.run("del", "-")).code == 0
+    assert list(world.cache.data) == [b"a"]
+
+
 @pytest.mark.parametrize("command", ["del", "mget", "mset"])
 async def test_a_list_that_cannot_be_decoded_is_refused(command):
     ran = await World(stdin="é=1\n".encode("cp1252")).run(command, "-")
