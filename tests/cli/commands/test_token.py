@@ -82,7 +82,7 @@ async def test_a_file_may_have_been_saved_by_any_editor(tmp_path):
     await make("ops", "--file", path)
     assert len(IdentityFile(str(path)).authority.rules.tokens) == 2
     path.write_bytes(b'id = "Z\xfcrich"\n')
-    with pytest.raises(ConfigError, match="line 1 is not in UTF-8"):
+    with pytest.raises(ConfigError, match="save it as UTF-8"):
         await make("ops", "--file", path)
 
 
