@@ -20,6 +20,7 @@ from cluster.core.journal.flushes import (
 from cluster.core.journal.saved_state import SavedReplicas, SavedState
 from cluster.core.journal.startup_state import FoundJournal
 from cluster.core.journal.upkeep import is_due, next_partitions, saved_at_once
+from cluster.core.reserved_keys import PREFIX, reserved_prefix
 from cluster.core.ring.cluster_ids import ClusterIds, SavedClusterIds, merged
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.clock import HybridClock
@@ -241,16 +242,16 @@ class JournalLedger:
         if report.flush == self.flush:
             self.unsaved.saved()
 
-    @property
-    def next_saved(self) -> int:
-        """The flush that must be saved for all of the node's current data to be on disk."""
-        return self.flush + 1 if len(self.unsaved) else self.flush
+    def awaited_by(self, keys: Sequence[bytes]) -> int | None:
+        """Return the flush that an answer about these keys must wait for, if any.
 
-    def flush_of(self, keys: Sequence[bytes]) -> int:
-        """Return the flush that must be saved for the current state of these keys to be on disk."""
+        A round's keys are either all reserved or all ordinary, so only the first one is checked.
+        """
+        if not (self.is_strict or (keys and reserved_prefix(keys[0]) == PREFIX)):
+            return None
         if self.unsaved.is_noted(keys):
             return self.flush + 1
-        return self.flush if self.unsaved.is_taken(keys) else self.saved.flush
+        return self.flush if self.unsaved.is_taken(keys) else None
 
     def evict_trimmed(self, now: float) -> None:
         """Treat the records missing from the `trimmed` partitions as evicted."""

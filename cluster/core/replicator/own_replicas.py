@@ -1,14 +1,11 @@
 """A node's local replicas: their records, promises, memory limit and votes."""
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final, TypeAlias
-
-import attrs
+from typing import Final, Protocol, TypeAlias
 
 from cluster.core.messages.operations import FULL_VOTE, NonVoting, Origin
-from cluster.core.owners.routes import Route, Routes
+from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.counters import Counters
-from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import hlc_of, is_ballot
 from cluster.core.storage.memory.container import ContainerLimit, is_near
 from cluster.core.storage.memory.limit import MemoryLimit
@@ -21,6 +18,16 @@ from cluster.core.types import Stamp
 
 KeepReplaced: TypeAlias = Callable[[bytes, bytes, bytes], None]
 """Called with a key, its ordinary record, and the register record that will replace it."""
+
+
+class AwaitedDisk(Protocol):
+    """Delays the local answers that must not count before their keys are saved."""
+
+    def is_unsaved(self, keys: Sequence[bytes]) -> bool:
+        """Return whether an answer about these keys would have to wait."""
+
+    def hold_own(self, round_id: int, keys: Sequence[bytes]) -> bool:
+        """Return whether an answer must wait. If so, `Coordinator.own_saved` is called later."""
 
 
 class OwnReplicas:
@@ -42,10 +49,8 @@ class OwnReplicas:
         """The ceiling saved on disk: a clock reading that lock tokens must not exceed. None if
         there is no disk, or no ceiling is needed.
         """
-        self.is_disk_stuck = False
-        """Whether the disk is failing or hung. If so, local replicas of reserved keys do not vote
-        in this node's rounds, so that replies need not wait for the disk.
-        """
+        self.disk: AwaitedDisk | None = None
+        """None if the node has no disk."""
         self._routes: Final = routes
         self._counters: Final = counters
         self._keep_replaced: Final = keep_replaced
@@ -56,10 +61,6 @@ class OwnReplicas:
             self.memory_limit.follow(spare)
         elif is_near(spare):
             self.memory_limit = ContainerLimit(self.table, spare, refusals)
-
-    def note_disk(self, *, is_stuck: bool) -> None:
-        """Record whether the disk is stuck. This affects only new requests."""
-        self.is_disk_stuck = is_stuck
 
     @property
     def evicts(self) -> bool:
@@ -88,21 +89,15 @@ class OwnReplicas:
             return self.promises.apply(keys, records, origin)
         return self.table.apply_many(keys, records)
 
-    def route_for(self, key: bytes, route: Route) -> Route:
-        """Return a key's route, without the local vote if a stuck disk suspends it."""
-        if self.is_disk_stuck and key.startswith(PREFIX):
-            return attrs.evolve(route, votes=False, is_stable=False)
-        return route
-
     def votes_on(self, key: bytes) -> bool:
         """Return whether the local replica of a key votes, assuming that this node owns it."""
-        return self.route_for(key, self._routes.of_key(key)).votes
+        return self._routes.of_key(key).votes
 
     def non_voting_in(self, keys: Sequence[bytes]) -> int:
         """Return the `NonVoting` flags of the quorums in which a local answer would not count."""
         routes = self._routes
         own = routes.node_id
-        if routes.confirmed and not (routes.recovering_of(own) or self.is_disk_stuck):
+        if routes.confirmed and not routes.recovering_of(own):
             return FULL_VOTE
         if not all(map(self.votes_on, keys)):
             return NonVoting.CURRENT | NonVoting.TARGET

@@ -113,7 +113,9 @@ class Unsaved:
     def _has_any(
         self, noted: dict[bytes, None], partitions: dict[int, None], keys: Sequence[bytes]
     ) -> bool:
-        return any(key in noted or partition_of(key, self._shift) in partitions for key in keys)
+        if not noted.keys().isdisjoint(keys):
+            return True
+        return bool(partitions) and any(partition_of(k, self._shift) in partitions for k in keys)
 
     def note(self, keys: Sequence[bytes]) -> None:
         """Record that the states of these keys may have changed."""

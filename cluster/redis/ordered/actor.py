@@ -595,7 +595,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
     # ------------------------------------------------------------------ other actors and nodes
 
     def _on_replies(self, _: _Context, replies: Replies) -> None:
-        self._core.on_store_replies(replies.replies, replies.disk_s)
+        self._core.on_store_replies(replies.replies)
 
     def _on_heard(self, ctx: _Context, heard: OrderedHeard) -> None:
         """Hand a part of a peer's message to the core; a malformed one is logged."""

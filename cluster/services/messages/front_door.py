@@ -133,8 +133,6 @@ class Replies:
     replies: list[ClientReply | ReplicaReply]
     size_bytes: int = 0
     """Approximate size of the replies, filled in when they are sent to the session."""
-    disk_s: float = 0.0
-    """How long the replies waited for this node's disk."""
 
 
 @attrs.frozen

@@ -2,10 +2,8 @@
 
 import attrs
 
-from cluster.core.journal.ledger import FlushAnswers, JournalLedger
-from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.journal.ledger import FlushAnswers
 from cluster.core.replicator.dispatch import Dispatcher
-from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage.memory.limit import make_memory_limit
 from cluster.core.telemetry.metrics import Counter
@@ -13,7 +11,7 @@ from cluster.services.node_context import NodeContext
 from cluster.services.replicator.destinations import PeerLinks, ReplyRoutes
 from cluster.services.replicator.digest_answers import DigestAnswers
 from cluster.services.replicator.followers import Followers
-from cluster.services.replicator.held_replies import HeldReplies, ReservedReplies
+from cluster.services.replicator.held_replies import HeldReplies
 from cluster.services.replicator.memory_manager import MemoryManager, refusal_counter
 from cluster.services.replicator.memory_watch import MemoryWatch
 from cluster.services.replicator.messaging.client_frames import ClientFrames
@@ -83,7 +81,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
     metrics = ReplicatorMetrics(node, coordinator.counters, coordinator.output.early_sessions)
     spans = None if node.spans is None else RequestSpans(node.spans)
     reply_routes = ReplyRoutes()
-    held, reserved = _build_held_replies(time, replicas, ledger)
+    held = replicas.disk = None if ledger is None else HeldReplies(ledger, time)
     outbox = ReplicatorOutbox(
         node,
         time,
@@ -94,7 +92,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
         metrics=metrics,
         spans=spans,
         held=held,
-        reserved=reserved,
+        own_saved=coordinator.own_saved,
     )
 
     # Components that handle messages from the journal, clients, peers and other actors.
@@ -113,7 +111,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
             on_saved=recovering.on_saved,
             send_released=outbox.send_released,
         )
-    clients = ClientFrames(dispatcher, links, reply_routes, metrics, spans, reserved, node.trace)
+    clients = ClientFrames(dispatcher, links, reply_routes, metrics, spans, held, node.trace)
     peers = PeerFrames(
         node,
         dispatcher,
@@ -177,19 +175,3 @@ def _build_coordinator(
         known_boots=None if ledger is None else ledger.known_boots,
         on_fenced=options.on_fenced,
     )
-
-
-def _build_held_replies(
-    time: BatchTime, replicas: OwnReplicas, ledger: JournalLedger | None
-) -> tuple[HeldReplies | None, ReservedReplies | None]:
-    """Build the queue of replies that wait for the disk, and the filter that selects them.
-
-    Without a disk, both are None. With `--fsync-interval 0`, the filter is None because every reply
-    must wait.
-    """
-    if ledger is None:
-        return None, None
-    held = HeldReplies(ledger)
-    if ledger.is_strict:
-        return held, None
-    return held, ReservedReplies(ledger, held, time, replicas)

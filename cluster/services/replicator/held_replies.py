@@ -1,21 +1,22 @@
-"""Holds replies until the data that they expose is on disk.
+"""Holds an owner's answers until the keys that they are about are on its disk.
 
-A reply may acknowledge a write or return a value. With `--fsync-interval 0`, each reply waits until
-all changes made before it have been saved. Even a crash of all nodes then loses nothing that a
-client has seen. Requests to other nodes do not wait, because those nodes save the records before
-acknowledging them.
+Invariant: an answer counts towards a quorum only once its keys are saved. This applies to answers
+to peers, to clients on the direct path, and to the node's own rounds. A client therefore sees
+nothing at QUORUM that a crash of all nodes could undo.
 
-With any other interval, only replies about reserved keys (`core.reserved_keys`) are held, and they
-wait only until those keys are saved.
+Example: n1 coordinates a write. It sends the record to n2 and n3 immediately, so all three disks
+sync in parallel. Its own answer is held like theirs, and the first two to be released complete the
+write. If the disk of n1 hangs, these are the answers of n2 and n3.
 
-While the disk is busy, replies from many batches wait for the same flush. If the disk hangs,
-replies are dropped after `HELD_MAX_S`, by which time their requests have timed out.
+With an `--fsync-interval`, only answers about reserved keys (`core.reserved_keys`) are held.
+
+While the disk is busy, many answers wait for the same flush. If the disk hangs or fails, they are
+dropped after `HELD_MAX_S`, by which time their requests have timed out.
 
 Flushes are numbered consecutively. *Answers* go to peers, and *replies* to clients.
 """
 
-from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 import attrs
@@ -23,17 +24,14 @@ import attrs
 from actors import TraceLog
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.messages.operations import (
-    AboutRequests,
-    ClientReply,
-    ClientRequest,
+    DirectRead,
+    DirectWrite,
     ReplicaReply,
     ReplicaWrite,
     chain_of,
 )
 from cluster.core.replicator.common.batch_time import BatchTime
-from cluster.core.replicator.common.output import Effects, NodeReply, NodeRequest
-from cluster.core.replicator.own_replicas import OwnReplicas
-from cluster.core.reserved_keys import PREFIX, reserved_prefix
+from cluster.core.replicator.common.output import NodeReply, NodeRequest
 from cluster.core.storage.promises import AWAITED
 from cluster.services.hops import flush_id
 from cluster.services.replicator.destinations import AnswersByNode, RepliesBySession
@@ -42,8 +40,6 @@ HELD_MAX_S: Final = 60.0
 """Age at which held replies may be dropped; equal to the longest request timeout."""
 TRACED_S: Final = 0.001
 """The part of a wait that is not disk I/O is traced only if it lasts at least this long."""
-STUCK_S: Final = 1.0
-"""The disk counts as stuck once a reply has waited this long."""
 
 
 @attrs.frozen
@@ -53,16 +49,18 @@ class ReplyBatch:
     Attributes:
         flush: the journal flush that they wait for.
         at: their creation time, in seconds on the node's clock.
+        disk_s: the value of `ChangesSaved.disk_s` at their creation.
         answers: for peers, by node.
         replies: for clients, by session.
-        disk_s: the value of `ChangesSaved.disk_s` at their creation.
+        rounds: the ids of this node's rounds whose local answers wait.
     """
 
     flush: int
     at: float
-    answers: AnswersByNode
-    replies: RepliesBySession
     disk_s: float
+    answers: AnswersByNode = attrs.field(factory=dict)
+    replies: RepliesBySession = attrs.field(factory=dict)
+    rounds: list[int] = attrs.field(factory=list)
 
     def trace_wait(self, trace: TraceLog, actor: str, took_s: float, disk_s: float) -> None:
         """Trace each request's wait, split into disk I/O and the rest of the flush.
@@ -101,149 +99,66 @@ class ReplyBatch:
 
 
 class HeldReplies:
-    """The queue of replies that are waiting for the disk."""
+    """The queue of answers that are waiting for the disk."""
 
-    def __init__(self, ledger: JournalLedger) -> None:
+    def __init__(self, ledger: JournalLedger, time: BatchTime) -> None:
         """Start with an empty queue. `ledger` tracks which flushes are on disk."""
         self._ledger: Final = ledger
-        self._held = deque[ReplyBatch]()
+        self._time: Final = time
+        self._held: Final[dict[tuple[int, float], ReplyBatch]] = {}
+        """The batches by flush and creation time, oldest first."""
 
     def __len__(self) -> int:
         """Return the number of held batches."""
         return len(self._held)
 
-    def is_stuck(self, now: float) -> bool:
-        """Whether the disk is failing, or a held reply has waited at least `STUCK_S`."""
-        return bool(
-            self._ledger.saved.failure or (self._held and now - self._held[0].at >= STUCK_S)
-        )
+    def is_unsaved(self, keys: Sequence[bytes]) -> bool:
+        """Return whether an answer about these keys would have to wait."""
+        return self._ledger.awaited_by(keys) is not None
 
-    def hold_all(self, answers: AnswersByNode, replies: RepliesBySession, now: float) -> bool:
-        """Request a flush of all changes, and hold the replies until that flush completes.
+    def hold_own(self, round_id: int, keys: Sequence[bytes]) -> bool:
+        """Hold the local answer in a round if it must wait. Return whether it is held."""
+        batch = self._batch_for(keys)
+        if batch is not None:
+            batch.rounds.append(round_id)
+        return batch is not None
 
-        Return whether any replies or answers are held.
-        """
-        flush = self._ledger.next_saved
-        self._ledger.await_flush(flush)
-        return bool(answers or replies) and self.hold(flush, answers, replies, now)
-
-    def hold(
-        self, flush: int, answers: AnswersByNode, replies: RepliesBySession, now: float
-    ) -> bool:
-        """Hold replies unless `flush` is already on disk. Return whether they are held."""
-        if flush <= self._ledger.saved.flush:
+    def hold_answer(self, node: str, request: NodeRequest, answer: NodeReply) -> bool:
+        """Hold an answer to a peer if it must wait. Return whether it is held."""
+        # With an interval, acks of hints and repairs do not wait: they count towards no quorum.
+        is_background = isinstance(request, ReplicaWrite) and request.origin not in AWAITED
+        if answer.refused or (is_background and not self._ledger.is_strict):
             return False
-        self._ledger.await_flush(flush)
-        while self._held and now - self._held[0].at > HELD_MAX_S:
-            self._held.popleft()  # its requests have timed out
-        self._held.append(ReplyBatch(flush, now, answers, replies, self._ledger.saved.disk_s))
-        return True
+        batch = self._batch_for(request.keys)
+        if batch is not None:
+            batch.answers.setdefault(node, []).append(answer)
+        return batch is not None
+
+    def hold_direct(
+        self, session_id: int, request: DirectRead | DirectWrite, reply: ReplicaReply
+    ) -> bool:
+        """Hold a reply on the direct path if it must wait. Return whether it is held."""
+        if reply.refused or (isinstance(request, DirectRead) and request.is_at_one):
+            return False
+        batch = self._batch_for(request.keys)
+        if batch is not None:
+            batch.replies.setdefault(session_id, []).append(reply)
+        return batch is not None
+
+    def _batch_for(self, keys: Sequence[bytes]) -> ReplyBatch | None:
+        """Request the flush that saves these keys, and return its batch; None if none is needed."""
+        flush = self._ledger.awaited_by(keys)
+        if flush is None:
+            return None
+        held, now = self._held, self._time.now
+        if (flush, now) not in held:
+            self._ledger.await_flush(flush)
+            held[flush, now] = ReplyBatch(flush, now, self._ledger.saved.disk_s)
+            while now - (oldest := next(iter(held.values()))).at > HELD_MAX_S:
+                del held[oldest.flush, oldest.at]  # its requests have timed out
+        return held[flush, now]
 
     def release(self, flush: int) -> list[ReplyBatch]:
         """Remove and return the batches that waited for this flush or an earlier one."""
-        due = [batch for batch in self._held if batch.flush <= flush]
-        if due:
-            self._held = deque(batch for batch in self._held if batch.flush > flush)
-        return due
-
-
-class ReservedReplies:
-    """Holds the replies about reserved keys, on a node that sends other replies immediately.
-
-    A round's keys are either all reserved or all ordinary, so only the first key is checked. While
-    the disk is stuck, this node coordinates requests without counting its own replicas, so its
-    replies need not wait.
-
-    Attributes:
-        sessions: the session ids used by this node's `ordered` actor.
-    """
-
-    def __init__(
-        self, ledger: JournalLedger, held: HeldReplies, time: BatchTime, replicas: OwnReplicas
-    ) -> None:
-        self._ledger: Final = ledger
-        self._held: Final = held
-        self._time: Final = time
-        self._replicas: Final = replicas
-        self._abstained: Final[set[tuple[int, int]]] = set()
-        """The session and request ids of open requests in which the local replicas have not voted,
-        because the disk has been stuck since they began."""
-        self.sessions: Final[set[int]] = set()
-        self._flush = 0
-        """The flush that replies to `sessions` must wait for."""
-
-    def asked(self, session_id: int, requests: Iterable[ClientRequest | AboutRequests]) -> None:
-        """Register requests from the `ordered` actor, before they are submitted.
-
-        This also tells the coordinator whether the disk is stuck. If so, the local replicas do not
-        vote in these requests, and the replies need not wait for the disk.
-        """
-        self.sessions.add(session_id)
-        self._replicas.note_disk(is_stuck=self._held.is_stuck(self._time.now))
-        if not self._replicas.is_disk_stuck:
-            self._abstained.clear()  # the local replicas may now vote in open requests too
-            return
-        ids = (each.request_id for each in requests if not isinstance(each, AboutRequests))
-        self._abstained.update((session_id, each) for each in ids)
-
-    def hold_answer(self, node: str, message: NodeRequest, answer: NodeReply, now: float) -> bool:
-        """Hold an answer to a peer if it must wait for the disk. Return whether it is held."""
-        if not _needs_disk(message) or answer.refused:
-            return False
-        flush = self._ledger.flush_of(message.keys)
-        return self._held.hold(flush, answers={node: [answer]}, replies={}, now=now)
-
-    def hold_own(self, output: Effects | None, replies: RepliesBySession, now: float) -> None:
-        """Hold the replies that may depend on unsaved records, and remove them from `replies`."""
-        if output is not None:
-            self._note_output(output)
-        for session_id in [each for each in replies if each in self.sessions]:
-            free = self._hold_for_session(session_id, replies.pop(session_id), now)
-            if free:
-                replies[session_id] = free
-
-    def _note_output(self, output: Effects) -> None:
-        """Record which flush saves the reserved keys of finished requests.
-
-        Also request a flush for keys that are being sent to other owners, so that all owners save
-        them in parallel.
-        """
-        ledger = self._ledger
-        for messages in output.sends.values():
-            for message in filter(_needs_disk, messages):
-                ledger.await_flush(ledger.flush_of(message.keys))
-        for done in output.finished:
-            if reserved_prefix(done.keys[0]) == PREFIX:
-                self._flush = max(self._flush, ledger.flush_of(done.keys))
-
-    def _hold_for_session(
-        self, session_id: int, replies: list[ClientReply | ReplicaReply], now: float
-    ) -> list[ClientReply | ReplicaReply]:
-        """Hold a session's replies that must wait, and return those that can be sent now."""
-        free: list[ClientReply | ReplicaReply] = []
-        need_disk: list[ClientReply | ReplicaReply] = []
-        for reply in replies:
-            assert not isinstance(reply, ReplicaReply), "ordered databases take no direct path"
-            request = session_id, reply.request_id
-            if request in self._abstained:
-                self._abstained.remove(request)
-                free.append(reply)
-            else:
-                need_disk.append(reply)
-        if need_disk:
-            to_hold = {session_id: need_disk}
-            is_held = self._held.hold(self._flush, answers={}, replies=to_hold, now=now)
-            if not is_held:  # that flush is already on disk
-                free += need_disk
-        return free
-
-
-def _needs_disk(message: NodeRequest) -> bool:
-    """Whether the answer to a message must wait for the disk.
-
-    An answer must wait if it counts towards a quorum for reserved keys. The ack of a background
-    write, such as a hint or a repair, need not wait.
-    """
-    if not message.keys or reserved_prefix(message.keys[0]) != PREFIX:
-        return False
-    return not isinstance(message, ReplicaWrite) or message.origin in AWAITED
+        due = [key for key, batch in self._held.items() if batch.flush <= flush]
+        return [self._held.pop(key) for key in due]

@@ -23,7 +23,7 @@ class ReplicaReader:
     ) -> None:
         self._coordinator: Final = coordinator
         self._metrics: Final = metrics
-        self._strict: Final = journal if journal is not None and journal.is_strict else None
+        self._journal: Final = journal
 
     def may_fill(self) -> bool:
         """Whether this node refuses writes when its memory is full."""
@@ -34,14 +34,12 @@ class ReplicaReader:
         """Return the local records of keys, or None if the caller must send a normal request.
 
         A local read needs a trusted clock, and valid, unreserved keys that all have a voting local
-        replica. With `--fsync-interval 0`, all changes must also be on disk, so that no unsaved
-        data is exposed.
+        replica. Their changes must also be on disk, unless the node has an `--fsync-interval`.
         """
         if not self._coordinator.is_clock_sure:
             return None
-        strict = self._strict
-        if strict and strict.next_saved > strict.saved.flush:
-            return None  # some changes are not on the disk yet
+        if self._journal is not None and self._journal.awaited_by(keys) is not None:
+            return None
         if any_reserved(keys):
             return None
         for key in keys:

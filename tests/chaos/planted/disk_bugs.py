@@ -14,7 +14,7 @@ from cluster.core.ring_keeper.ring_consensus import RingConsensus
 from cluster.core.types import COUNTER_BITS
 from cluster.services.journal.journal import Journal
 from cluster.services.journal.memory_files import MemoryFiles
-from cluster.services.replicator.held_replies import ReservedReplies
+from cluster.services.replicator.held_replies import HeldReplies
 
 
 def _always(value):
@@ -119,15 +119,22 @@ def nothing_is_synced() -> Iterator[None]:
 
 @contextmanager
 def owners_answer_unsaved() -> Iterator[None]:
-    """Owners answer about the keys of ordered databases before these are on their disks."""
-    with patch.object(ReservedReplies, "hold_answer", lambda *_: False):
+    """Owners answer a coordinator before the keys are on their disks."""
+    with patch.object(HeldReplies, "hold_answer", lambda *_: False):
         yield
 
 
 @contextmanager
 def own_replicas_count_unsaved() -> Iterator[None]:
-    """A coordinator counts its replica of such a key before that is on its disk."""
-    with patch.object(ReservedReplies, "hold_own", lambda *_: None):
+    """A coordinator counts its own replica before the keys are on its disk."""
+    with patch.object(HeldReplies, "hold_own", lambda *_: False):
+        yield
+
+
+@contextmanager
+def direct_replies_are_unsaved() -> Iterator[None]:
+    """Owners answer a client on the direct path before the keys are on their disks."""
+    with patch.object(HeldReplies, "hold_direct", lambda *_: False):
         yield
 
 

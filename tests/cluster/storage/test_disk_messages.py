@@ -94,7 +94,7 @@ async def test_a_direct_read_begins_the_flush_that_it_waits_for():
         await trio.sleep(1)
         began_at, direct = trio.current_time(), cache.statistics().direct
         for _ in range(3):
-            node.ledger.unsaved.note([b"swept"])
+            node.ledger.unsaved.note([b"key"])
             assert await cache.get("key", consistency="ALL") == "value"
             assert not node.unsaved
         assert cache.statistics().direct == direct + 3

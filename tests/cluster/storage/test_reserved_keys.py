@@ -264,7 +264,6 @@ async def test_a_node_whose_disk_is_stuck_coordinates_without_its_own_vote(fault
         session = ReservedSession(cluster, "n1")
         assert await session.count() == 1
         mend = cluster.break_disk("n1", *fault)
-        assert await session.write(PAGES[:1]) is FailureCode.TIMEOUT
         assert is_written(await session.write(PAGES))
         assert await session.read(PAGES) == [b"page"] * len(PAGES)
         assert [await session.count() for _ in range(2)] == [2, 3]

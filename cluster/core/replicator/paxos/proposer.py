@@ -99,7 +99,7 @@ class Proposer:
 
     def _begin(self, key: bytes, steps: list[AtomicStep]) -> None:
         """Create a proposal, and start it in the cheapest phase that the local replica allows."""
-        route = self._replicas.route_for(key, self._routes.of_key(key))
+        route = self._routes.of_key(key)
         joint = route.joints[Level.LINEARIZABLE]
         proposal = Proposal(
             key, route.owners, route.quorum, steps, joint, self._routes.reaches_boot

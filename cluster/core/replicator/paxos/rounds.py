@@ -109,6 +109,9 @@ class PaxosRound(Round):
     """Whether an owner has refused any of the records."""
     asked_again: set[int] = attrs.field(factory=set)
     """Positions that did not fit into an answer, and were resubmitted in another round."""
+    own_accepts: dict[int, QuorumAnswer[None]] = attrs.field(factory=dict)
+    own_promises: dict[int, QuorumAnswer[OwnerAnswer]] = attrs.field(factory=dict)
+    """The local votes by position, until they count. That may have to wait for the disk."""
 
     def join(self, proposal: Proposal, size: int) -> None:
         """Add a proposal in its current phase."""
@@ -294,21 +297,42 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         round_.answered.add(own)
         if round_.accepts and not own.non_voting:  # the usual case: all keys at once
             self._accept_share(round_, own, keys, records)
-            return
-        for proposal in [round_.proposals[at] for at in round_.current(node)]:
-            answer = own
-            if own.non_voting:  # the replica may still vote on some of the keys
-                answer = own._replace(non_voting=self._replicas.non_voting_in((proposal.key,)))
-            if not counts(node, answer.non_voting, round_.joint):
-                if round_.accepts:  # the replica has no vote, and only stores the record
-                    self._replicas.table.apply(proposal.key, proposal.record)
-            elif round_.accepts:
-                self._accept_one(round_, proposal, answer)
-            else:
-                self._promise_one(round_, proposal, answer)
+        else:
+            for at in round_.current(node):
+                self._answer_one(round_, at, own)
+        if not self._waits_for_disk(round_, keys):
+            self._count_own(round_)
 
-    def _promise_one(self, round_: PaxosRound, proposal: Proposal, own: QuorumAnswer[None]) -> None:
+    def own_saved(self, round_: PaxosRound) -> None:
+        """Count the local votes, now that the records are on the disk."""
+        self._count_own(round_)
+        if not round_.is_too_early:
+            self._go_on(round_)
+
+    def _count_own(self, round_: PaxosRound) -> None:
+        """Pass the local votes to the proposals that are still in the round."""
+        for at in round_.current(self._settings.node_id):
+            if at in round_.own_accepts:
+                round_.proposals[at].accepted.add(round_.own_accepts.pop(at))
+            elif at in round_.own_promises:
+                round_.proposals[at].on_answer(round_.own_promises.pop(at))
+
+    def _answer_one(self, round_: PaxosRound, at: int, own: QuorumAnswer[None]) -> None:
+        """Answer the proposal at one position from the local replica."""
+        proposal = round_.proposals[at]
+        if own.non_voting:  # the replica may still vote on some of the keys
+            own = own._replace(non_voting=self._replicas.non_voting_in((proposal.key,)))
+        if not counts(own.node, own.non_voting, round_.joint):
+            if round_.accepts:  # the replica has no vote, and only stores the record
+                self._replicas.table.apply(proposal.key, proposal.record)
+        elif round_.accepts:
+            self._accept_one(round_, at, own)
+        else:
+            self._promise_one(round_, at, own)
+
+    def _promise_one(self, round_: PaxosRound, at: int, own: QuorumAnswer[None]) -> None:
         """Answer one proposal's prepare or look from the local replica."""
+        proposal = round_.proposals[at]
         key = proposal.key
         if proposal.ballot:
             told = self._acceptor.prepare(key, proposal.ballot)
@@ -322,10 +346,11 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         ancestry = self._acceptor.ancestry_of(key, held)
         retired = self._replicas.table.retired_registers.of(key)
         answer = OwnerAnswer(promised, held, ancestry, retired)
-        proposal.on_answer(QuorumAnswer(own.node, own.boot, own.non_voting, answer))
+        round_.own_promises[at] = QuorumAnswer(own.node, own.boot, own.non_voting, answer)
 
-    def _accept_one(self, round_: PaxosRound, proposal: Proposal, own: QuorumAnswer[None]) -> None:
+    def _accept_one(self, round_: PaxosRound, at: int, own: QuorumAnswer[None]) -> None:
         """Offer one proposal's record to the local acceptor."""
+        proposal = round_.proposals[at]
         key = proposal.key
         record = proposal.record
         limit = self._replicas.memory_limit
@@ -334,7 +359,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         elif against := self._acceptor.accept(key, record, proposal.ancestry):
             proposal.refuse(own.node, against)
         else:
-            proposal.accepted.add(own)
+            round_.own_accepts[at] = own
 
     def _accept_share(
         self, round_: PaxosRound, own: QuorumAnswer[None], keys: list[bytes], records: list[bytes]
@@ -344,13 +369,16 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         memory_limit = self._replicas.memory_limit
         if memory_limit is not None and not memory_limit.has_room_for(keys, records, Origin.CLIENT):
             round_.refused[node] = FailureCode.FULL
-        else:
-            higher = self._acceptor.accept_many(
-                keys, records, round_.share(node, round_.ancestries)
-            )
-            positions = round_.positions_of(node)
-            against = {positions[index]: ballot for index, ballot in higher}
-            self._count(round_, own, against)
+            return
+        higher = self._acceptor.accept_many(keys, records, round_.share(node, round_.ancestries))
+        positions = round_.positions_of(node)
+        against = {positions[index]: ballot for index, ballot in higher}
+        round_.was_refused |= bool(against)
+        for at in round_.current(node):
+            if at in against:
+                round_.proposals[at].refuse(node, against[at])
+            else:
+                round_.own_accepts[at] = own
 
     def _count(
         self, round_: PaxosRound, answer: QuorumAnswer[None], against: Mapping[int, Stamp]
@@ -377,6 +405,8 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         others = self._routes.reached(round_.owners)
         silent = {n for n in others if n not in round_.answered and n not in round_.refused}
         awaited = set() if is_all else silent
+        if round_.is_saving and not is_all:
+            awaited = {*silent, self._settings.node_id}
         waiting = [] if round_.is_over else self._advance(round_, awaited)
         have_asked_answered = silent.issubset(round_.not_asked)
         if not waiting:
@@ -523,7 +553,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         round_.early_at = inf
         super().repeat(round_)
         own = self._settings.node_id
-        if own in round_.owners and round_.awaits(own):
+        if own in round_.owners and round_.awaits(own) and not round_.is_saving:
             self._ask_self(round_)
         self._go_on(round_, is_all=True)
 

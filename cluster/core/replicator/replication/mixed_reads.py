@@ -129,11 +129,14 @@ class MixedReads(RequestHandler[MixedReadRound]):
         self._rounds.open(round_)
 
     def _read_own(self, round_: MixedReadRound) -> None:
-        """Count the local replicas as the first answer, unless they have lost their vote."""
+        """Count the local replicas as the first answer, unless they cannot vote now."""
         read = round_.read
         own = self._settings.node_id
         keys = round_.share(own, round_.keys)
         if self._replicas.non_voting_in(keys):  # the ring changed after the round was gathered
+            return
+        disk = self._replicas.disk
+        if disk is not None and disk.is_unsaved(keys):  # only unmixed rounds wait for the disk
             return
         read.choose((own,))
         replicas = self._replicas.table.read_many(keys)

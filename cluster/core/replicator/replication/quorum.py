@@ -90,6 +90,8 @@ class Round(ABC):
     """Whether keys with different owners have joined, in which case `spread` must be called."""
     shares: Shares | None = attrs.field(default=None, init=False)
     """The keys that each node owns, or None if all keys have the same owners."""
+    is_saving: bool = attrs.field(default=False, init=False)
+    """Whether the local answer is waiting for the disk, and so does not count yet."""
 
     def spread(self, owners: Sequence[Owners]) -> None:
         """Set the owners of each key."""
@@ -227,6 +229,8 @@ class WriteRound(RequestRound):
     """Positions that were completed ahead of the rest of the round."""
     is_late: bool = attrs.field(default=False, init=False)
     """Whether each request is now answered as soon as its own keys are complete."""
+    unsaved: QuorumAnswer[Refusals] | None = attrs.field(default=None, init=False)
+    """The local answer, if it had to wait for the disk."""
 
     def take(self, answer: QuorumAnswer[Refusals]) -> dict[WriteVerdict, list[int]]:
         """Count an owner's answer, and return the positions that leave the round, by verdict.
@@ -460,6 +464,8 @@ class ReadRound(RequestRound):
     """Like `found`, but including the eviction markers that watermarks imply."""
     left_out: LeftOut = attrs.field(factory=LeftOut)
     """Empty unless the cluster has a coordinator on release 0.2.0; see `release_0_2`."""
+    unsaved: QuorumAnswer[_Replicas] | None = attrs.field(default=None, init=False)
+    """The local answer, if it had to wait for the disk."""
 
     def may_answer(self, node: NodeId) -> bool:
         """Return False if the owner is known to be recovering its replicas."""
@@ -501,6 +507,18 @@ class ReadRound(RequestRound):
                 node, boot, non_voting, _Replicas(len(self.keys), differing={}, promised=promised)
             )
         )
+
+    def withhold_own(self, node: NodeId) -> None:
+        """Move the local answer to `unsaved`, in the form of a peer's answer.
+
+        The round may finish without it, so the peers must send their whole records.
+        """
+        own = self.answers.pop(node)
+        records = {at: record for at, record in enumerate(self.replicas) if record is not None}
+        self.unsaved = own._replace(
+            content=_Replicas(len(self.keys), records, own.content.promised)
+        )
+        self.replicas = []
 
     def answer(self, node: NodeId, reply: ReplicaReadReply, wall_ms: int) -> bool:
         """Record a reply for the next keys. Return False if the owner has more to answer."""

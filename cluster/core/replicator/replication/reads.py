@@ -111,8 +111,6 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             if route.current_only is not None and request.level == Level.ONE:
                 # During a ring change, any one of the current owners satisfies ONE.
                 route = route.current_only
-            if self._replicas.is_disk_stuck:  # the local replica must not vote on reserved keys
-                route = self._replicas.route_for(request.keys[0], route)
             if route.serves[request.level]:
                 found.append((route, indices))
             else:
@@ -180,7 +178,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             # Ask only the owner that refused, so that the others cannot form a quorum without it.
             first = others[:1]
         else:  # during a ring change, the read needs quorums of the current and target owners
-            answered = self._settings.node_id if round_.answers else None
+            answered = self._settings.node_id if round_.answers or round_.is_saving else None
             recovering = self._routes.of_key(round_.keys[0]).recovering
             chosen = round_.joint.choose(others, answered, recovering)
             first = [node for node in others if node in chosen]
@@ -206,6 +204,18 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         round_.answer_own(own, self._settings.boot, non_voting, promised)
         if left_out := self._old_peers.left_out(keys, self._time.now):
             round_.left_out.note(left_out, self._time.wall_ms)
+        # A read at ONE may return a write that is lost later, so it need not wait.
+        needs_saved = round_.need >= round_.write_quorum and not round_.stamps_only
+        if needs_saved and self._waits_for_disk(round_, keys):
+            round_.withhold_own(own)
+
+    def own_saved(self, round_: ReadRound) -> None:
+        """Count the local answer, now that its records are on the disk."""
+        assert round_.unsaved is not None, "`_read_own` has kept it"
+        round_.answers.add(round_.unsaved)
+        if round_.complete:
+            self._rounds.close(round_)
+            self._finish(round_)
 
     def _probe_slow_owner(self, round_: ReadRound, others: Sequence[NodeId]) -> None:
         """Also ask a slow owner that has not been tried recently, in case it has recovered."""
@@ -423,6 +433,8 @@ class ReadCoordinator(RequestHandler[ReadRound]):
     def _fail_if_quorum_impossible(self, round_: ReadRound) -> None:
         """Fail a round if the owners that have answered or still can answer are not a quorum."""
         able = {*round_.answers, *self._others(round_)}
+        if round_.is_saving:
+            able.add(self._settings.node_id)
         if round_.answers.is_quorum(round_.need, round_.joint, able):
             return
         # This route is only used for the error message. It reflects what this round has seen.

@@ -149,6 +149,10 @@ class Rounds:
     def __contains__(self, round_id: int) -> bool:
         return round_id in self._open
 
+    def get(self, round_id: int) -> Round | None:
+        """Return the open round with this id, if any."""
+        return self._open.get(round_id)
+
     def of(self, kind: type[RoundT]) -> list[RoundT]:
         """Return the open rounds of a given type, oldest first."""
         return [round_ for round_ in self._open.values() if isinstance(round_, kind)]
@@ -386,6 +390,20 @@ class RoundHandler(ABC, Generic[RoundT]):
     @abstractmethod
     def refused(self, round_: RoundT) -> None:
         """Handle an owner's refusal. The reason is in `Round.refused`."""
+
+    def _waits_for_disk(self, round_: RoundT, keys: Sequence[bytes]) -> bool:
+        """Return whether the local answer about `keys` must be kept until `own_saved`.
+
+        Like a peer's answer, it counts only once the keys are on the disk. The other owners can
+        form a quorum in the meantime, so a slow disk does not delay the requests.
+        """
+        disk = self._replicas.disk
+        round_.is_saving = disk is not None and disk.hold_own(round_.round_id, keys)
+        return round_.is_saving
+
+    def own_saved(self, round_: RoundT) -> None:
+        """Count the local answer, for which `_waits_for_disk` has returned True."""
+        raise AssertionError(f"a {type(round_).__name__} does not wait for the disk")
 
     def _believes(self, records: Sequence[bytes]) -> bool:
         """Return whether an owner's records are well-formed and not too far ahead of the clock.

@@ -48,7 +48,8 @@ class Stragglers:
 
     def have_all_answered(self, round_: WriteRound) -> bool:
         """Return whether every reachable owner has answered, so that resending is pointless."""
-        return all(map(round_.answers.__contains__, self._routes.reached(round_.owners)))
+        others = self._routes.reached(round_.owners)
+        return not round_.is_saving and all(map(round_.answers.__contains__, others))
 
     def peer_down(self) -> None:
         """End the rounds that wait only for unreachable owners."""
@@ -80,6 +81,8 @@ class Stragglers:
         if not round_.tells_missed:
             return
         for node in round_.owners:
+            if round_.is_saving and node == self._routes.node_id:
+                continue  # it has the records, and only its disk is behind
             if node not in round_.answers and (positions := round_.done_at(node)):
                 keys = [round_.keys[at] for at in positions]
                 records = [round_.records[at] for at in positions]

@@ -256,8 +256,6 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         found: list[tuple[Route, Sequence[int]]] = []
         for group, indices in groups.items():
             route = self._routes.route(group)
-            if self._replicas.is_disk_stuck:  # the local replica must not vote on reserved keys
-                route = self._replicas.route_for(request.keys[0], route)
             if is_admitted:
                 # The write may already have taken effect, so it must not fail as if it had not.
                 found.append((route, indices))
@@ -320,7 +318,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             return  # all its keys have left the round
         self._send(round_)
         if own is not None:
-            self._count(round_, own)
+            self._count_own(round_, own)
 
     def _send(self, round_: WriteRound) -> None:
         """Send a round to the reachable owners, possibly with a short delay for slower ones."""
@@ -370,12 +368,24 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         own = self._apply(round_)
         # A large round is applied after it starts, so it may have timed out by now.
         if own is not None and round_.round_id in self._rounds:
+            self._count_own(round_, own)
+
+    def _count_own(self, round_: WriteRound, own: QuorumAnswer[Refusals]) -> None:
+        if self._waits_for_disk(round_, round_.keys):
+            round_.unsaved = own
+        else:
             self._count(round_, own)
+
+    def own_saved(self, round_: WriteRound) -> None:
+        """Count the local answer, now that the records are on the disk."""
+        assert round_.unsaved is not None, "`_count_own` has kept it"
+        self._count(round_, round_.unsaved)
 
     def _apply(self, round_: WriteRound) -> QuorumAnswer[Refusals] | None:
         """Apply a round locally. Return this node's answer, or None if nothing was applied."""
         own = self._settings.node_id
-        if own not in round_.owners or (round_.answers and not round_.awaits(own)):
+        has_answered = round_.is_saving or (round_.answers and not round_.awaits(own))
+        if own not in round_.owners or has_answered:
             return None
         keys = round_.share(own, round_.keys)
         records = round_.share(own, round_.records)

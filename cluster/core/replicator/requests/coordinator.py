@@ -355,8 +355,6 @@ class Coordinator:
         recently refused a message. If too few owners are available, the write fails without asking.
         """
         route = self.routes.route(group)
-        if self.replicas.is_disk_stuck:  # the local replica must not vote on reserved keys
-            route = self.replicas.route_for(pending.keys[0], route)
         if not route.is_stable or route.reachable < len(route.owners):
             return route.serves[pending.level]
         if self._rounds.recent_refusals.are_healthy(route.owners, self.time.now):
@@ -501,6 +499,14 @@ class Coordinator:
         elif not handler.on_answer(round_, sender, reply):
             self._counters.answers_invalid += 1
         self._follow_agenda()
+
+    def own_saved(self, round_id: int) -> None:
+        """Count the local answer that has waited for the disk, if its round is still open."""
+        round_ = self._rounds.get(round_id)
+        if round_ is not None:
+            round_.is_saving = False
+            self._parts.handlers[type(round_)].own_saved(round_)
+            self._follow_agenda()
 
     def tick(self) -> None:
         """Run deadlines, resends and other work that is due."""

@@ -132,9 +132,8 @@ class OrderedDatabases:
             if database in self.used or self._host.node in owners or not owners:
                 self.sender(database).checks.schedule()
 
-    def on_store_replies(self, replies: Sequence[Any], disk_s: float) -> None:
-        """Take replies of the store, which have waited for this node's disk alone for `disk_s`."""
-        self._shared.disk_s = disk_s
+    def on_store_replies(self, replies: Sequence[Any]) -> None:
+        """Take replies of the store."""
         for reply in replies:
             if answer_in(reply) in ("timeout", "unavailable"):
                 self._shared.failed_at = self.scheduler.now
@@ -182,7 +181,7 @@ class OrderedDatabases:
             if leader:
                 leader.renew(node, message.tickets)
         elif isinstance(message, LeadInstead):
-            is_willing = self._host.may_lead() and self._shared.declines_until <= self.scheduler.now
+            is_willing = self._host.may_lead()
             has_room = self._host.limits.value_max >= message.value_max
             runs_scripts_too = self._host.has_lua >= message.has_lua
             if is_willing and has_room and runs_scripts_too and not self._host.is_degraded():

@@ -22,7 +22,7 @@ from cluster.services.messages.replicator import (
     ClientGone,
 )
 from cluster.services.replicator.destinations import PeerLinks, ReplyRoutes
-from cluster.services.replicator.held_replies import ReservedReplies
+from cluster.services.replicator.held_replies import HeldReplies
 from cluster.services.replicator.messaging.outbox import outcome_of
 from cluster.services.replicator.metrics import ReplicatorMetrics
 from cluster.services.replicator.request_spans import RequestSpans
@@ -38,7 +38,7 @@ class ClientFrames:
         reply_routes: ReplyRoutes,
         metrics: ReplicatorMetrics,
         spans: RequestSpans | None,
-        reserved: ReservedReplies | None,
+        held: HeldReplies | None,
         trace: TraceLog,
     ) -> None:
         self._dispatcher: Final = dispatcher
@@ -50,7 +50,7 @@ class ClientFrames:
         self._reply_routes: Final = reply_routes
         self._metrics: Final = metrics
         self._spans: Final = spans
-        self._reserved: Final = reserved
+        self._held: Final = held
         self._trace: Final = trace
 
     def serve(
@@ -111,7 +111,8 @@ class ClientFrames:
             return False
         if isinstance(reply, ReplicaReadReply):
             self._metrics.read(reply.records, self._time.wall_ms)
-        self._output.answer(session_id, reply)
+        if self._held is None or not self._held.hold_direct(session_id, request, reply):
+            self._output.answer(session_id, reply)
         return True
 
     def _submit(
@@ -126,9 +127,6 @@ class ClientFrames:
             if not isinstance(request, AboutRequests)
         ]
         ctx.notes("ClientRequest", chains, message_id=None, cause=ctx.message_id)
-        if batch.is_ordered and self._reserved is not None:
-            # Replies about reserved keys may have to wait for the disk.
-            self._reserved.asked(session_id, requests)
         return self._coordinator.submit(
             session_id, requests, wants_early=batch.wants_early, is_ordered=batch.is_ordered
         )

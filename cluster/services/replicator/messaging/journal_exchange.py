@@ -121,9 +121,6 @@ class JournalExchange:
         """Record a completed save, and send the replies that waited for it."""
         self._ledger.note_saved(report)
         self._on_saved()
-        if self._ledger.is_strict:
-            # Start the next flush now, so that it overlaps with sending these replies.
-            self._ledger.await_flush(self._ledger.next_saved)
         for batch in self._held.release(report.flush):
             self._send_released(ctx, batch, report.disk_s)
 

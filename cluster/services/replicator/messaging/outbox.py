@@ -4,6 +4,7 @@ Requests go to peers, answers to the peers that asked, and replies to clients. A
 may have to wait for the disk (`held_replies`); requests never do.
 """
 
+from collections.abc import Callable
 from typing import Final, Never
 
 from actors import Context
@@ -21,7 +22,7 @@ from cluster.services.replicator.destinations import (
     RepliesBySession,
     ReplyRoutes,
 )
-from cluster.services.replicator.held_replies import HeldReplies, ReplyBatch, ReservedReplies
+from cluster.services.replicator.held_replies import HeldReplies, ReplyBatch
 from cluster.services.replicator.metrics import ReplicatorMetrics
 from cluster.services.replicator.pushes import Pushes, record_missed
 from cluster.services.replicator.request_spans import RequestSpans
@@ -53,14 +54,13 @@ class ReplicatorOutbox:
         metrics: ReplicatorMetrics,
         spans: RequestSpans | None,
         held: HeldReplies | None,
-        reserved: ReservedReplies | None,
+        own_saved: Callable[[int], None],
     ) -> None:
         """Send the output that accumulates in `output` and `links`.
 
-        On a node with a disk, replies wait in `held` until their changes are saved. If `reserved`
-        is also given, only replies about reserved keys wait.
+        On a node with a disk, answers wait in `held` until their keys are saved. `own_saved` is
+        then called for each round whose local answer has waited.
         """
-        assert reserved is None or held is not None, "replies wait only for a disk"
         self._node: Final = node
         self._trace: Final = node.trace
         self._time: Final = time
@@ -71,7 +71,7 @@ class ReplicatorOutbox:
         self._metrics: Final = metrics
         self._spans: Final = spans
         self._held: Final = held
-        self._reserved: Final = reserved
+        self._own_saved: Final = own_saved
 
     @property
     def waits_for_disk(self) -> bool:
@@ -79,13 +79,12 @@ class ReplicatorOutbox:
         return bool(self._held)
 
     def answer_peer(self, node: str, request: NodeRequest, answer: NodeReply) -> None:
-        """Queue an answer to a peer for `flush`, or hold it until its reserved keys are saved."""
-        reserved = self._reserved
-        if reserved is None or not reserved.hold_answer(node, request, answer, self._time.now):
+        """Queue an answer to a peer for `flush`, or hold it until its keys are saved."""
+        if self._held is None or not self._held.hold_answer(node, request, answer):
             self._links.answer(node, answer)
 
     def flush(self, ctx: Context[Never]) -> None:
-        """Send all accumulated output, except what must wait for the disk."""
+        """Send all accumulated output."""
         links = self._links
         output = self._output.take_effects()
         answers = links.answers
@@ -96,13 +95,6 @@ class ReplicatorOutbox:
         self._output.replies = {}
         if output is None and self._pushes.unreported:
             output = Effects()  # retry the reports that a full mailbox refused
-        if self._reserved is not None:  # only replies about reserved keys wait for the disk
-            if self._reserved.sessions:
-                self._reserved.hold_own(output, replies, self._time.now)  # modifies `replies`
-        elif self._held is not None and self._held.hold_all(answers, replies, self._time.now):
-            # Everything is held; `send_released` sends it later.
-            answers = {}
-            replies = {}
         header = links.header()
         # Send requests and replies before `_report`, because no client is waiting for reports.
         if output is not None:
@@ -116,12 +108,17 @@ class ReplicatorOutbox:
 
     def send_released(self, ctx: Context[Never], batch: ReplyBatch, disk_s: float) -> None:
         """Send answers and replies that have waited for the disk, and trace that wait."""
+        if self._output.replies:  # later replies must not overtake these
+            self._send_replies(self._links.header(), self._output.replies)
+        self._output.replies = batch.replies  # collects the replies that the local answers complete
+        for round_id in batch.rounds:
+            self._own_saved(round_id)
+        self._output.replies = {}
         header = self._links.header()
-        waited_s = self._time.now - batch.at
-        batch.trace_wait(self._trace, ctx.path, waited_s, disk_s)
+        batch.trace_wait(self._trace, ctx.path, self._time.now - batch.at, disk_s)
         for node, answers in batch.answers.items():
             self._links.peers.send(node, Outgoing(header, answers))
-        self._send_replies(header, batch.replies, waited_s)
+        self._send_replies(header, batch.replies)
 
     def _send_requests(
         self,
@@ -146,17 +143,13 @@ class ReplicatorOutbox:
                 ctx.notes(name, sent.chains, message_id=sent.round_id, outcome=node, bytes=keys)
             self._links.peers.send(node, Outgoing(header, [*answers.pop(node, ()), *requests]))
 
-    def _send_replies(
-        self, header: FrameHeader, by_session: RepliesBySession, disk_s: float = 0.0
-    ) -> None:
-        """Pass replies to each connected session. `disk_s` is how long they waited for the disk."""
+    def _send_replies(self, header: FrameHeader, by_session: RepliesBySession) -> None:
+        """Pass replies to each connected session."""
         for session_id, replies in by_session.items():
             session = self._reply_routes.get(session_id)
             if self._trace.hops and session is not None:
                 carry_to_client(self._trace.hops, session_id, replies)
-            if session is not None and not session.hand_over(
-                Replies(header, replies, disk_s=disk_s)
-            ):
+            if session is not None and not session.hand_over(Replies(header, replies)):
                 # The session's mailbox is full. Replies without their values may still fit.
                 refusals = [without_values(reply) for reply in replies]
                 if not session.hand_over(Replies(header, refusals)):

@@ -75,7 +75,7 @@ def test_a_page_that_does_not_arrive_costs_one_timeout(world):
     def serve(node, request, real=world.serve):
         if isinstance(request, op.Read) and request.keys[0].startswith(page_prefix(16)):
             reply = op.Refused(request.request_id, op.FailureCode.TIMEOUT, "no owner answers")
-            timed_out = node, lambda: node.on_store_replies([reply], 0.0)
+            timed_out = node, lambda: node.on_store_replies([reply])
             world.events.append((request.deadline, next(world.order), world.at, timed_out))
         else:
             real(node, request)
@@ -135,7 +135,7 @@ def test_a_node_that_leads_again_asks_whether_the_owners_are_still_full(world, s
     def serve(node, request, real=world.serve):
         if is_full and isinstance(request, op.Write) and request.keys[0].startswith(ROOM_PREFIX):
             reply = op.Refused(request.request_id, op.FailureCode.FULL, "no room")
-            world.later(world.at, node, lambda: node.on_store_replies([reply], 0.0))
+            world.later(world.at, node, lambda: node.on_store_replies([reply]))
         else:
             real(node, request)
 

@@ -102,7 +102,7 @@ def test_full_owners_stop_producers_soon_and_delay_no_checkpoint(monkeypatch):
     def serve(node, request, real=world.serve):
         if isinstance(request, op.Write) and request.keys[0].startswith(ROOM_PREFIX):
             reply = op.Refused(request.request_id, op.FailureCode.FULL, "no room")
-            world.later(world.at, node, lambda: node.on_store_replies([reply], 0.0))
+            world.later(world.at, node, lambda: node.on_store_replies([reply]))
         else:
             real(node, request)
 

@@ -1,7 +1,5 @@
 """An ordered database goes on through cut links, stops, slow disks and long commands."""
 
-from math import inf
-
 import attrs
 import pytest
 import trio
@@ -78,18 +76,14 @@ async def test_a_leader_that_stops_hands_over():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("senders", "was_slow", "leader"),
-    [(["n2"], False, "n2"), (["n2"], True, "n1"), (["n2", "n3"], False, "n1")],
-)
+@pytest.mark.parametrize(("senders", "leader"), [(["n2"], "n2"), (["n2", "n3"], "n1")])
 @virtual()
-async def test_the_lead_follows_the_clients_if_all_are_at_one_node(senders, was_slow, leader):
+async def test_the_lead_follows_the_clients_if_all_are_at_one_node(senders, leader):
     async with ordered() as (cluster, connect):
         links = [await connect(node) for node in senders]
         for name in cluster.names:
             actor = cluster[name].node.system.cell("ordered").current._behaviour
             actor._limits = attrs.evolve(actor._limits, hand_over_commits=4)
-            actor._core._shared.declines_until = inf if was_slow else -inf
         await say(await connect("n1"), "INCR n")
         for link in links * 10:
             await say(link, "INCR n")
@@ -99,18 +93,16 @@ async def test_the_lead_follows_the_clients_if_all_are_at_one_node(senders, was_
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_alone", [True, False])
-def test_a_leader_hands_over_if_its_disk_is_slower_than_the_others(is_alone):
-    async def scenario(world):
-        async with world.transactions(clients=2, rate=20, sleepers=0, mix={"push": 1}):
-            await world.sleep(0.5)
-            first = leaders(world.cluster)
-            for node in first if is_alone else world.nodes:
-                world.slow_disk(node, 40)
-            await world.sleep(4)
-            assert (leaders(world.cluster) != first) == is_alone
-
-    play(scenario)
+@virtual()
+async def test_commits_do_not_wait_for_the_slow_disk_of_the_leader():
+    async with ordered(data_dir="disk") as (cluster, connect):
+        link = await connect("n1")
+        await say(link, "INCR n")
+        cluster.break_disk("n1", delay_s=1.0, failure=0)
+        with trio.fail_after(0.5):
+            for _ in range(10):
+                await say(link, "INCR n")
+        assert [*leaders(cluster)] == ["n1"]
 
 
 @pytest.mark.slow

@@ -23,14 +23,14 @@ class Journal:
     """Acts as the journal, and records everything that the exchange does."""
 
     def __init__(self):
-        self.ledger = JournalLedger(FoundJournal(), RecordTable(256), HybridClock())
+        self.ledger = JournalLedger(FoundJournal(), RecordTable(256), HybridClock(), is_strict=True)
         replicas = SimpleNamespace(
             saved_replicas=SavedReplicas,
             void_journal=lambda: VoidJournal.KEEP,
             next_ceiling=lambda _: CEILING,
         )
-        self.held = HeldReplies(self.ledger)
         self.time = BatchTime()
+        self.held = HeldReplies(self.ledger, self.time)
         self.received = []
         self.events = []
         self.exchange = JournalExchange(
@@ -40,7 +40,7 @@ class Journal:
             self.time,
             TraceLog("n1", prefix=0),
             on_saved=lambda: self.events.append("saved"),
-            send_released=lambda _ctx, batch, _disk_s: self.events.append(batch.replies),
+            send_released=lambda _ctx, batch, _disk_s: self.events.append(batch.rounds),
         )
 
     def tell_control(self, message, cause=None):
@@ -101,9 +101,11 @@ def test_a_vote_that_is_cast_during_a_flush_begins_one_more_at_once():
 
 def test_a_report_releases_only_the_replies_of_its_flush():
     journal = Journal()
-    journal.held.hold(flush=1, answers={}, replies={1: ["first"]}, now=0.0)
-    journal.held.hold(flush=2, answers={}, replies={1: ["second"]}, now=0.0)
+    journal.ledger.unsaved.note([b"a"])
+    journal.held.hold_own(1, [b"a"])
     journal.exchange.keep_question(context(), BeginTurn())
     journal.end_batch(now=0.0)
+    journal.ledger.unsaved.note([b"a"])
+    journal.held.hold_own(2, [b"a"])
     journal.exchange.on_saved(context(), ChangesSaved(flush=1))
-    assert journal.events == ["saved", {1: ["first"]}]
+    assert journal.events == ["saved", [1]]

@@ -7,6 +7,7 @@ from unittest.mock import Mock
 from actors import TraceLog
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.startup_state import FoundJournal
+from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage.clock import HybridClock
@@ -17,6 +18,7 @@ from cluster.services.replicator.held_replies import HeldReplies
 from cluster.services.replicator.messaging.outbox import ReplicatorOutbox
 
 REQUEST = SimpleNamespace(keys=[b"a"], chains=[], round_id=1)
+ANSWER = SimpleNamespace(refused=0)
 
 
 def flush_request_and_answer(held):
@@ -37,10 +39,10 @@ def flush_request_and_answer(held):
         metrics=None,
         spans=None,
         held=held,
-        reserved=None,
+        own_saved=coordinator.own_saved,
     )
     coordinator.output.effects.sends["n2"] = [REQUEST]
-    outbox.answer_peer("n2", REQUEST, "answer")
+    outbox.answer_peer("n2", REQUEST, ANSWER)
     outbox.flush(Mock())
     return outbox, frames
 
@@ -48,16 +50,16 @@ def flush_request_and_answer(held):
 def test_answers_and_requests_for_a_peer_share_a_frame():
     outbox, frames = flush_request_and_answer(held=None)
     outbox.flush(Mock())
-    assert frames == [["answer", REQUEST]]
+    assert frames == [[ANSWER, REQUEST]]
 
 
 def test_only_the_answer_waits_for_a_strict_disk():
-    ledger = JournalLedger(FoundJournal(), RecordTable(256), HybridClock())
+    ledger = JournalLedger(FoundJournal(), RecordTable(256), HybridClock(), is_strict=True)
     ledger.unsaved.note([b"a"])
-    held = HeldReplies(ledger)
+    held = HeldReplies(ledger, BatchTime())
     outbox, frames = flush_request_and_answer(held)
     assert frames == [[REQUEST]]
     assert outbox.waits_for_disk
     (batch,) = held.release(1)
     outbox.send_released(Mock(), batch, 0.0)
-    assert frames == [[REQUEST], ["answer"]]
+    assert frames == [[REQUEST], [ANSWER]]

@@ -91,13 +91,6 @@ SUCCESSORS_MAX: Final = 3
 MAKE_WAY_S: Final = 0.1
 """With keyspace events, a leader begins no commit for so long after it has asked another node to
 lead. A takeover may hide that such a commit has succeeded, and then its events would be lost."""
-DISK_SHARE: Final = 0.6
-DISK_LOST_S: Final = 0.5
-"""The own disk is slow if commits have waited so long for it alone, beyond that share of their
-time. One commit counts for at most a quarter of this."""
-_DISK_LOST_AT_ONCE_S: Final = DISK_LOST_S / 4
-DECLINE_S: Final = 300.0
-"""For so long after that, the node declines to lead. Its clients would draw the lead back to it."""
 UNCHECKED_S: Final = 0.5
 """For so long after a commit or a check of the stamp, readers of streams are told to wait without
 a further one: their clients learn nothing by that. A worker's pop has to fail soon if there is no
@@ -146,7 +139,7 @@ class DatabaseLeader:
         self._term: _Term | None = None
         self.has_ended = False
         self.failure = ""
-        self._began, self._disk_lost_s = inf, 0.0
+        self._began = inf
         self._commits_from = -inf
         self._taken_at: Final[dict[NodeId, float]] = {}
         self._senders: Final = set[NodeId]()
@@ -270,15 +263,14 @@ class DatabaseLeader:
             while self._commits_from > self._scheduler.now:
                 yield self._commits_from
             yield from self._commit_waiting(term, is_first=commits == 1)
-            is_slow = self._disk_lost_s >= DISK_LOST_S
-            if is_slow or not commits % self._host.limits.hand_over_commits:
-                self._hand_over(is_slow=is_slow)
+            if not commits % self._host.limits.hand_over_commits:
+                self._hand_over()
 
     def _commit_waiting(self, term: "_Term", *, is_first: bool) -> Flow[None]:
         """Execute the batches that wait, commit them together, and answer them.
 
-        It also measures whether the own disk is slow. `is_first`: no commit of this term came
-        before, so traces show that the batches have waited for the takeover.
+        `is_first`: no commit of this term came before, so traces show that the batches have waited
+        for the takeover.
         """
         self._under_way, self._waiting = self._waiting, {}
         outcomes = dict[NodeId, list[TransactionOutcome]]()
@@ -293,13 +285,8 @@ class DatabaseLeader:
             self._host.record_wait(batch.number, "execution", max(began, self._scheduler.now))
         term.postpone_upkeep_if_stalled(began)
         term.note_commit(sum(map(len, outcomes.values())))
-        sent_at = self._host.clock()
-        self._shared.disk_s = 0.0  # the store's reply to the commit sets it
         yield from term.commit(has_answers=self._needs_check(term, outcomes))
         term.postpone_upkeep_if_stalled(began)
-        # A wait for the own disk beyond its share adds to the sum; a shorter one lowers it.
-        lost_s = self._shared.disk_s - DISK_SHARE * (self._host.clock() - sent_at)
-        self._disk_lost_s = max(0.0, self._disk_lost_s + min(lost_s, _DISK_LOST_AT_ONCE_S))
         for batch in self._shared.tracer.end(self._flow):
             for trace in batch.traces:
                 self._host.emit_commit(trace, began)
@@ -325,27 +312,24 @@ class DatabaseLeader:
             self._host.record_wait(batch.number, what, self._taken_at.pop(node))
         return self._host.clock()
 
-    def _hand_over(self, *, is_slow: bool) -> None:
+    def _hand_over(self) -> None:
         """Ask another node to lead if that would be faster, unless one was asked a while ago."""
-        if is_slow:
-            self._disk_lost_s = 0.0
-            self._shared.declines_until = self._scheduler.now + DECLINE_S
-        better = self._better_leaders(is_slow=is_slow)
+        better = self._better_leaders()
         self._senders.clear()
         is_due = self._shared.hand_over_at.get(self._database, -inf) <= self._scheduler.now
         if better and is_due:
             self._shared.hand_over_at[self._database] = self._scheduler.now + HAND_OVER_S
             self._ask_to_lead(self._host.rng.choice(better))
 
-    def _better_leaders(self, *, is_slow: bool) -> list[NodeId]:
+    def _better_leaders(self) -> list[NodeId]:
         """Return the owners of the register that would answer sooner than this node.
 
-        Commits wait for the leader's disk, and take two rounds if it is no owner. Transactions take
-        a further round unless they come from its own clients.
+        Commits take two rounds if the leader is no owner. Transactions take a further round unless
+        they come from its own clients.
         """
         owners = self._host.owners_of(register_key(self._database))
         reachable = [each for each in owners if each in self._host.reachable]
-        if is_slow or self._host.node not in owners:
+        if self._host.node not in owners:
             return reachable
         return [each for each in reachable if self._senders == {each}]
 

@@ -18,9 +18,7 @@ class SharedLeaderState:
         budget: the memory for pages and large work.
         tracer: links the requests of their commits to batches.
         hand_over_at: by database, when this node may ask another to lead again.
-        declines_until: until when this node does not lead if asked to, since its disk was slow.
         failed_at: when a request to the store has last lacked a majority.
-        disk_s: how long the last reply of the store has waited for this node's disk alone.
     """
 
     def __init__(self, scheduler: FlowScheduler, host: OrderedHost, tracer: CommitTracer) -> None:
@@ -29,9 +27,7 @@ class SharedLeaderState:
         self.budget: Final = LeaderBudget(host.budget)
         self.tracer: Final = tracer
         self.hand_over_at: Final[dict[int, float]] = {}
-        self.declines_until = -inf
         self.failed_at = -inf
-        self.disk_s = 0.0
 
     def before_copy(self, texts: Iterable[bytes]) -> Flow[None]:
         """Pause if these are large. After several copies in a row, others would take over."""
