@@ -23,6 +23,7 @@ from cluster.local import directory as files
 from cluster.local.flags import OPTIONAL_PORTS, redis_url, texts_of
 from cluster.parsing.option_table import release
 from cluster.process.starting import node_environment
+from cluster.services.journal.new_directory import create_directory
 from cluster.unix import IS_UNIX, require_unix
 
 if IS_UNIX:
@@ -162,7 +163,7 @@ class SharedNode:
         if all(map(self._holds, self._locks)):
             return
         with suppress(FileExistsError):
-            self.directory.mkdir(0o700, parents=True)
+            create_directory(self.directory, "shared", 0o700)
         files.check(self.directory)
         self._has_standby &= self._holds(self.directory)
         with ExitStack() as unless_locked:

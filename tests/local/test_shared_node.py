@@ -56,6 +56,11 @@ def test_the_directory_decides_on_disk_and_access(directory, option):
         shared(directory, **{option: "elsewhere"})
 
 
+def test_no_directory_is_named_after_a_variable(directory):
+    assert "looks like a variable" in refusal(ConfigError, shared(directory / "$HOME" / "cache"))
+    assert not directory.exists()
+
+
 def test_a_directory_that_is_not_for_this_node_is_left_as_it_is(directory, monkeypatch):
     directory.write_text("")
     assert "is a file" in refusal(ConfigError, shared(directory))

@@ -18,6 +18,7 @@ import trio
 
 from cluster.core.journal.frames import Stored
 from cluster.errors import ConfigError
+from cluster.services.journal.new_directory import create_directory
 from cluster.services.journal.paged_file import PagedFile
 from cluster.services.journal.syncing import sync_directory, sync_file
 from cluster.unix import IS_UNIX, require_unix
@@ -107,10 +108,7 @@ class Directory:
         self._path: Final = Path(path)
         self.disk_s = 0.0
         try:
-            missing = [each for each in (self._path, *self._path.parents) if not each.exists()]
-            self._path.mkdir(parents=True, exist_ok=True)
-            for each in missing:
-                sync_directory(each.parent)
+            create_directory(self._path, "--data-dir")
             self._lock: Final = os.open(self._path / LOCK, os.O_RDWR | os.O_CREAT, 0o600)
         except FileExistsError:
             raise ConfigError(f"--data-dir: {path} is a file, not a directory") from None

@@ -269,6 +269,15 @@ async def test_a_directory_has_one_user(tmp_path):
     Directory(str(tmp_path)).close()
 
 
+@pytest.mark.parametrize("name", ["${VOLUME}", "$HOME", "data-$(POD)", "%APPDATA%", "{{ dir }}"])
+def test_a_directory_named_like_a_variable_is_opened_but_not_created(tmp_path, name):
+    with pytest.raises(ConfigError, match="looks like a variable"):
+        Directory(str(tmp_path / name / "cache"))
+    assert not [*tmp_path.iterdir()]
+    (tmp_path / name).mkdir()
+    Directory(str(tmp_path / name / "cache")).close()
+
+
 def test_a_file_is_no_directory(tmp_path):
     (tmp_path / "file").write_text("")
     with pytest.raises(ConfigError, match="file is a file, not a directory"):
