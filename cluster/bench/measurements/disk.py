@@ -1,13 +1,15 @@
 """The cost of `--data-dir`: `--disk` of the benchmark.
 
 * **Writes**: two private clusters do the same work in alternating slices. One of them keeps its
-  records on disks. No request waits for a disk, so both should be equally fast.
+  records on disks. Its writes wait for a sync, which concurrent writes share.
 * **A restart**: a node with many records is killed and started again, first with its disk, then
   without it. With the disk it pulls only what it has missed.
 """
 
 import shutil
+import statistics
 import tempfile
+import time
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
@@ -30,17 +32,20 @@ from cluster.bench.measurements.option_costs import (
 from cluster.bench.nodes.statistics import pauses_of, read_metrics
 from cluster.client import connect
 from cluster.launch import LocalCluster, launch_cluster
+from cluster.services.journal.syncing import sync_file
 
 PARALLEL: Final = Measurement(Access.SET, 32, batch=0)
 SEQUENTIAL: Final = Measurement(Access.SET, 1, batch=0)
 SLICES: Final = 16
-THROUGHPUT_RATIO_MIN: Final = 0.9
-P50_RATIO_MAX: Final = 1.1
+THROUGHPUT_RATIO_MIN: Final = 0.7
+P50_RATIO_MAX: Final = 2.0
+"""The limit for a lone write, as a multiple of the time without disks. One sync is extra."""
+SYNCS: Final = 200
 DISK_RATIO_MAX: Final = 2.5
 """Most bytes on the disk by those of keys and records in memory."""
 
 SAVED_S: Final = 2.0
-"""Seconds after which everything is on the disks, with the default interval."""
+"""Seconds after which everything is on the disks, also on the slowest owner."""
 
 READY_S: Final = 120.0
 PULLED: Final = "hypercache_dist_transfer_bytes_total"
@@ -71,7 +76,7 @@ async def run_disk(plan: DiskPlan, begin: Begin) -> Findings:
     with tempfile.TemporaryDirectory(prefix="hypercache-") as directory:
         options = ("--data-dir", f"{directory}/{{node}}")
         async with open_pair(plan, options, common=("--watch-steps",)) as sides:
-            found.figures.extend(await _writes(plan, sides, begin))
+            found.figures.extend(await _writes(plan, sides, Path(directory), begin))
         shutil.rmtree(directory)
         log_dir = None if plan.log_dir is None else plan.log_dir / "restart"
         async with launch_cluster(NODES, options=options, log_dir=log_dir) as cluster:
@@ -89,7 +94,9 @@ async def run_disk(plan: DiskPlan, begin: Begin) -> Findings:
     return found
 
 
-async def _writes(plan: DiskPlan, sides: tuple[PairSide, PairSide], begin: Begin) -> list[Figure]:
+async def _writes(
+    plan: DiskPlan, sides: tuple[PairSide, PairSide], directory: Path, begin: Begin
+) -> list[Figure]:
     """Compare writes of both clusters, and find the longest step of a node with a disk."""
     data = Data.make(KEYS, plan.value_bytes, plan.value_bytes, SEED)
     for side in sides:
@@ -109,12 +116,13 @@ async def _writes(plan: DiskPlan, sides: tuple[PairSide, PairSide], begin: Begin
     ]
     begin("sequential writes")
     in_memory, on_disk = await alternate(sides, data, SEQUENTIAL, plan.seconds, SLICES)
+    sync_ms = _bare_sync_ms(directory / "probe")
     figures.append(
         Figure(
             name=f"{SEQUENTIAL.title}: p50 with disks by without",
             value=on_disk.p50_ms / in_memory.p50_ms,
-            bound=P50_RATIO_MAX,
-            note=f"{on_disk.p50_ms:.2f} vs {in_memory.p50_ms:.2f} ms",
+            bound=P50_RATIO_MAX + sync_ms / in_memory.p50_ms,
+            note=f"{on_disk.p50_ms:.2f} vs {in_memory.p50_ms:.2f} ms; sync {sync_ms:.2f} ms",
         )
     )
     after = await _all_metrics(disk_side)
@@ -128,6 +136,18 @@ async def _writes(plan: DiskPlan, sides: tuple[PairSide, PairSide], begin: Begin
         )
     )
     return figures
+
+
+def _bare_sync_ms(path: Path) -> float:
+    """Return the median time to append a few bytes to a new file and sync them."""
+    took_s = []
+    with path.open("ab", buffering=0) as file:
+        for _ in range(SYNCS):
+            began = time.perf_counter()
+            file.write(bytes(100))
+            sync_file(file.fileno())
+            took_s.append(time.perf_counter() - began)
+    return statistics.median(took_s) * MS_PER_S
 
 
 async def _all_metrics(side: PairSide) -> dict[str, dict[str, Any]]:

@@ -15,7 +15,7 @@ Example: a client writes one key three times between two flushes.
 4. The journal appends the last frames and syncs the file in one call to a thread, and then sends
    `ChangesSaved`. Only now are waiting replies and votes released.
 
-These messages use the control lane, which keeps their order and is not delayed by a full mailbox.
+The journal's messages use the control lane, which keeps their order despite a full mailbox.
 The ring keeper sends each vote (`VoteCast`) to the replicator before the ring that it concerns.
 """
 

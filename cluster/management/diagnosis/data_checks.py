@@ -260,8 +260,7 @@ def _disks(situation: Situation) -> Finding:
         headlines.append(nodes_that(slow, "has a slow disk", "have slow disks"))
         advice.append(
             f"look for other users of the disk of {named(slow, ', ')}, or move --data-dir to a "
-            "faster one: ordered databases wait for syncs, and with --fsync-interval 0 all "
-            "writes do"
+            "faster one: writes wait for the disks of a majority of their owners"
         )
     if damaged := [each.id for each in nodes if each.metric("journal_damaged")]:
         seen.append(f"the journal of {named(damaged, ', ')} was damaged when it was loaded")

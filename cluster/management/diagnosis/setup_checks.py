@@ -36,6 +36,13 @@ def _options(situation: Situation) -> Iterator[Finding]:
         return
     odd = sorted({node for each in differing.values() for node in _minority(each) or each})
     advice = "give all nodes the same options: otherwise results depend on the node that is used"
+    intervals = differing.get("--fsync-interval", {})
+    if "0s" in intervals.values():  # the nodes that can lose writes must change, however many
+        odd = sorted(node for node, text in intervals.items() if text != "0s")
+        advice = (
+            f"a crash can lose writes that {named(odd, ', ')} acknowledged: set --fsync-interval 0 "
+            "there, which is the default after release 0.9.0"
+        )
     yield judged(
         "nodes have the same options",
         "; ".join(f"{flag} is {_values_text(each)}" for flag, each in differing.items()),

@@ -109,6 +109,8 @@ _Context: TypeAlias = Context[ToJournal]
 class Journal(Behaviour[ToJournal]):
     """The actor that saves the records of this node on its disk; see the module."""
 
+    never_waits = True
+
     def __init__(self, node: NodeContext, upkeep: Upkeep, options: JournalOptions) -> None:
         """Start before the replicator, and stop after it, so that its last writes are saved."""
         self._node: Final = node

@@ -30,7 +30,7 @@ COMMON = {
 
 def words_of(plan):
     """Return the methods of a plan's steps, the options that they set, and the fates of nodes."""
-    return {
+    return {"interval" if "fsync_interval_s" in plan.options else "strict"} | {
         word
         for step in plan.steps
         for word in (step.method, *step.options, step.options.get("fate"))
@@ -41,14 +41,17 @@ def words_of(plan):
     ("bug", "needs", "violated"),
     [
         (disk_bugs.changes_wait_for_no_disk, {"hang_disk", "change"}, PLANNED_SHARES),
-        (disk_bugs.no_ceiling, {"clocks_ms"}, FENCING),
+        (disk_bugs.no_ceiling, {"clocks_ms", "interval"}, FENCING),
         (disk_bugs.everyone_has_to_be_back, {"never"}, LIVENESS),
         (disk_bugs.one_clock_expires_values, {"ahead"}, DURABILITY),
-        (disk_bugs.late_disks_keep_their_writes, {"late"}, DURABILITY),
+        (disk_bugs.late_disks_keep_their_writes, {"late", "interval"}, DURABILITY),
         (disk_bugs.nothing_is_synced, {"outage"}, DURABILITY),
-        (disk_bugs.loaded_replicas_are_given_at_once, {"emptied"}, REGULAR_READS),
+        (disk_bugs.loaded_replicas_are_given_at_once, {"emptied", "interval"}, REGULAR_READS),
         (disk_bugs.failed_writes_keep_their_room, {"full_disk"}, BOUNDED_QUEUES),
         (disk_bugs.copies_trust_their_disks, {"clone"}, REGULAR_READS),
+        (disk_bugs.own_replicas_count_unsaved, {"outage", "strict"}, REGULAR_READS),
+        (disk_bugs.owners_answer_unsaved, {"outage", "strict"}, REGULAR_READS),
+        (disk_bugs.direct_replies_are_unsaved, {"outage", "strict"}, REGULAR_READS),
     ],
     ids=lambda each: getattr(each, "__name__", ""),
 )

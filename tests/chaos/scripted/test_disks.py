@@ -40,11 +40,42 @@ async def outage(world, *nodes, **how):
     await play_outage(world, nodes, Outage(down_s=0.1, **how), random.Random(0), lambda: True)
 
 
+def only_synced(file, _):
+    return _File(file.data[: file.synced], file.synced)
+
+
+async def cut_power_after_a_reply(world, client, slow):
+    """Only n1 and n2 can save the write, one of them slowly. The other one never returns."""
+    await write(world, "old")
+    await world.sleep(SAVED_S)
+    with during(world.hang_disk("n3"), world.slow_disk(slow, 100)):
+        async with client as writer:
+            await writer.set("key", "new")
+            with patch.object(_File, "after_crash", only_synced):
+                await world.power_cut()
+    await world.restart(slow)
+    await world.restart("n3")
+    async with client_at(world, slow, timeout_s=20) as reader:
+        await reader.get("key")
+
+
+@shows({bugs.own_replicas_count_unsaved: REGULAR_READS}, data_dir="disk")
+async def test_the_power_fails_before_the_coordinator_has_synced(world):
+    await cut_power_after_a_reply(world, client_at(world, "n1"), slow="n1")
+
+
+@shows({bugs.owners_answer_unsaved: REGULAR_READS}, data_dir="disk")
+async def test_the_power_fails_before_an_owner_has_synced(world):
+    await cut_power_after_a_reply(world, client_at(world, "n1"), slow="n2")
+
+
+@shows({bugs.direct_replies_are_unsaved: REGULAR_READS}, data_dir="disk")
+async def test_the_power_fails_after_a_direct_write(world):
+    await cut_power_after_a_reply(world, world.client(direct=True), slow="n2")
+
+
 @shows_on_disks({bugs.nothing_is_synced: REGULAR_READS})
 async def test_the_power_fails_after_a_write_was_saved(world):
-    def only_synced(file, _):
-        return _File(file.data[: file.synced], file.synced)
-
     await write(world, "saved")
     await world.sleep(SAVED_S)
     with patch.object(_File, "after_crash", only_synced):  # else the seed may keep more

@@ -111,7 +111,9 @@ class JournalExchange:
             self._flush = answer.start.flush
         if self._trace.hops and answer.portions:
             self._trace.hops.carry(flush_id(self._trace, self._flush), "records to save")
-        self._journal.tell_control(answer, cause=asked.message_id)
+        # Handing over saves an event loop pass. A full mailbox must not lose the answer.
+        if not self._journal.hand_over(answer, cause=asked.message_id):
+            self._journal.tell_control(answer, cause=asked.message_id)
 
     def on_timer(self) -> None:
         """Only mark the timer as fired, because `answer_question` runs when the batch ends."""

@@ -43,8 +43,9 @@ class Journal:
             send_released=lambda _ctx, batch, _disk_s: self.events.append(batch.rounds),
         )
 
-    def tell_control(self, message, cause=None):
+    def hand_over(self, message, cause=None):
         self.received.append((message, cause))
+        return True
 
     def end_batch(self, now):
         """End a batch of messages at this time, and return the time for which the timer is set."""
