@@ -36,7 +36,7 @@ def _options(situation: Situation) -> Iterator[Finding]:
         return
     odd = sorted({node for each in differing.values() for node in _minority(each) or each})
     advice = "give all nodes the same options: otherwise results depend on the node that is used"
-    intervals = differing.get("--fsync-interval", {})
+    intervals = differing.get("--fsync-interval", {}) if len(differing) == 1 else {}
     if "0s" in intervals.values():  # the nodes that can lose writes must change, however many
         odd = sorted(node for node, text in intervals.items() if text != "0s")
         advice = (

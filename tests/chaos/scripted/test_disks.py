@@ -46,16 +46,17 @@ def only_synced(file, _):
 
 async def cut_power_after_a_reply(world, client, slow):
     """Only n1 and n2 can save the write, one of them slowly. The other one never returns."""
-    await write(world, "old")
-    await world.sleep(SAVED_S)
-    with during(world.hang_disk("n3"), world.slow_disk(slow, 100)):
-        async with client as writer:
+    async with client as writer:
+        await writer.set("key", "old")  # the direct path opens after the first call
+        await world.sleep(SAVED_S)
+        with during(world.hang_disk("n3"), world.slow_disk(slow, 100)):
             await writer.set("key", "new")
             with patch.object(_File, "after_crash", only_synced):
                 await world.power_cut()
     await world.restart(slow)
     await world.restart("n3")
-    async with client_at(world, slow, timeout_s=20) as reader:
+    await world.cluster.serving(slow, "n3")
+    async with client_at(world, slow) as reader:
         await reader.get("key")
 
 

@@ -60,7 +60,7 @@ async def test_the_last_release_beside_each_second_event(tmp_path):
 
         for end in ("terminate", "kill"):
             await users.are_served("ALL")
-            await trio.sleep(3)  # a power cut may lose the last second
+            await trio.sleep(3)  # the earlier release syncs only once per second
             for node in cluster.nodes:
                 await getattr(node, end)()
             for node in cluster.nodes:

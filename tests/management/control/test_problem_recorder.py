@@ -129,6 +129,16 @@ async def test_a_lost_quorum_is_recorded_on_the_node_that_is_cut_off_until_it_re
 
 
 @virtual()
+async def test_the_nodes_that_reply_before_syncing_are_told_to_change_although_they_are_most():
+    async with memory_cluster(data_dir="disk", fsync_interval_s=1.0) as cluster:
+        await cluster.stop("n3")
+        await cluster.start("n3", seeds=("n1",), data_dir="disk")
+        await cluster.serving()
+        found = (await warnings(cluster))["nodes have the same options"]
+    assert found["nodes"] == ["n1", "n2"]
+
+
+@virtual()
 async def test_a_disk_that_is_slow_three_times_takes_one_line():
     async with memory_cluster(data_dir="disk") as cluster, reviewing(cluster):
         syncs = cluster["n3"].node.registry.find("hypercache_dist_journal_sync_seconds").labels()

@@ -14,26 +14,24 @@ from tests.process.node.test_lifecycle import run_node
 
 pytestmark = pytest.mark.process
 
-INTERVAL_S = 1.0
 LEVELS = (Consistency.ONE, Consistency.QUORUM, Consistency.ALL, Consistency.LINEARIZABLE)
 
 
 @pytest.mark.nightly
-async def test_writes_acknowledged_before_the_last_interval_survive_a_cluster_crash(tmp_path):
+async def test_acknowledged_writes_survive_a_cluster_crash(tmp_path):
     options = (*UNHURRIED, "--data-dir", str(tmp_path / "{node}"), "--memory-max", "64MiB")
-    acknowledged: dict[str, tuple[int, float]] = {}
-    increment_times: list[float] = []
+    acknowledged: dict[str, int] = {}
+    counts: list[int] = []
 
     async def write(cache, level):
         for turn in range(1_000_000):
             key = f"{level.name}-{turn % 500}"
             await cache.set(key, turn, consistency=level)
-            acknowledged[key] = turn, trio.current_time()
+            acknowledged[key] = turn
 
     async def count(cache):
         while True:
-            await cache.incr("counter")
-            increment_times.append(trio.current_time())
+            counts.append(await cache.incr("counter"))
 
     async with launch_cluster(3, options=options, log_dir=tmp_path / "logs") as cluster:
         async with connect(*cluster.addresses, timeout=PATIENCE_S) as cache:
@@ -42,7 +40,6 @@ async def test_writes_acknowledged_before_the_last_interval_survive_a_cluster_cr
                     writers.start_soon(count, cache)
                     for level in LEVELS:
                         writers.start_soon(write, cache, level)
-        killed_at = trio.current_time()
         async with trio.open_nursery() as nursery:
             for node in cluster.nodes:
                 nursery.start_soon(node.kill)
@@ -54,13 +51,9 @@ async def test_writes_acknowledged_before_the_last_interval_survive_a_cluster_cr
             found = await cache.get_many(list(acknowledged))
             counted = await cache.get("counter")
         await _restart_with_an_old_copy(cluster.nodes[0], tmp_path)
-    synced_until = killed_at - INTERVAL_S
-    must_survive = {key: turn for key, (turn, at) in acknowledged.items() if at < synced_until}
-    assert len(must_survive) > 100
-    assert {
-        key: found.get(key) for key, turn in must_survive.items() if found.get(key, -1) < turn
-    } == {}
-    assert sum(at < synced_until for at in increment_times) <= counted <= len(increment_times) + 1
+    assert len(acknowledged) > 100
+    assert {key for key, turn in acknowledged.items() if found.get(key, -1) < turn} == set()
+    assert counts[-1] <= counted <= counts[-1] + 1
 
 
 async def _restart_with_an_old_copy(node, folder):

@@ -235,13 +235,14 @@ _ROWS = (
     Incident(
         slow_disk,
         Cause({*DISK, "slow_disk"}, slow_s=0.08),
-        (*DISKS, "--fsync-interval", "0", "--defect", "slow_disk"),
+        (*DISKS, "--defect", "slow_disk"),
+        silent=("traces",),  # the other two disks form the quorums
     ),
     Incident(
         failing_disk,
         Cause({*DISK, "finds_its_disk_failing"}, {"saves_to_its_disk_again"}, slow_s=1.0),
         (*DISKS, "--defect", "failing_disk"),
-        silent=("traces",),  # no call need wait for a disk that syncs once per second
+        silent=("traces",),  # the other two disks form the quorums
     ),
     Incident(
         eviction,

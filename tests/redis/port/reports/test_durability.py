@@ -78,7 +78,7 @@ async def test_waitaof_at_the_ordered_port_needs_no_further_sync():
 @virtual()
 async def test_waitaof_without_a_timeout_fails_rather_than_answer_too_few(monkeypatch):
     monkeypatch.setattr("cluster.redis.port.reports.durability.WAIT_MAX_S", 3)
-    async with redis_cluster(1, data_dir="disk") as cluster:
+    async with redis_cluster(1, data_dir="disk", fsync_interval_s=1.0) as cluster:
         say = await talker(cluster)
         cluster.break_disk("n1", delay_s=WAIT_MAX_S, failure=0)
         await say("SET k", VALUE)
