@@ -14,7 +14,6 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from functools import cache, partial
-from types import BuiltinFunctionType
 from typing import Final, Protocol
 
 import trio
@@ -26,6 +25,9 @@ from cluster.unix import IS_UNIX
 __all__ = ["random_stream"]
 
 _SEED_BYTES: Final = 8
+
+_ELAPSED_CLOCK: Final[int] = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", 0))
+"""The Unix clock that counts suspensions. On macOS, `CLOCK_MONOTONIC` does."""
 
 BUGGIFY_RATE: Final = 0.25
 """Default probability that an enabled buggify site fires."""
@@ -151,15 +153,14 @@ class _BaseEnvironment:
 
 
 class MachineClock(trio.abc.Clock):
-    """A trio clock that calls the system's monotonic clock directly, with no Python wrapper.
+    """A monotonic trio clock that keeps counting while the machine is suspended.
 
-    The overhead matters because a node reads the time about 15 times per request.
+    Clients and other nodes keep running meanwhile, so their deadlines and leases expire. It has no
+    Python wrapper, because a node reads the time about 15 times per request.
     """
 
     current_time = staticmethod(
-        time.perf_counter
-        if not IS_UNIX or isinstance(time.perf_counter, BuiltinFunctionType)
-        else partial(time.clock_gettime, time.CLOCK_MONOTONIC)  # a test has patched perf_counter
+        partial(time.clock_gettime, _ELAPSED_CLOCK) if IS_UNIX else time.perf_counter
     )
 
     def start_clock(self) -> None:
@@ -176,7 +177,7 @@ def _wall_clock() -> Callable[[], int]:
     if not IS_UNIX or (machine is None and "freezegun" not in sys.modules):
         return time.time_ns
     real = machine.escape_hatch.time if machine and machine.escape_hatch.is_travelling() else time
-    elapsed_ns = partial(time.clock_gettime_ns, time.CLOCK_MONOTONIC)
+    elapsed_ns = partial(time.clock_gettime_ns, _ELAPSED_CLOCK)
     start_ns: int = real.clock_gettime_ns(time.CLOCK_REALTIME) - elapsed_ns()
     return lambda: start_ns + elapsed_ns()
 

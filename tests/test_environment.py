@@ -9,7 +9,13 @@ import pytest
 import trio
 
 from actors.testing import VirtualClock, run_virtual
-from cluster.environment import BuggifySites, RealEnvironment, SimulatedEnvironment, random_stream
+from cluster.environment import (
+    BuggifySites,
+    MachineClock,
+    RealEnvironment,
+    SimulatedEnvironment,
+    random_stream,
+)
 from cluster.net.simulation.network import MemoryNetwork
 from cluster.net.websocket.transport import WebSocketTransport
 
@@ -100,3 +106,8 @@ def test_mischief_that_is_stopped_happens_no_more():
     assert buggify_sites.happens("slow", 1.0)
     buggify_sites.stop()
     assert not buggify_sites.happens("slow", 1.0)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems name the clock differently")
+def test_the_clock_of_a_node_counts_suspensions():
+    assert MachineClock.current_time.args == (time.CLOCK_BOOTTIME,)
