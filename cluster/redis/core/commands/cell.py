@@ -135,10 +135,11 @@ class KeyCell:
             self._rng = random.Random(f"{self.wall_ms} {self.seed!r}")  # noqa: S311 - no secret
         return self._rng
 
-    @property
-    def picks_max(self) -> int:
-        """Most members that a command may pick with repeats."""
-        return PICKED_MAX
+    def check_picks(self, count: int, size_bytes: int) -> None:
+        """Raise `CommandError` if a command may not pick so many members."""
+        del size_bytes  # the port sends the answer in pieces
+        if count > PICKED_MAX:
+            raise CommandError(TOO_MANY_PICKS)
 
     def counted(self, items: Iterable[T]) -> Iterable[T]:
         """Pass on some items. The limits of a request keep their number small."""

@@ -8,7 +8,6 @@ from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
 from cluster.redis.core.commands.answers import OK, Answer, Pairs, SetMembers
 from cluster.redis.core.commands.cell import (
     SYNTAX,
-    TOO_MANY_PICKS,
     UNUSUAL_FLOAT,
     CommandError,
     count_in,
@@ -33,14 +32,14 @@ def pairs_of(arguments: Sequence[bytes], command: str) -> Sequence[tuple[bytes, 
 def chosen(cell: Value, members: Named[Any], count: int) -> list[bytes]:
     """Choose members at random: distinct ones, or any if the number is negative.
 
-    Raises:
-        CommandError: that would be more than the cell's `picks_max`.
+    Raises as `Value.check_picks`, which only a negative number needs.
     """
-    if -count > cell.picks_max and members:
-        raise CommandError(TOO_MANY_PICKS)
+    if count < 0 and members:
+        cell.check_picks(-count, 0)  # before any member is read
     among = members.candidates(cell.rng, abs(count))
     if count >= 0 or not among:
         return cell.rng.sample(among, min(abs(count), len(among)))
+    cell.check_picks(-count, -count * min(map(len, among)))
     pick = cell.rng.choice
     return [pick(among) for _ in cell.counted(range(-count))]
 

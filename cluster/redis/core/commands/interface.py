@@ -117,9 +117,8 @@ class Value(Protocol):
     def is_absent(self) -> bool:
         """Whether there is no value."""
 
-    @property
-    def picks_max(self) -> float:
-        """Most members that a command may pick with repeats."""
+    def check_picks(self, count: int, size_bytes: int) -> None:
+        """Raise an error if a command may not pick so many members, of so many bytes in all."""
 
     def counted(self, items: Iterable[T]) -> Iterable[T]:
         """Pass on some items, each as a step of work. An ordered database may pause in between."""

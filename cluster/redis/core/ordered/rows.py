@@ -157,6 +157,11 @@ class Rows:
             self._pace(steps)
         return self.steps_left
 
+    def foresee(self, steps: int, size_bytes: int) -> None:
+        """Raise now if `spend` would raise for this work. Otherwise count nothing."""
+        if steps + size_bytes // STEP_BYTES > self.steps_left or size_bytes > self._read_left:
+            self.spend(steps, size_bytes)
+
     def _pace(self, steps: int) -> None:
         """Count steps against the present slice, and pause if it is used up."""
         self._slice_left -= steps

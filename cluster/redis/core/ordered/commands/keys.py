@@ -4,7 +4,6 @@ import random
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from itertools import islice, takewhile
-from math import inf
 from typing import Any, Final, TypeAlias, TypeVar
 
 import attrs
@@ -194,10 +193,9 @@ class RowCell:
         """Whether there is no value."""
         return self._letter == _ABSENT
 
-    @property
-    def picks_max(self) -> float:
-        """Only the steps of a transaction limit how many members it picks."""
-        return inf
+    def check_picks(self, count: int, size_bytes: int) -> None:
+        """Raise `TooManyRowsError` at once if picking so many members would meet a limit."""
+        self._rows.foresee(count, size_bytes)
 
     def counted(self, items: Iterable[T]) -> Iterator[T]:
         """Pass on some items, each as a step of work."""
