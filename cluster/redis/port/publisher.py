@@ -4,8 +4,8 @@ The rules are those of `redis.channels`, which receives the messages.
 """
 
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import accumulate, islice, takewhile
 from math import inf
@@ -134,6 +134,8 @@ class Publisher:
         self._store: Final = store
         self._origin: Final = f"{node.node_id}/{node.boot}"
         self._under_way: Final[dict[_Publishing, None]] = {}
+        self._subscribing: Final[dict[trio.Event, None]] = {}
+        """An event for each subscription that is being prepared."""
         self._has_work = trio.Event()
         self._peers: Final = defaultdict[str, _Peer](_Peer)
         self._up: dict[str, PeerUp] = {}
@@ -211,6 +213,9 @@ class Publisher:
             Unavailable: too few nodes can be reached; nothing was done.
             Timeout: too few nodes have answered.
         """
+        await trio.lowlevel.checkpoint()  # a SUBSCRIBE that has arrived with them goes first
+        for prepared in [*self._subscribing]:
+            await prepared.wait()
         if len(self._up.keys() & self._owners) < self._needed:
             raise Unavailable(NOT_BEGUN)
         first = self.channels.number_of(self._origin) + 1
@@ -218,7 +223,6 @@ class Publisher:
         rows = [(number, at_ms, name, data) for number, (name, data) in enumerate(pairs, first)]
         heard = [self.channels.deliver_in_order(self._origin, *row) for row in rows]
         if not self._up:
-            await trio.lowlevel.checkpoint()
             return heard
         since = trio.current_time()
         size_bytes = sum(map(_size_of, pairs))
@@ -371,6 +375,17 @@ class Publisher:
         return found
 
     # ------------------------------------------------------------------ missed messages
+
+    @contextmanager
+    def subscribing(self) -> Iterator[None]:
+        """Hold back this node's new messages, since many clients publish before a confirmation."""
+        prepared = trio.Event()
+        self._subscribing[prepared] = None
+        try:
+            yield
+        finally:
+            del self._subscribing[prepared]
+            prepared.set()
 
     async def prepare_to_listen(self) -> None:
         """Learn which messages are past, so that the first listener is not cut off for them."""

@@ -130,7 +130,8 @@ class ClientSubscriptions:
             self._start()
             self._state = _State.STARTED
         if not leaves:
-            await self._prepare_to_listen(names, is_pattern=is_pattern)
+            with self._publisher.subscribing():
+                await self._prepare_to_listen(names, is_pattern=is_pattern)
         if not names:
             self._confirm(word, None, is_sharded=is_sharded)
         change = self._leave if leaves else self._listen

@@ -1,5 +1,6 @@
 """The subscriptions of one client: their task, their room, and the order of what is sent."""
 
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
@@ -16,6 +17,7 @@ from tests.redis.port.connection.kit import Wire
 def subscriptions_on(wire, start=list, bytes_max=1 << 20):
     publisher = SimpleNamespace(
         channels=Channels(trio.current_time, 0),
+        subscribing=nullcontext,
         prepare_to_listen=trio.lowlevel.checkpoint,
         name_of=full_name,
     )
