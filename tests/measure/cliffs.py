@@ -74,7 +74,7 @@ EVERYWHERE = {
         *("HGETALL @h", "HSCAN @h 0", "SMEMBERS @s", "SINTER @s @s", "ZRANGE @z 0 -1"),
         *("LRANGE @l 0 -1", "LPOS @l MEMBER", "LINSERT @l AFTER MEMBER x; LREM @l 1 x"),
         *("MSET PAIRS", "MGET MANY", "EXISTS MANY", "MSET PAIRS; DEL MANY"),
-        *("WATCH MANY; MULTI; EXEC", "MULTI; MSET PAIRS; EXEC", "EVAL return(#ARGV) 0 MANY"),
+        *("MULTI; MSET PAIRS; EXEC", "EVAL return(#ARGV) 0 MANY"),
         *("PUBLISH channel TEXT", "PUBSUB NUMSUB MANY"),
     ),
 }

@@ -294,6 +294,10 @@ class Dice(random.Random):
             yield other, [["script", "load", source]]
             some = [["evalsha", sha1(source.encode(), usedforsecurity=False).hexdigest(), *rest]]
         elif kind == "watch":
+            if not (key or self.is_ordered):  # the cache port refuses WATCH across keys
+                key = self.choice(ALL_KEYS)
+            if not self.is_ordered:
+                some = [self.command(key=key) for _ in some]
             watched = [key] if key else self.sample(ALL_KEYS, 2)
             yield client, [["watch", *watched]]
             yield other, [self.command(key=self.choice(watched))]
@@ -403,6 +407,7 @@ def play(dice: Dice, clients: Sequence[Connection], subscriber: Connection) -> l
     """Play a round at one side; returns each command with its answer, and the messages."""
     for client in clients:
         client.ask(["reset"], ["hello", dice.choice("23")], ["select", dice.databases[0]])
+    clients[0].ask(["select", dice.databases[1]], ["flushdb"], ["select", dice.databases[0]])
     found: list[Any] = answers(clients[0], [["flushall"]])
     for _ in range(TURNS):
         for number, commands in dice.turn():

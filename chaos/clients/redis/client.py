@@ -188,7 +188,7 @@ class RedisClient(RecordingClient):
         more_ways = (SCRIPT, WATCH) if ttl_s is None else ()
         way = await self._begin(PLAIN, TRANSACTION, *more_ways)
         if way == WATCH:
-            await self._watch_and_set({key: value})
+            await self._watch_and_set(key, value)
         elif way == SCRIPT:
             await self._swap(key, None, value)
         else:
@@ -199,7 +199,7 @@ class RedisClient(RecordingClient):
     async def replace(self, key: str, value: str, *, expected: str | None) -> None:
         """Write a key if it holds the expected value, or the one that a read after WATCH finds."""
         if await self._begin(WATCH, WATCH, SCRIPT) == WATCH:
-            await self._watch_and_set({key: value})
+            await self._watch_and_set(key, value)
         else:
             await self._swap(key, expected, value)
 
@@ -228,8 +228,8 @@ class RedisClient(RecordingClient):
             return
         way = await self._begin(PLAIN, TRANSACTION, SCRIPT, WATCH, PIPELINE)
         if way == WATCH:
-            found, watched_s = await self._watch([key])
-            total = int(found[key] or 0) + 1
+            found, watched_s = await self._watch(key)
+            total = int(found or 0) + 1
             with self._calls(Action.INCR, [key], ATOMIC, amount=1, watched_s=watched_s) as call:
                 await self._write(TRANSACTION, ["SET", key, total, "KEEPTTL"])
                 call.ok(key, value=str(total))
@@ -302,10 +302,7 @@ class RedisClient(RecordingClient):
 
     async def set_many(self, items: Mapping[str, str], **_: Any) -> None:
         """Write several keys."""
-        way = await self._begin(PLAIN, PIPELINE, TRANSACTION, WATCH, WATCH)
-        if way == WATCH:
-            await self._watch_and_set(items)
-            return
+        way = await self._begin(PLAIN, PIPELINE, TRANSACTION)
         batch = self._recorder.next_batch()
         with self._calls(Action.SET, [*items], values=[*items.values()], batch=batch) as call:
             if way == PLAIN:
@@ -332,15 +329,14 @@ class RedisClient(RecordingClient):
 
     # ------------------------------------------------------------------ WATCH
 
-    async def _watch(self, keys: Sequence[str]) -> tuple[dict[str, str | None], float]:
-        """Watch keys, read them, and take some time; returns their values, and when it watched."""
+    async def _watch(self, key: str) -> tuple[str | None, float]:
+        """Watch a key, read it, and take some time; returns its value, and when it watched."""
         try:
-            self._expect(await self._one(["WATCH", *keys]), "OK")
+            self._expect(await self._one(["WATCH", key]), "OK")
             watched_s = self._recorder.now_s()
-            with self._calls(Action.GET, keys, batch=self._recorder.next_batch()) as call:
-                found = dict(zip(keys, await self._one(["MGET", *keys]), strict=True))
-                for key, value in found.items():
-                    call.ok(key, value=value)
+            with self._calls(Action.GET, [key]) as call:
+                found = await self._one(["GET", key])
+                call.ok(key, value=found)
         except ClusterError:
             await self._link.close()  # so that later transactions watch nothing
             raise
@@ -348,22 +344,16 @@ class RedisClient(RecordingClient):
         self._is_watching = True
         return found, watched_s
 
-    async def _watch_and_set(self, items: Mapping[str, str]) -> None:
-        """Write keys if they hold what a read has found."""
-        found, watched_s = await self._watch([*items])
-        with ExitStack() as stack:
-            calls = []
-            for key, value in items.items():
-                action = Action.ADD if found[key] is None else Action.REPLACE
-                recording = self._calls(
-                    action, [key], ATOMIC, values=[value], expected=found[key], watched_s=watched_s
-                )
-                calls.append(stack.enter_context(recording))
-            commands = [["SET", *item] for item in items.items()]
-            answers = await self._transaction(commands, *calls, applied=True)
-            for call, key, answer in zip(calls, items, answers, strict=True):
-                self._expect(answer, "OK")
-                call.ok(key, applied=True)
+    async def _watch_and_set(self, key: str, value: str) -> None:
+        """Write a key if it holds what a read has found."""
+        found, watched_s = await self._watch(key)
+        action = Action.ADD if found is None else Action.REPLACE
+        with self._calls(
+            action, [key], ATOMIC, values=[value], expected=found, watched_s=watched_s
+        ) as call:
+            (answer,) = await self._transaction([["SET", key, value]], call, applied=True)
+            self._expect(answer, "OK")
+            call.ok(key, applied=True)
 
     # ------------------------------------------------------------------ commands and answers
 

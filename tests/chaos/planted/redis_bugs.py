@@ -13,7 +13,6 @@ from cluster.redis.port.records.own_replica import LocalReads
 from cluster.redis.port.records.repeats import RepeatGuard
 from cluster.redis.port.transactions import commands, execution, watches
 from cluster.redis.port.transactions.commands import TransactionCommands
-from cluster.redis.port.transactions.execution import Execution
 from cluster.redis.port.transactions.plan import Keyless
 
 
@@ -24,17 +23,6 @@ def watch_guards_no_write():
         return batches.execute_each(store, calls, value_max, {})
 
     return patch.object(execution, "execute_each", unguarded)
-
-
-def nil_after_a_write():
-    """EXEC answers nil if a watched key has changed, though another one is written."""
-    stop = Execution._stop
-
-    def forgetful(self, why):
-        self._has_written = False
-        return stop(self, why)
-
-    return patch.object(Execution, "_stop", forgetful)
 
 
 @contextmanager

@@ -31,7 +31,6 @@ COMMON = {redis_bugs.messages_go_first, redis_bugs.subscribers_stay}
     ("bug", "kinds", "violated"),
     [
         (redis_bugs.watch_guards_no_write, ("delay", "redis"), LINEARIZABLE),
-        (redis_bugs.nil_after_a_write, ("delay", "redis"), FAILED_NEVER_HAPPENS),
         (redis_bugs.watch_misses_a_value_that_is_gone, ("redis",), WATCH),
         (redis_bugs.messages_go_first, ("redis",), CHANNELS),
         (redis_bugs.subscribers_stay, ("partition", "redis"), CHANNELS),

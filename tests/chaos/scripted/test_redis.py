@@ -85,18 +85,6 @@ async def test_two_scripts_add_one_key(world):
     await both_add(world, SCRIPT)
 
 
-@shows({bugs.nil_after_a_write: violation.FAILED_NEVER_HAPPENS}, **REDIS)
-async def test_the_second_watched_key_changes_while_the_first_is_written(world):
-    async with redis_at(world, "n1", WATCH) as watcher, redis_at(world, "n2") as other:
-        stuck = lose(world, "RegisterAccept")
-        async with under_way(
-            watcher.set_many, {"a": "first", "b": "second"}, for_s=WATCHING_S + 0.1
-        ):
-            await other.set("b", "changed")
-            stuck.stop()
-        await other.get("a")
-
-
 @shows(
     {
         bugs.watch_misses_a_value_that_is_gone: violation.WATCH,

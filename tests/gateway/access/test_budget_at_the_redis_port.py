@@ -64,6 +64,7 @@ async def test_a_transaction_beyond_the_budget_is_discarded_and_the_next_one_run
 async def test_a_client_that_has_lost_its_watch_executes_nothing():
     async with redis_cluster(1, **SMALL) as cluster:
         watcher, other = await talker(cluster), await talker(cluster)
+        await watcher("SELECT 16")
         keys = [b"%d" % number for number in range(30)]
         assert await watcher("WATCH", *keys) == f"-{commands.NO_ROOM_TO_WATCH}"
         await watcher("UNWATCH")

@@ -10,9 +10,9 @@ from actors.testing import virtual
 from cluster.errors import ClusterError, Timeout, Unavailable
 from cluster.redis.core.commands import calls
 from cluster.redis.core.commands.answers import Problem
-from cluster.redis.core.commands.table import SEVERAL_KEYS
 from cluster.redis.port.batches import TOO_LONG
 from cluster.redis.port.transactions import watches
+from cluster.redis.port.transactions.commands import ACROSS_KEYS
 from cluster.redis.port.transactions.execution import IN_PART, TRANSACTIONS_TOTAL
 from tests.redis.port.talk import VALUE_MAX, redis_cluster, talker
 
@@ -204,36 +204,42 @@ async def test_a_transaction_without_memory_changes_nothing():
             await say(f"SET {number}", b"x" * 1000)
         await say("DEL 0")
         large = "x" * 900
-        for watched in ("UNWATCH", "WATCH old"):
-            await say(watched)
-            answer = await run(say, "DEL old", *(f"SET {key} {large}" for key in "abc"))
-            assert answer.startswith("OOM")
-            assert [await say("EXISTS old"), await say("EXISTS a b c")] == [1, 0]
+        answer = await run(say, "DEL old", *(f"SET {key} {large}" for key in "abc"))
+        assert answer.startswith("OOM")
+        assert [await say("EXISTS old"), await say("EXISTS a b c")] == [1, 0]
         assert await run(say, "DEL old", f"SET a {large}") == [1, "OK"]
 
 
 @pytest.mark.slow
 @virtual()
-async def test_nil_means_that_nothing_was_written():
-    async with two_clients() as (say, other):
+async def test_watch_across_keys_is_refused_and_nothing_is_written():
+    async with two_clients() as (say, _):
         await say("MSET a 10 b 10")
-        move = ("INCR b", "DECR a", "SET moved 1")
-        await say("WATCH a b")
-        before_step(say, 1, lambda: other("INCRBY a 0"))
-        assert await run(say, *move) is None
-        assert await say("MGET a b moved") == [b"10", b"10", None]
-        await say("WATCH a b")
-        before_step(say, 1, lambda: other("INCRBY b 0"))
-        assert await run(say, *move) == f"{IN_PART}a watched key has changed; {SEVERAL_KEYS}"
-        assert await say("MGET a b moved") == [b"9", b"10", None]
-        await say("WATCH a b")
-        assert await run(say, *move) == [11, 8, "OK"]
-        scope = "watch_across_keys"
-        assert counted(say) == {(scope, each): 1 for each in ("changed", "partial", "done")}
-        assert say.cluster.logged(
-            f"{say.client.remote} (INCR DECR SET) uses WATCH with several keys"
-        )
-        assert say.cluster.logged(f"{say.client.remote} (INCR DECR SET) was executed in part")
+        for *before, refused in (
+            ["WATCH a b"],
+            ["WATCH a", "WATCH b"],
+            ["WATCH a", "SELECT 1", "WATCH a"],
+        ):
+            for line in before:
+                assert await say(line) == "OK"
+            assert await say(refused) == f"-{ACROSS_KEYS}"
+            await say("SELECT 0")
+            assert await run(say, "INCR a") is None
+        for lines in (
+            ["INCR b"],
+            ["INCR a", "GET b"],
+            ["DEL a b"],
+            [f"{ADD} b"],
+            ["SELECT 1", "INCR a"],
+            ["INCR a", "FLUSHDB"],
+        ):
+            await say("WATCH a")
+            assert await run(say, *lines) == calls.discarded(ACROSS_KEYS)
+        assert await say("MGET a b") == [b"10", b"10"]
+        assert say.cluster.logged("(wrong_database): WATCH")
+        assert [await say("WATCH a a"), await say("WATCH a")] == ["OK", "OK"]
+        assert await run(say, "INCR a") == [11]
+        assert await run(say, "INCR a", "INCR b") == [12, 11]
 
 
 @pytest.mark.slow
@@ -255,6 +261,7 @@ async def test_a_failure_says_whether_keys_were_written():
         assert await say("MGET old n") == [b"1", b"1"]
         assert [*counted(say)] == [("several_keys", o) for o in ("refused", "unknown", "partial")]
         assert sum("uses several keys" in line for line in say.cluster.log) == 1
+        assert say.cluster.logged(f"{say.client.remote} (DEL INCR) was executed in part")
 
 
 @pytest.mark.slow
@@ -305,8 +312,9 @@ async def run_words(say, *queued):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", ["PING", "WATCH k"])
-@pytest.mark.parametrize("others", [[], [[b"INCR", b"n"]]])
+@pytest.mark.parametrize(
+    ("first", "others"), [("PING", []), ("PING", [[b"INCR", b"n"]]), ("WATCH k", [])]
+)
 @virtual()
 async def test_commands_that_are_too_much_for_a_coordinator_are_still_one_step(first, others):
     get, append = [b"GET", b"k"], [b"APPEND", b"k", b"y"]

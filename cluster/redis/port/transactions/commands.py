@@ -17,7 +17,14 @@ from cluster.redis.core.commands.answers import NO_LIST, OK, Answer, ErrorCause,
 from cluster.redis.core.commands.calls import discarded
 from cluster.redis.core.commands.cell import CommandError, keys_of_script
 from cluster.redis.core.commands.syntax import measured_key
-from cluster.redis.core.commands.table import SCRIPT, RedisCommand, Trait, kind_of, names_with
+from cluster.redis.core.commands.table import (
+    SCRIPT,
+    SEVERAL_KEYS,
+    RedisCommand,
+    Trait,
+    kind_of,
+    names_with,
+)
 from cluster.redis.core.ordered.leading.tasks import RecordOutline
 from cluster.redis.port.batches import AnswerRoom, answer_of
 from cluster.redis.port.client import RespClient
@@ -61,6 +68,10 @@ NO_ROOM: Final = Problem(
 )
 NO_ROOM_TO_WATCH: Final = Problem(
     f"OOM this node has no room for more watched keys: {REMEDY}", cause=ErrorCause.CLIENT_MEMORY_MAX
+)
+ACROSS_KEYS: Final = Problem(
+    f"ERR WATCH protects only one key here, and its transaction can use no other; {SEVERAL_KEYS}",
+    cause=ErrorCause.NEEDS_ORDER,
 )
 
 _AT_ONCE: Final = names_with(Trait.PREPARES)
@@ -267,10 +278,11 @@ class TransactionCommands:
             problem = await self._ordered.watch(words)
             return OK if problem is None else self.refuse("watch", problem)
         prefix = prefix_of(self._client.database)
-        watched = self._watch.versions
-        keys = [key for each in dict.fromkeys(words[1:]) if (key := prefix + each) not in watched]
+        key = prefix + words[1]
+        if len({*words[1:]}) > 1 or self._watch.versions.keys() - {key}:
+            return self.refuse("watch", ACROSS_KEYS)
         try:
-            await self._shared.watches.add(self._watch, keys)
+            await self._shared.watches.add(self._watch, key)
         except ClusterError as error:
             return self.refuse("watch", problem_of(error))
         return OK
@@ -340,6 +352,8 @@ class TransactionCommands:
             if trio.current_time() > until:
                 raise StoppedError(NO_LIST)  # noqa: TRY301 - counted as all others
             await self._plan(plan, queued.commands)
+            if watched and not plan.has_one_key(watched):
+                raise StoppedError(discarded(ACROSS_KEYS))  # noqa: TRY301 - as above
             selected = client.database
             answer: Answer = await self._run(plan, watched, room)
             database = selected
@@ -347,7 +361,8 @@ class TransactionCommands:
             answer = stopped.answer
         client.database = database
         names = [command.name for command, _ in queued.commands]
-        self._shared.note(plan.scope(watched), answer, client.remote, names)
+        scope = "one_key" if plan.has_one_key(watched) else "several_keys"
+        self._shared.note(scope, answer, client.remote, names)
         self._note_refusals(queued.commands, answer)
         return answer
 
@@ -426,7 +441,6 @@ class TransactionCommands:
         for part in plan.parts:
             await execution.run(part, watched)
             entries += await self._with_all_keys(part, room)
-            watched = {}
         answers = list[Answer]()
         for number, entry in enumerate(entries, 1):
             if isinstance(entry, Keyless):

@@ -1,10 +1,10 @@
 """Reads and writes the keys of a transaction.
 
-1. **Read** the watched keys, those that are only read, and those of scripts.
+1. **Read** the watched key, those that are only read, and those of scripts.
 2. **Rehearse** the commands here, if several keys are written or there are scripts. So a limit is
    met before the first write. Where nodes may be full, ask one of them for room, too.
-3. **Write** in the waves of the plan. A watched key is written only if it still has its version.
-   So is the key of a script, which runs again otherwise.
+3. **Write** in the waves of the plan. A watched key, which is the only key of its transaction, is
+   written only if it still has its version. So is the key of a script, which runs again otherwise.
 
 Commands on a key that are too much for one step of its coordinator are treated like a script: they
 run here, and only their outcome is written.
@@ -42,7 +42,7 @@ from cluster.redis.core.commands.calls import (
     why_discarded,
 )
 from cluster.redis.core.commands.cell import KeyCell, cell_of
-from cluster.redis.core.commands.table import SEVERAL_KEYS, Trait, words_with
+from cluster.redis.core.commands.table import Trait, words_with
 from cluster.redis.port.batches import (
     KEYS_AT_ONCE,
     READ_AT_ONCE_BYTES,
@@ -81,7 +81,6 @@ _INTERRUPTED: Final = Problem("ERR the script may or may not have taken effect",
 _DELETES: Final = words_with(Trait.DELETES)
 _WARNINGS: Final = {
     "several_keys": "uses several keys: others can see one of them changed before the next",
-    "watch_across_keys": "uses WATCH with several keys: a change just before a write can be missed",
     "partial": "was executed in part",
 }
 
@@ -137,7 +136,7 @@ class Transactions:
     def note(self, scope: str, answer: Answer, remote: str, names: Sequence[str]) -> None:
         """Count a transaction, and log it if it needs an order between keys.
 
-        Several keys without WATCH are logged only once: most such programs do not need that order.
+        Several keys are logged only once: most such programs do not need that order.
         """
         outcome = "changed" if answer is NO_LIST else "done"
         outcome = _OUTCOMES[answer.effect] if isinstance(answer, Problem) else outcome
@@ -184,7 +183,7 @@ class Execution:
         """
         self._watched = watched
         await self._prepare(part)
-        order = waves(part.steps.values(), watched)
+        order = waves(part.steps.values())
         if self._shared.may_fill() and order:
             await self._ask_for_room(order)
         for wave in order:
@@ -197,9 +196,7 @@ class Execution:
     def _stop(self, why: Problem | None) -> StoppedError:
         """The error for a limit, a failure, or a watched key that has changed (None)."""
         if self._has_written:
-            why = why or Problem(
-                f"a watched key has changed; {SEVERAL_KEYS}", cause=ErrorCause.NEEDS_ORDER
-            )
+            assert why, "a watched key is the only one, and is written once"
             return StoppedError(why.after(self._in_part, Effect.PARTIAL))
         return StoppedError(why.after(self._discarded) if why and why.is_limit else why or NO_LIST)
 

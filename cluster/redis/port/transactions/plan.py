@@ -196,12 +196,10 @@ class TransactionPlan:
         is_one = command.join is Join.ONE
         part.entries.append(places[0] if is_one else Several(command, places))
 
-    def scope(self, watched: Collection[bytes]) -> str:
-        """Which order the transaction needs, as the label of its metric."""
+    def has_one_key(self, watched: Collection[bytes]) -> bool:
+        """Whether the transaction uses at most one key, including a watched one."""
         steps = self.parts[0].steps
-        if len(self.parts) == 1 and len(steps) <= 1 and len({*steps, *watched}) <= 1:
-            return "one_key"
-        return "watch_across_keys" if watched else "several_keys"
+        return len(self.parts) == 1 and len(steps) <= 1 and len({*steps, *watched}) <= 1
 
 
 def why_invalid(step: TransactionStep, value_max: int) -> Problem | None:
@@ -221,24 +219,13 @@ def why_invalid(step: TransactionStep, value_max: int) -> Problem | None:
     return None
 
 
-def waves(
-    steps: Collection[TransactionStep], watched: Collection[bytes]
-) -> list[list[TransactionStep]]:
+def waves(steps: Collection[TransactionStep]) -> list[list[TransactionStep]]:
     """The order in which steps are written.
 
-    The lowest watched key goes alone: if it has changed, nothing is written. Other watched keys
-    follow, then the keys that keep a value. Deletes come last, so that a value is not lost if its
-    replacement is refused.
+    Deletes come last, so that a value is not lost if its replacement is refused.
     """
-    guarded, kept, deleted = (list[TransactionStep]() for _ in range(3))
+    kept, deleted = list[TransactionStep](), list[TransactionStep]()
     for step in steps:
-        if not step.sent:
-            continue
-        if step.key in watched:
-            guarded.append(step)
-        elif step.size_bytes:
-            kept.append(step)
-        else:
-            deleted.append(step)
-    guarded.sort(key=lambda step: step.key)
-    return [wave for wave in (guarded[:1], guarded[1:], kept, deleted) if wave]
+        if step.sent:
+            (kept if step.size_bytes else deleted).append(step)
+    return [wave for wave in (kept, deleted) if wave]

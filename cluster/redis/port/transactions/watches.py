@@ -4,7 +4,6 @@ An absent key that gets a value and loses it again leaves a trace only until tha
 absent keys that are watched for long are read again before then.
 """
 
-from collections.abc import Sequence
 from contextlib import suppress
 from math import inf
 from typing import Final
@@ -24,10 +23,10 @@ RENEW_S: Final = TRACE_S / 4
 
 @attrs.define(eq=False)
 class Watch:
-    """The watched keys of one client.
+    """What one client watches in the cache databases.
 
     Attributes:
-        versions: of each key.
+        versions: of its one watched key; empty if it has none.
         until: from when on a change could be missed; in the past if one was seen.
     """
 
@@ -42,18 +41,20 @@ class Watches:
         self._services: Final = services
         self._with_absent: Final[dict[Watch, None]] = {}
 
-    async def add(self, watch: Watch, keys: Sequence[bytes]) -> None:
-        """Watch further keys.
+    async def add(self, watch: Watch, key: bytes) -> None:
+        """Watch a key, unless it is watched already.
 
         Raises:
-            ClusterError: one of them cannot be read.
+            ClusterError: it cannot be read.
         """
+        if key in watch.versions:
+            return
         until = trio.current_time() + TRACE_S
-        async for key, record in self._services.store.look_at(keys):
+        async for _, record in self._services.store.look_at([key]):
             watch.versions[key] = version_of(record, self._services.wall_ms())
-            if is_absent(watch.versions[key]):
-                watch.until = min(watch.until, until)
-                self._with_absent[watch] = None
+        if is_absent(watch.versions[key]):
+            watch.until = min(watch.until, until)
+            self._with_absent[watch] = None
 
     def end(self, watch: Watch) -> None:
         """Forget a watch."""
@@ -69,10 +70,9 @@ class Watches:
                         await self._renew(watch)
 
     async def _renew(self, watch: Watch) -> None:
-        """Read the absent keys again. Prolong the watch, unless one has changed or time is up."""
+        """Read the absent key again. Prolong the watch, unless it has changed or time is up."""
         until, versions = trio.current_time() + TRACE_S, watch.versions
-        absent = [key for key, version in versions.items() if is_absent(version)]
-        async for key, record in self._services.store.look_at(absent):
+        async for key, record in self._services.store.look_at([*versions]):
             if not has_version(record, versions[key], self._services.wall_ms()):
                 watch.until = -inf
         if trio.current_time() < watch.until:
