@@ -10,6 +10,7 @@ import trio
 from cluster.config.redis_ports import PortKind
 from cluster.core.identity.identity import Scope
 from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.reserved_keys import DATABASES
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import EXPIRY_BYTES
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
@@ -384,7 +385,10 @@ async def _flush_others(
 async def _flush(
     name: str, services: Services, client: RespClient, arguments: Sequence[bytes]
 ) -> Answer:
-    """FLUSHDB, FLUSHALL, or `FLUSH_OTHERS`, which spares the selected ordered database."""
+    """FLUSHDB, FLUSHALL, or `FLUSH_OTHERS`, which spares the selected ordered database.
+
+    The cache port leaves all other ordered databases alone: they hold the other port's queues.
+    """
     check_flush(arguments)
     identity, selected = client.identity, client.database
     try:
@@ -392,10 +396,11 @@ async def _flush(
             event = "Redis FLUSHDB" if name == "flushdb" else "Redis FLUSHALL"
             trace = partial(services.reports.log.trace_flush, event, client)
             await services.keyspace.flush(selected if name == "flushdb" else None, identity, trace)
-        if name != "flushdb":
-            await services.ordered.flush_all(
-                client.identity, selected if name == FLUSH_OTHERS else None
-            )
+        ordered = {*DATABASES} if client.port is PortKind.ORDERED else {selected} & {*DATABASES}
+        if name == FLUSH_OTHERS:
+            ordered.remove(selected)
+        if name != "flushdb" and ordered:
+            await services.ordered.flush_all(identity, ordered)
     except ClusterError as error:
         return _deleted_in_part("keys", error)
     return OK

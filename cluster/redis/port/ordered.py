@@ -21,7 +21,7 @@ their answers. Messages are published here, after the commit. Each transaction i
 task (`answer_executed`).
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Container, Sequence
 from math import inf
 from typing import Any, Final, TypeAlias
 
@@ -337,11 +337,11 @@ class OrderedAccess:
         """The databases that have ever been used; raises `ClusterError`."""
         return await ask(ordered_ref(self.node), ListDatabases(), inf)
 
-    async def flush_all(self, identity: Identity, but: int | None = None) -> None:
-        """Empty all ordered databases, or all but one, as far as an identity may."""
+    async def flush_all(self, identity: Identity, databases: Container[int]) -> None:
+        """Empty these ordered databases, as far as an identity may."""
         flush = Transaction([[b"flushdb"]], key_prefixes=identity.key_prefixes)
         for database in await self.used():
-            if database != but and identity.within(prefix_of(database)):
+            if database in databases and identity.within(prefix_of(database)):
                 request = RunTransaction(database, flush)
                 (answer,) = (await ask(ordered_ref(self.node), request, inf)).answers
                 if answer != encoded(OK):

@@ -3,6 +3,7 @@
 import hashlib
 import tracemalloc
 from collections import Counter
+from unittest.mock import patch
 
 import hiredis
 import pytest
@@ -24,7 +25,7 @@ from tests.redis.port.talk import VALUE_MAX, redis_cluster, services_of, talker
 @pytest.mark.slow
 @virtual()
 async def test_one_store_for_both_kinds_of_clients():
-    async with redis_cluster(3) as cluster, cluster.client() as cache:
+    async with redis_cluster(3) as cluster, cluster.client_at("app") as cache:
         say = await talker(cluster)
         assert await say("SET n 10") == "OK"
         assert [await say("INCR n"), await say("GET n"), await cache.get("n")] == [11, b"11", b"11"]
@@ -141,7 +142,7 @@ async def test_transactions():
         assert await say("GET") == "-ERR wrong number of arguments for 'get' command"
         assert (await say("EXEC")).startswith("-EXECABORT")
         for change, outcome in (("SET a 9", None), ("GET a", ["OK"]), ("DEL a", None)):
-            assert await say("WATCH a b") == "OK"
+            assert await say("WATCH a") == "OK"
             await other(change)
             assert [await say("MULTI"), await say("SET a 3")] == ["OK", "QUEUED"]
             assert await say("EXEC") == outcome, change
@@ -156,7 +157,7 @@ async def test_transactions():
 @pytest.mark.slow
 @virtual()
 async def test_collections():
-    async with redis_cluster(3) as cluster, cluster.client() as cache:
+    async with redis_cluster(3) as cluster, cluster.client_at("app") as cache:
         say = await talker(cluster)
         assert [await say("ZADD top 2 b 1 a"), await say("HSET user name Ada")] == [2, 1]
         assert await say("ZRANGE top 0 -1 WITHSCORES") == [[b"a", 1.0], [b"b", 2.0]]
@@ -482,7 +483,7 @@ async def test_limits():
 @pytest.mark.slow
 @virtual()
 async def test_databases_and_all_keys():
-    async with redis_cluster(3) as cluster, cluster.client() as cache:
+    async with redis_cluster(3) as cluster, cluster.client_at("app") as cache:
         say = await talker(cluster)
         await cache.set_many({f"k:{number}": "v" for number in range(50)})
         assert await say("SELECT 32") == "-ERR DB index is out of range"
@@ -755,3 +756,58 @@ async def test_counters_lose_and_repeat_nothing_while_a_node_dies():
         say = await talker(cluster)
         total = int(await say("GET n"))
         assert len(sums) <= total <= len(sums) + unknown
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("subscribe", "publish"),
+    [("SUBSCRIBE news", "PUBLISH"), ("PSUBSCRIBE *", "PUBLISH"), ("SSUBSCRIBE news", "SPUBLISH")],
+)
+@virtual()
+async def test_a_message_does_not_overtake_a_subscription_at_its_node(subscribe, publish):
+    async with redis_cluster() as cluster:
+        subscriber, publisher = await talker(cluster), await talker(cluster)
+        cluster.network.faults.delay("n1", ["n2", "n3"], 0.1, 0.1)
+        await subscriber.stream.send_all(f"{subscribe}\r\n".encode())
+        await trio.sleep(0.01)
+        assert await publisher(f"{publish} news hello") == 1
+        assert (await subscriber.receive())[-1] == 1
+        assert (await subscriber.receive())[-1] == b"hello"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("are_listed", [False, True], ids=["", "by release 0.9.0"])
+@pytest.mark.parametrize("lines", [["FLUSHDB"], ["FLUSHALL"], ["MULTI", "FLUSHALL", "EXEC"]])
+@virtual()
+async def test_a_flush_spares_native_locks(lines, are_listed, monkeypatch):
+    if are_listed:
+        monkeypatch.setattr("cluster.core.storage.scanning.is_client_lease", lambda *_: False)
+    async with redis_cluster() as cluster, cluster.client_at("app") as cache:
+        say = await talker(cluster)
+        await say("MSET page 1 page:lock 1")
+        async with cache.lock("billing", ttl=60):
+            for line in lines:
+                await say(line)
+            assert await say("KEYS *") == [b"billing:lock"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("line", "option"),
+    [
+        ("SRANDMEMBER set -1000000000", "--ordered-steps-max"),
+        ("HRANDFIELD hash -1000000000 WITHVALUES", "--ordered-steps-max"),
+        ("ZRANDMEMBER sorted -1000000000", "--ordered-steps-max"),
+        ("SRANDMEMBER large -1000000", "--ordered-"),
+    ],
+)
+@virtual()
+async def test_picks_that_must_exceed_a_limit_are_refused_before_the_first(line, option):
+    async with redis_cluster(1) as cluster:
+        say = await talker(cluster)
+        for each in ("SELECT 16", "SADD set a", "HSET hash a 1", "ZADD sorted 1 a"):
+            await say(each)
+        await say("SADD large", bytes(100_000))
+        with patch("cluster.redis.core.ordered.commands.keys.RowCell.counted") as counted:
+            assert option in await say(line)
+        counted.assert_not_called()

@@ -672,7 +672,7 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
         _other("dbsize", 1, "counts the database's keys", "readonly", Trait.LISTS_KEYS),
         _other("flushdb [ASYNC | SYNC]", -1, "empties the database", "write",
                Trait.FLUSHES),
-        _other("flushall [ASYNC | SYNC]", -1, "empties all databases", "write",
+        _other("flushall [ASYNC | SYNC]", -1, "empties the port's databases", "write",
                Trait.FLUSHES),
         _other("command [COUNT | LIST | INFO [name ...] | DOCS [name ...] | GETKEYS command [arg "
                "...]]",

@@ -194,13 +194,16 @@ async def test_a_script_that_meets_a_limit_does_nothing(rest, limit):
 @pytest.mark.parametrize("lines", [["FLUSHALL"], ["MULTI", "FLUSHALL", "EXEC"]])
 @pytest.mark.parametrize("selected", [0, 16])
 @virtual()
-async def test_flushall_empties_both_kinds_of_databases(lines, selected):
+async def test_flushall_at_the_cache_port_spares_the_ordered_databases_not_selected(
+    lines, selected
+):
     async with ordered() as (cluster, connect):
         link = await connect("n1")
         for each in (0, 16, 20):
             await say(link, f"SELECT {each}", "SET k v")
         assert await say(link, f"SELECT {selected}", *lines) in ("OK", ["OK"])
-        assert [await say(link, f"SELECT {each}", "DBSIZE") for each in (0, 16, 20)] == [0, 0, 0]
+        sizes = [await say(link, f"SELECT {each}", "DBSIZE") for each in (0, 16, 20)]
+        assert sizes == [0, selected != 16, 1]
         assert counted(cluster, "led") == 2
 
 
