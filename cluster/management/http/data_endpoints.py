@@ -18,7 +18,7 @@ from cluster.client.values import OMITTED, TTL_S_MAX
 from cluster.errors import InvalidKey, InvalidValue
 from cluster.gateway.arguments import Arguments
 from cluster.management.http.conditions import Conditions, tags_of
-from cluster.management.http.request import arguments_of, body_of, key_of, query_of
+from cluster.management.http.request import arguments_of, body_of, check_wanted, key_of, query_of
 from cluster.management.http.value_bodies import JSON, body_of_value, value_of_body
 
 CACHE_PATH: Final = "/v1/cache/"
@@ -112,6 +112,7 @@ class DataEndpoints:
         given = Arguments("delete", query_of(request))
         key = _written_key(request, given, "consistency", in_query=key_in_query)
         conditions, level = _conditions(request, given)
+        await check_wanted(request)
         cache = await self.cache()
         if not conditions:
             return _written(await cache.delete(key, consistency=level or self.write_level))

@@ -11,7 +11,7 @@ import trio
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 
-from cluster.errors import InvalidValue
+from cluster.errors import InvalidValue, Unavailable
 
 QUERY_FIELDS_MAX: Final = 20
 ARGUMENTS_BYTES_MAX: Final = 64 * 1024
@@ -121,6 +121,7 @@ async def body_of(request: Request, bytes_max: int) -> bytes:
 
     Raises:
         HTTPException: the body is too large.
+        Unavailable: see `check_wanted`.
     """
     announced = request.headers.get("content-length", "")
     if announced.isdecimal() and int(announced) > bytes_max:
@@ -133,7 +134,18 @@ async def body_of(request: Request, bytes_max: int) -> bytes:
             limit.deadline += len(chunk) / BYTES_PER_S_MIN
             if len(body) > bytes_max:
                 raise _too_large(bytes_max)
+    await check_wanted(request)
     return bytes(body)
+
+
+async def check_wanted(request: Request) -> None:
+    """Raise `Unavailable` if a write has waited through a stall, and its client has left."""
+    is_given_up = request.scope.get("is_given_up")
+    if is_given_up is not None and await is_given_up():
+        raise Unavailable(
+            "the request was not executed, because this node stalled and the client closed its "
+            "side of the connection: send it again"
+        )
 
 
 def _too_large(bytes_max: int) -> HTTPException:

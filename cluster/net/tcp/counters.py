@@ -3,12 +3,15 @@
 import socket
 import struct
 import sys
+from math import inf
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 UNREAD_MIN_S: Final = 0.05
 """Shorter waits in a socket are ignored, since the kernel counts them in ticks of up to 10 ms."""
-# `tcpi_last_data_recv` and `tcpi_total_retrans` of Linux's `struct tcp_info`.
-_TCP_INFO: Final = struct.Struct("=52xI44xI")
+# `tcpi_state`, `tcpi_last_data_recv`, `tcpi_last_ack_recv` and `tcpi_total_retrans` of Linux's
+# `struct tcp_info`.
+_TCP_INFO: Final = struct.Struct("=B51xII40xI")
+_CLOSE_WAIT: Final = 8
 
 
 class TcpCounters(NamedTuple):
@@ -16,6 +19,8 @@ class TcpCounters(NamedTuple):
 
     quiet_s: float = 0.0
     retransmissions: int = 0
+    closed_after_s: float = inf
+    """How long after its last data the other end closed its side; infinite if not known to."""
 
 
 @runtime_checkable
@@ -43,7 +48,8 @@ def read_counters(sock: socket.socket) -> TcpCounters:
         return TcpCounters()
     try:
         info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
-        quiet_ms, retransmissions = _TCP_INFO.unpack(info)
+        state, quiet_ms, since_ack_ms, retransmissions = _TCP_INFO.unpack(info)
     except (OSError, struct.error):
         return TcpCounters()
-    return TcpCounters(quiet_ms / 1000, retransmissions)
+    closed_after_ms = quiet_ms - since_ack_ms if state == _CLOSE_WAIT else inf  # a FIN is an ACK
+    return TcpCounters(quiet_ms / 1000, retransmissions, closed_after_ms / 1000)

@@ -64,6 +64,7 @@ from cluster.services.messages.front_door import (
 from cluster.services.messages.peers import ChannelsHeard, MembersChanged, PeerProgress
 from cluster.services.messages.replicator import GetSlowRequests
 from cluster.services.running_time import sleep_running
+from cluster.services.stalls import Stalls
 
 OPENING_S: Final = 5.0
 """How long a client has to agree on TLS."""
@@ -85,6 +86,10 @@ ENDED_TOTAL: Final = "hypercache_dist_resp_connections_total"
 MAX_CLIENTS: Final = b"-ERR max number of clients reached\r\n"
 SPEAKS_TLS: Final = b"-ERR this port speaks TLS: connect by rediss://, or with --tls\r\n"
 WAITED_TOO_LONG: Final = b"-TRYAGAIN this node is overloaded: no command was executed\r\n"
+GIVEN_UP: Final = (
+    "ERR the remaining commands were not executed, because this node stalled and the client closed "
+    "its side of the connection: send them again"
+)
 
 _GREETINGS: Final = words_with(Trait.GREETS)
 _TLS_BEGINS: Final = b"\x16\x03"
@@ -133,7 +138,8 @@ class RedisActor(Behaviour[ToRedisPort]):
         self._local: Final = services.store.local
         poller = next(iter(ports.values())).poller()
         self._can_poll: Final = poller.can_wait
-        self._lone: Final = LoneCommands(services, poller)
+        self._stalls: Final = Stalls()
+        self._lone: Final = LoneCommands(services, poller, self._stalls)
         self._ports: Final = ports
         self._places: Final = places
         self._connections_max: Final = connections_max
@@ -174,7 +180,7 @@ class RedisActor(Behaviour[ToRedisPort]):
         ctx.start_task(self._local.own.run, self._services.store.read, name="own_copy")
         if self._can_poll:
             ctx.start_task(self._lone.run, name="lone_commands")
-        ctx.start_task(self._lone.tick, name="ticks")
+        ctx.start_task(self._stalls.run, name="ticks")
         ctx.start_task(self._activity.run, name="activity")
         ctx.start_task(self._services.publisher.run, ctx.ref, name="channels")
         ctx.start_task(self._transactions.watches.run, name="watches")
@@ -426,6 +432,7 @@ class RedisActor(Behaviour[ToRedisPort]):
                 lambda: client.principal is not None,
                 on_overrun,
                 client.tenant,
+                lambda: self._stalls.has_delayed(stream, connection.call.ended),
             )
             connection = RespConnection(
                 self._services,
@@ -538,11 +545,12 @@ class RedisActor(Behaviour[ToRedisPort]):
                 data = b""
                 # The connection was idle, so `fast_path` has served it, and left these.
                 parsed = left or Parsed([])
-            is_late = self._lone.has_stalled(self._services.reports.log.now())
-            if is_late and parsed.commands and not pipeline.is_open():
+            is_unfinished = bool(parser.unfinished_bytes)
+            is_late = pipeline.is_held_up and (parsed.commands or is_unfinished)
+            if is_late and await pipeline.has_left(expects_more=is_unfinished):
                 self._note_end(client, "given_up", "it has left while this node stalled")
                 await self._note_dropped(connection, pipeline, [*parsed.commands])
-                break
+                return GIVEN_UP
             if parsed.commands:
                 await self._begin(client, turns, len(parsed.commands))
             problem = await self._execute(connection, pipeline, turns, parsed, len(data))

@@ -21,7 +21,6 @@ them. Towards pipelines and the other ports, this task takes turns like one clie
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
-from math import inf
 from typing import Any, Final
 
 import attrs
@@ -76,12 +75,10 @@ from cluster.redis.port.records.local_requests import LocalCall
 from cluster.redis.port.records.repeats import PACKET_BYTES, as_loading
 from cluster.redis.port.records.shared_steps import StepOutcome
 from cluster.redis.port.records.store import problem_of
+from cluster.services.stalls import DELAY_S, Stalls
 
 LONG_COMMANDS: Final = 32
 """So many commands in one read may be the start of a long pipeline, whose rest is worth a look."""
-TICK_S: Final = 1.0
-STILL_S: Final = 2.0
-"""If a tick is so late, the node has stalled, and clients may have given up their commands."""
 
 _READS_AND_WRITES: Final = READS | WRITES
 _GETS: Final = frozenset((b"GET", b"get"))
@@ -157,9 +154,10 @@ class LoneCommands:
     Args:
         services: of the node.
         poller: tells which connections have data; it is closed when `run` ends.
+        stalls: detects delayed commands, which are left to the task of their connection.
     """
 
-    def __init__(self, services: Services, poller: Poller) -> None:
+    def __init__(self, services: Services, poller: Poller, stalls: Stalls) -> None:
         self._services: Final = services
         self._local: Final = services.store.local
         self._activity: Final = services.reports.activity
@@ -172,8 +170,7 @@ class LoneCommands:
         self._found_at = 0.0
         """When the poller has reported the connections that are read now."""
         self._is_stopping = False
-        self._stalled_after = inf
-        """Commands that are read after this time may have waited for seconds."""
+        self._stalls: Final = stalls
 
     async def serve(self, connection: RespConnection, pipeline: PipelineStream) -> Leftover:
         """Have commands executed until there is work for the caller. Raises what the stream does.
@@ -222,18 +219,6 @@ class LoneCommands:
         served = self._served.get(stream)
         if served and served.parsed is None:
             self._give_back(served, Leftover(is_end=True))
-
-    def has_stalled(self, now: float) -> bool:
-        """Whether commands that are read now may have waited for seconds."""
-        return now > self._stalled_after
-
-    async def tick(self) -> None:
-        """Keep `has_stalled` false while the node runs, until cancelled."""
-        while True:
-            self._stalled_after = self._log.now() + TICK_S + STILL_S
-            await trio.sleep(TICK_S)
-            if self.has_stalled(self._log.now()):
-                await trio.sleep(TICK_S)  # until those commands are read
 
     async def run(self) -> None:
         """Read and begin commands until cancelled."""
@@ -292,7 +277,11 @@ class LoneCommands:
         is_whole = not (parsed.problem or parsed.has_more or served.parser.unfinished_bytes)
         now = self._log.begin(served.call)
         call = None
-        if is_whole and commands and now <= self._stalled_after:
+        may_be_late = now >= (served.call.started or now) + DELAY_S or self._stalls.is_resuming(now)
+        if may_be_late and self._stalls.has_delayed(served.stream, served.call.ended):
+            is_whole = is_whole and served.pipeline.is_open() and served.pipeline.is_idle
+            served.pipeline.is_held_up = not is_whole  # the task of the connection looks at it
+        if is_whole and commands:
             if has_waited and self._is_overdue(commands, len(data), now):
                 self._refuse(served, commands)
                 return READ_WORK + REFUSAL_WORK

@@ -93,14 +93,15 @@ class PipelineStream:
         on_overrun: called when its commands are dropped. Further ones are discarded, so that the
             client gets to read why.
         tenant: returns the identity or address that the commands count for.
+        is_delayed: returns whether the bytes that are being read have waited through a stall.
 
     Attributes:
         held_bytes: of the commands that wait.
         is_reset: whether an answer has failed since the client has left. Its commands can still
             be received.
         is_input_ended: whether `end_input` was called.
-        is_held_up: whether a command has taken so long that the client may have timed out. The
-            owner sets it, and `has_left` clears it.
+        is_held_up: whether a command or a stall has taken so long that the client may have timed
+            out. `has_left` clears it.
     """
 
     def __init__(
@@ -111,12 +112,14 @@ class PipelineStream:
         is_known: Callable[[], bool],
         on_overrun: Callable[[], None],
         tenant: Callable[[], str] = str,
+        is_delayed: Callable[[], bool] = bool,
     ) -> None:
         self.stream: Final = stream
         self._room: Final = room
         self._nursery: Final = nursery
         self._is_known: Final = is_known
         self._on_overrun: Final = on_overrun
+        self._is_delayed: Final = is_delayed
         self.held_bytes = 0
         self.is_reset = False
         self.is_input_ended = False
@@ -178,7 +181,10 @@ class PipelineStream:
         """Receive from the stream; returns no bytes if `end_input` interrupts the wait."""
         self._is_receiving = True
         try:
-            return await self.stream.receive_some(RECEIVE_BYTES)
+            # A larger read would let new bytes in, and hide how long the first ones have waited.
+            first = await self.stream.receive_some(1)
+            self.is_held_up |= self._is_delayed()
+            return first and first + (self.stream.receive_now(RECEIVE_BYTES - 1) or b"")
         except trio.ClosedResourceError:
             if not self.is_input_ended:
                 raise
@@ -223,13 +229,15 @@ class PipelineStream:
         is_receiving = self._ahead is not None and not self._ahead[1].is_set()
         return is_receiving and self._error is None and not self.is_reset
 
-    async def has_left(self) -> bool:
+    async def has_left(self, *, expects_more: bool = False) -> bool:
         """Whether the client has closed the connection.
 
-        After a slow command, the close may lie behind many bytes. So these are received first.
+        After a delay, the close may lie behind many bytes. So these are received first.
+        With `expects_more`, some are known to be missing.
         """
-        seen_bytes = 0
-        while self.is_open() and self.is_held_up and self.held_bytes >= seen_bytes + LONG_BYTES:
+        seen_bytes = -LONG_BYTES if expects_more else 0
+        looks_ahead = self.is_held_up and self._is_known()
+        while self.is_open() and looks_ahead and self.held_bytes >= seen_bytes + LONG_BYTES:
             seen_bytes = self.held_bytes
             await trio.sleep(LOOK_AGAIN_S)
         self.is_held_up = False

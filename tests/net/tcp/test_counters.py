@@ -28,13 +28,13 @@ def test_data_that_waited_in_the_socket_shows_how_long():
         assert stream.receive_now(3) == b"tea"
         assert 0.08 <= unread_s(stream) <= time.monotonic() - began + 0.02
         stream.close()
-        assert counters_of(stream) == (0.0, 0)
+        assert counters_of(stream) == TcpCounters()
 
 
 def test_other_streams_have_no_counters():
     one, other = socket.socketpair()
     with one, other:
-        assert read_counters(one) == counters_of(object()) == (0.0, 0)
+        assert read_counters(one) == counters_of(object()) == TcpCounters()
 
 
 def test_a_link_notes_only_new_retransmissions():

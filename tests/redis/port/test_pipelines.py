@@ -31,6 +31,9 @@ class Client:
         self.sent += 1
         return bytes([self.sent]) * size
 
+    def receive_now(self, size):
+        return bytes([self.sent]) * size
+
     async def send_all(self, _):
         await trio.sleep(self.pause_s)
 

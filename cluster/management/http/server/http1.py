@@ -61,6 +61,8 @@ async def serve_http1(http_connection: HttpConnection, app: ASGIApp, received: b
         if not is_answer_whole or connection.states != _BOTH_DONE:
             break  # client or server has announced that this was the last request
         received, _ = connection.trailing_data
+        if not received:
+            http_connection.catch_up()
     await http_connection.linger()
 
 
@@ -171,6 +173,9 @@ class _Http1Exchange:
         except h11.RemoteProtocolError as error:
             raise BodyBroken(str(error)) from None
         return bytes(event.data) if isinstance(event, h11.Data) else None
+
+    async def is_given_up(self) -> bool:
+        return self._http_connection.is_given_up()
 
     async def wait_gone(self) -> None:
         """Return when the client has left. After too many pipelined bytes, stop looking."""

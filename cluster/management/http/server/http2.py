@@ -43,6 +43,8 @@ room for that on all streams, so that requests that wait for their turn do not s
 RECEIVE_BYTES: Final = 16 * 1024
 HEAD_BYTES_MAX: Final = 32 * 1024
 """Most bytes of the fields of a request; each counts for 32 bytes more than its name and value."""
+CATCH_UP_S: Final = 0.005
+"""How often a delayed write checks whether the reader has caught up."""
 RESETS_MAX: Final = 100
 RESETS_PER_S: Final = 10.0
 """Most requests that a client may take back at once, and per second in the long run. Each costs the
@@ -87,6 +89,7 @@ class _Connection:
     async def serve(self, received: bytes) -> None:
         """Announce the limits, then read and write until the connection ends."""
         self.h2.initiate_connection()
+        self._http_connection.may_half_close = False
         self.h2.update_settings({SettingCodes.MAX_HEADER_LIST_SIZE: HEAD_BYTES_MAX})
         self.h2.decoder.max_header_list_size = HEAD_BYTES_MAX  # before the client confirms it, too
         streams = self.h2.local_settings.max_concurrent_streams
@@ -116,6 +119,11 @@ class _Connection:
         """Wait until the writer has taken the data that is ready. This limits how much can wait."""
         self.flush()
         await self._sent.park()
+
+    async def caught_up(self) -> None:
+        """Wait until the reader has handled all that arrived during a stall."""
+        while self._http_connection.is_held_up:  # noqa: ASYNC110 - rare, and soon over
+            await trio.sleep(CATCH_UP_S)
 
     # ------------------------------------------------------------------ tasks
 
@@ -163,6 +171,7 @@ class _Connection:
                 received = b""
                 await trio.lowlevel.checkpoint()
                 continue
+            self._http_connection.catch_up()
             received = await self._http_connection.receive(RECEIVE_BYTES)
             self._ahead_bytes += len(received)
         if self._exchanges:
@@ -303,6 +312,11 @@ class _Http2Exchange:
         self._body = bytearray()
         self._acknowledge()
         return data
+
+    async def is_given_up(self) -> bool:
+        await self._connection.caught_up()
+        await trio.lowlevel.checkpoint_if_cancelled()
+        return False  # a close or a reset has cancelled the whole answer by now
 
     async def wait_gone(self) -> None:
         await trio.sleep_forever()  # the whole answer is cancelled then

@@ -13,6 +13,7 @@ from cluster.net.tcp.stream import TcpStream
 from cluster.net.tls.certificates import Certificates
 from cluster.net.tls.stream import ByteStream
 from cluster.net.websocket.tls_accepting import accepted
+from cluster.services.stalls import Stalls
 
 OPENING_S: Final = 5.0
 """Longest silence on a new connection."""
@@ -24,6 +25,8 @@ UNTAKEN_S: Final = 60.0
 TCP reports progress in steps of up to 130 kB, so a client that reads less than 3 kB/s may be taken
 for dead."""
 RECEIVE_BYTES: Final = 64 * 1024
+AHEAD_BYTES_MAX: Final = 128 * 1024
+"""How far to read ahead after a stall, to find out whether the client has left."""
 LINGER_S: Final = 2.0
 """How long data from the client is discarded after the last answer, so that it can read that
 answer."""
@@ -45,16 +48,28 @@ class HttpConnection:
     Args:
         stream: a connection on which nothing was sent yet.
         certificates: TLS of this node; None for plain text.
+        stalls: detects delayed requests.
 
     Attributes:
         stopping: whether it ends with the next answer, or soon if no request comes.
         keep_alive_s: longest silence between two requests; 0 allows only one request.
         busy: whether requests are being handled; a clean shutdown waits for them.
         idle_since: when it was last busy, by trio's clock.
+        is_held_up: whether requests have waited through a stall; `catch_up` clears it.
+        may_half_close: whether a client that has closed its side may still wait for answers.
         task_scope: surrounds everything that is done for it; cancelled when it has to end at once.
     """
 
-    def __init__(self, stream: TcpStream, certificates: Certificates | None = None) -> None:
+    def __init__(
+        self,
+        stream: TcpStream,
+        certificates: Certificates | None = None,
+        stalls: Stalls | None = None,
+    ) -> None:
+        self._stalls: Final = stalls or Stalls()
+        self._answered_at = -math.inf
+        self.is_held_up = False
+        self.may_half_close = True
         self._tcp: Final = stream
         self._stream: ByteStream = stream
         self._certificates: Final = certificates
@@ -105,9 +120,34 @@ class HttpConnection:
         """
         await trio.lowlevel.checkpoint()
         try:
-            return await self._stream.receive_some(bytes_max)
+            data = await self._stream.receive_some(bytes_max)
         except trio.BrokenResourceError as error:
             raise Disconnected(str(error)) from None
+        self.is_held_up |= self._is_delayed()
+        return data
+
+    def _is_delayed(self) -> bool:
+        return self._stalls.has_delayed(
+            self._stream, self._answered_at, may_half_close=self.may_half_close
+        )
+
+    def is_given_up(self) -> bool:
+        """Whether requests have waited, and the client has closed. No task may be receiving."""
+        if not (self.is_held_up or self._is_delayed()):
+            return False
+        ahead = b""
+        try:
+            while (data := self._tcp.receive_now(RECEIVE_BYTES)) and len(ahead) < AHEAD_BYTES_MAX:
+                ahead += data
+        except trio.BrokenResourceError:
+            return True
+        self._tcp.put_back(ahead + (data or b""))
+        return data == b""
+
+    def catch_up(self) -> None:
+        """Clear `is_held_up` if neither bytes nor a close are unread. No task may be receiving."""
+        if self.is_held_up:
+            self.is_held_up = self.is_given_up() or self._stream.has_buffered
 
     async def send(self, data: bytes) -> None:
         """Sends everything.
@@ -154,7 +194,7 @@ class HttpConnection:
     def rest(self) -> None:
         """Note that no request is being handled any more."""
         self.busy = False
-        self.idle_since = trio.current_time()
+        self.idle_since = self._answered_at = trio.current_time()
         self._quiet.deadline = self.idle_since + self.keep_alive_s
         if self.stopping:
             self._shorten_idle_time()

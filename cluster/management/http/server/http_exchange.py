@@ -61,6 +61,9 @@ class HttpExchange(Protocol):
             Disconnected: the client has left.
         """
 
+    async def is_given_up(self) -> bool:
+        """Whether the request has waited through a stall, and its client has left; see `stalls`."""
+
     async def wait_gone(self) -> None:
         """Wait until the client leaves."""
 
@@ -86,7 +89,7 @@ async def answer(
         with http_connection.working() as working:
             on_start = partial(http_connection.let_answer, working)
             calls = _AsgiCalls(scope["method"], exchange, on_start)
-            await app(scope, calls.receive, calls.send)
+            await app({**scope, "is_given_up": exchange.is_given_up}, calls.receive, calls.send)
         given_up = working.cancelled_caught
     except* Disconnected:
         gone = True

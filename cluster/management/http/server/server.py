@@ -42,6 +42,7 @@ from cluster.net.throttled_log import ThrottledLog
 from cluster.net.tls.certificates import Certificates
 from cluster.net.tls.session import TlsFailed
 from cluster.net.websocket.accepted_opening import TLS_BEGINS, WITH_TLS
+from cluster.services.stalls import Stalls
 
 CONNECTIONS_TOTAL: Final = "hypercache_dist_http_connections_total"
 CONNECTIONS_MAX: Final = 256
@@ -94,6 +95,7 @@ class HttpServer:
         )
         self._checks: Final = checks
         self._log: Final = ThrottledLog()
+        self._stalls: Final = Stalls()
         self._stop: Final = trio.Event()
         self._keeps_ports = False
         self._work_until = math.inf
@@ -130,6 +132,7 @@ class HttpServer:
         acceptor = Listeners(self._ended.labels("not_accepted"), UNTAKEN_S)
         async with trio.open_nursery() as connections:
             async with trio.open_nursery() as accepting:
+                accepting.start_soon(self._stalls.run)
                 for each in own:
                     accepting.start_soon(acceptor.run, each, connections, self._accept)
                 await self._stop.wait()
@@ -169,7 +172,7 @@ class HttpServer:
 
     async def _accept(self, accepted: TcpStream) -> None:
         """Serves one connection from its first byte to its last. Raises no `Exception`."""
-        http_connection = HttpConnection(accepted, self._certificates)
+        http_connection = HttpConnection(accepted, self._certificates, self._stalls)
         if self._stop.is_set():
             http_connection.stop(self._work_until)
         outcome = "done"

@@ -10,6 +10,7 @@ from cluster.redis.core.refused_commands import lost_writes
 from cluster.redis.port import command_log
 from cluster.redis.port.fast_path import LoneCommands
 from cluster.redis.port.pipelines import PipelineStream
+from cluster.services.stalls import Stalls
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.redis.port.repeats.test_overdue import cut_off, talkers
 from tests.redis.port.reports.test_refusals import taken_counts
@@ -59,8 +60,9 @@ async def test_writes_count_whose_client_has_left_while_the_node_stood_still():
     async with redis_cluster(1) as cluster:
         client = await talker(cluster)
         await client("PING")
+        await trio.sleep(1)
         with (
-            patch.object(LoneCommands, "has_stalled", return_value=True),
+            patch.object(Stalls, "is_resuming", return_value=True),
             patch.object(PipelineStream, "is_open", return_value=False),
         ):
             await client.stream.send_all(b"GET k\r\nSET k v\r\nSET k w\r\n")
@@ -76,7 +78,7 @@ async def test_a_dropped_command_is_a_failed_call_that_includes_its_wait(databas
         await client(f"SELECT {database}")
         await trio.sleep(10)
         with (
-            patch.object(LoneCommands, "has_stalled", return_value=True),
+            patch.object(Stalls, "is_resuming", return_value=True),
             patch.object(PipelineStream, "is_open", return_value=False),
             patch.object(LoneCommands, "_begin", return_value=None),
             patch.object(command_log, "unread_s", return_value=7.0),
