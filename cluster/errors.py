@@ -170,8 +170,8 @@ class ValueTooLarge(ClusterError):
 class StoreFull(ClusterError):
     """The node has no memory left for a write (`--memory-max`, `--eviction`).
 
-    Eviction is disabled or cannot keep up. Nothing was attempted. Reads, deletes and writes that
-    shrink a value still work.
+    Eviction is disabled or cannot keep up, or counters and locks have used up their memory. Nothing
+    was done. Reads, deletes and writes that shrink a value still work.
     """
 
 

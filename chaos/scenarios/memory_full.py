@@ -1,6 +1,6 @@
 """Clients write more than the nodes have memory for, and the least popular records are evicted.
 
-Only evicted keys may go missing, and an evicted counter restarts at 0. Replicas stay equal, since
+Only evicted keys may go missing, and counters are never evicted. Replicas stay equal, since
 an eviction is replicated like any other write. One node is cut off for a while, and the others
 continue to evict.
 """

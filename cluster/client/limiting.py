@@ -12,7 +12,8 @@ are counted atomically in one key, so a window never allows more hits than the l
 `per` seconds that spans two windows may contain twice as many.
 
 If the cluster cannot count a hit, each client enforces the limit on the hits that it knows about. A
-cache failure therefore neither stops the service nor lets a flood through.
+cache failure therefore neither stops the service nor lets a flood through. Only `StoreFull` is
+raised: nodes never evict a counter, and refuse new ones when there is no memory left for them.
 """
 
 import sys
@@ -172,6 +173,7 @@ class RateLimit(Generic[H]):
         Raises:
             InvalidKey: the name and `who` together are too long for a key.
             InvalidValue: the cost is invalid.
+            StoreFull: there is no memory for a new counter. This is raised even without `strict`.
         """
         cost = plain_number(cost)
         if type(cost) is not int or cost < 1:

@@ -22,6 +22,7 @@ from cluster.client.caching import cached
 from cluster.client.django import Cache as DjangoCache
 from cluster.core.storage import record
 from cluster.core.storage.claims import is_claim
+from cluster.core.storage.protection import is_protected
 from cluster.errors import Contended
 from cluster.local import shared
 from cluster.services.journal.memory_files import MemoryFiles
@@ -202,8 +203,8 @@ async def assert_locks_and_claims(cluster, sample):
     held, mutex, django, claim = await bodies(
         cluster, HELD_LOCK.encode(), b"mutex", DJANGO_LOCK.encode(), b"claimed", part=bytes
     )
-    assert record.is_lock(held)  # which protects it from eviction
-    assert record.is_lock(mutex)
+    assert is_protected(held)  # which protects it from eviction
+    assert is_protected(mutex)
     assert (django is not None and record.is_lease(django)) == (sample.release >= (0, 9))
     assert is_claim(claim, simulation.WALL_START_MS) == (sample.release >= (0, 4))
     async with cluster.client() as cache:

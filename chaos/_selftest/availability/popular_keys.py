@@ -1,7 +1,7 @@
-"""Popular keys: a full cache keeps held locks and keys that are read all the time.
+"""Popular keys: a full cache keeps counters, held locks and keys that are read all the time.
 
-It may evict them only if few other values are left. Nodes choose from samples, so these must be
-outnumbered by values that no client has read.
+It may evict a popular key only if few other values are left. Nodes choose from samples, so these
+must be outnumbered by values that no client has read. Counters and locks must always stay.
 """
 
 from collections.abc import Sequence
@@ -24,17 +24,18 @@ class WantedKeys:
         kind: what they are, in the plural.
         count: how many there were.
         lost: the keys that are gone.
+        is_protected: whether they are counters or locks.
     """
 
     kind: str
     count: int
     lost: tuple[str, ...]
+    is_protected: bool = False
 
 
 def check(wanted: Sequence[WantedKeys], unread: int, at_s: float) -> list[Violation]:
     """Return a violation for each kind of which a key is gone, while `unread` values stay."""
-    if unread < UNREAD_FACTOR * sum(each.count for each in wanted):
-        return []
+    has_choice = unread >= UNREAD_FACTOR * sum(each.count for each in wanted)
     return [
         Violation(
             POPULAR_KEYS,
@@ -44,5 +45,5 @@ def check(wanted: Sequence[WantedKeys], unread: int, at_s: float) -> list[Violat
             at_s,
         )
         for each in wanted
-        if each.lost
+        if each.lost and (has_choice or each.is_protected)
     ]

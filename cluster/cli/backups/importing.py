@@ -28,9 +28,10 @@ from cluster.client.control.key_listing import Control
 from cluster.client.drivers.base import Driver
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
 from cluster.core.journal.frames import Damage
-from cluster.core.messages.operations import NO_LOCK, AtomicKind
+from cluster.core.messages.operations import NO_LOCK, PROTECT, AtomicKind
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, is_ballot
+from cluster.core.storage.protection import is_protected
 from cluster.core.types import VALUE_BYTES_MAX, Level
 from cluster.errors import (
     ClusterError,
@@ -266,7 +267,10 @@ class Importer:
             async with limit:
                 operation = self._writing(expiry_ms, level, keys)
                 await self._driver.run(operation)
-            for key, outcome in zip(keys, operation.outcomes, strict=True):
+                outcomes = dict(zip(keys, operation.outcomes, strict=True))
+                if not self._skip_existing:
+                    outcomes |= await self._protect(expiry_ms, outcomes)
+            for key, outcome in outcomes.items():
                 if not self._stored(key, outcome):
                     self._unanswered.add(key)
                     errors.append(outcome)
@@ -277,13 +281,27 @@ class Importer:
         if errors:
             raise errors[0]
 
+    async def _protect(self, expiry_ms: int, outcomes: dict[bytes, Any]) -> dict[bytes, Any]:
+        """Protect the counters and locks among written keys from eviction. Return the errors."""
+        keys = [
+            key
+            for key, outcome in outcomes.items()
+            if is_protected(self._records[key]) and not isinstance(outcome, ClusterError)
+        ]
+        if not keys:
+            return {}
+        operation = self._writing(expiry_ms, Level.LINEARIZABLE, keys)
+        await self._driver.run(operation)
+        results = zip(keys, operation.outcomes, strict=True)
+        return {key: each for key, each in results if isinstance(each, ClusterError)}
+
     def _writing(self, expiry_ms: int, level: Level, keys: list[bytes]) -> BatchOperation:
         """Return the operation that stores keys with the same expiry (0: never)."""
         bodies = [rec.body_of(self._records[key]) for key in keys]
         deadline = self._driver.deadline(self._shell.options.timeout_s)
         ttl_ms = rec.FIXED_EXPIRY + expiry_ms if expiry_ms else 0
-        if self._skip_existing:
-            conditions = [b"" if rec.is_lock(self._records[key]) else NO_LOCK for key in keys]
+        if self._skip_existing or level is Level.LINEARIZABLE:
+            conditions = [PROTECT if is_protected(self._records[key]) else NO_LOCK for key in keys]
             return AtomicOperation(
                 level, deadline, keys, AtomicKind.ADD, bodies, conditions, ttl_ms
             )

@@ -5,6 +5,7 @@ hits share one increment: if three of them raise the counter from 4 to 7, their 
 and 7. The increment is atomic, so no other process gets the same positions.
 
 If the increment fails, positions continue from what this client knows, and never restart at 0.
+`StoreFull` is raised instead, because it can last, and the clients who are limited can cause it.
 """
 
 import copy
@@ -28,7 +29,7 @@ from cluster.client.values import amount_of, body_of_amount
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.record import expiry_of
 from cluster.core.types import MS_PER_S
-from cluster.errors import ClusterError, Overloaded, StoreFull, Unavailable
+from cluster.errors import ClusterError, Overloaded, Unavailable
 
 COUNTERS_MAX: Final = 10_000
 """Maximum number of counters that a client remembers, unless more are in use."""
@@ -168,7 +169,7 @@ class HitCounter:
         try:
             record = await self._increment(cache, batch.cost, timeout_s)
         except ClusterError as error:
-            if self._rule.strict or not isinstance(error, (*PASSING, StoreFull)):
+            if self._rule.strict or not isinstance(error, PASSING):
                 self._finish(batch, error)
             else:
                 self._queue.record(has_failed=True)

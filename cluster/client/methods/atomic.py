@@ -54,8 +54,8 @@ class AtomicCache(DataCache):
     ) -> Stamp | None:
         """Store a value if the key is absent. Return its stamp, or None if the key exists.
 
-        Values of up to 128 bytes may be locks, so they are protected from eviction, up to 10 % of a
-        node's memory.
+        Values of up to 128 bytes may be locks, so they are never evicted. Store cached values with
+        `set` or `get_or_load` instead.
 
         Args:
             key: `str` or `bytes`.

@@ -131,8 +131,12 @@ STAMP_FOLLOWS: Final = b"\0"
 encoding."""
 
 NO_LOCK: Final = bytes(17)
-"""Condition for an ADD whose value must not be treated as a lock (`replicator.paxos.locks`). Nodes
-up to 0.4.0 ignore it."""
+"""Condition for an ADD whose value must not be treated as a lock (`storage.protection`). Nodes up
+to 0.4.0 ignore it."""
+
+PROTECT: Final = bytes(16) + b"\1"
+"""Condition for an ADD whose value is protected even if it is long, such as an imported hash of
+counters. If the key already has this value, that becomes protected. Nodes up to 0.9.0 ignore it."""
 
 
 class Origin(enum.IntEnum):
@@ -290,7 +294,7 @@ class Atomic:
     """For REPLACE and DELETE, either a zero byte followed by the expected stamp, or the expected
     body. An empty item or column matches any value, and a claim's token counts as its stamp.
     COMMAND also accepts an all-zero stamp, which requires the key to be absent. For ADD, either
-    `NO_LOCK` or empty."""
+    `NO_LOCK`, `PROTECT` or empty."""
     ttl_ms: int = 0
     """Time to live of the new value in milliseconds, or 0 for no expiry. INCREMENT uses this only
     for an absent key, and keeps the expiry of an existing one."""

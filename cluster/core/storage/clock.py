@@ -202,7 +202,7 @@ def ballot(hlc: int, boot: BootId) -> Stamp:
 
 
 def lock_stamp(step: bytes) -> Stamp:
-    """Return the value stamp for a lock written by the register step whose stamp is `step`.
+    """Return the value stamp for a lock or counter written by the register step `step`.
 
     Its boot half starts with the bits 100. Its reading is one below the step's, so it is below the
     ballot, as a KEPT value's stamp must be, and above the stamps of earlier steps.
@@ -211,7 +211,7 @@ def lock_stamp(step: bytes) -> Stamp:
 
 
 def no_lock_stamp(step: bytes) -> Stamp:
-    """Like `lock_stamp`, but with the bits 101, for a value that only looks like a lock."""
+    """Like `lock_stamp`, but with the bits 101, for a value that only looks protected."""
     return _noted(step, _NO_LOCK)
 
 

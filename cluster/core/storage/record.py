@@ -6,8 +6,8 @@
 The first 16 bytes are the stamp. From the top bit, the flags are TOMBSTONE, EXPIRES, KEPT, two bits
 that must be zero, and three encoding bits. KEPT is for LINEARIZABLE records (`acceptor`), which may
 have to be rewritten under a higher stamp while their value stays the same. Such a record also
-carries the value's original stamp, which is the one that clients see. A lock has a separate value
-stamp from the start (`replicator.paxos.locks`).
+carries the value's original stamp, which is the one that clients see. A counter or lock has a
+separate value stamp from the start (`protection`).
 
 A tombstone is 17 bytes long, and has no encoding, expiry or value. An expired record may drop its
 value and become an expiry marker (encoding GONE, 25 bytes). It keeps its stamp and expiry, and
@@ -37,7 +37,6 @@ from cluster.core.storage.clock import (
     above,
     hlc_of,
     is_ballot,
-    is_lock_stamp,
     is_no_lock_stamp,
     wall_ms_of,
 )
@@ -88,9 +87,6 @@ LONG_AGO_MS: Final = 1
 
 FIXED_EXPIRY: Final = 1 << 52
 """To set an absolute expiry, pass this plus that time as `ttl_ms`. Release 0.2.0 refuses it."""
-
-TOKEN_BYTES_MAX: Final = 128
-"""The maximum length of a lock's value. Longer values are evicted like any others."""
 
 LOCK_SUFFIX: Final = b":lock"
 LOADING_SUFFIX: Final = b":load"
@@ -303,32 +299,6 @@ def ends_by_its_ballot(record: bytes) -> bool:
     until it is sealed or purged, since its marker would be mistaken for a seal.
     """
     return is_ballot(record) and expiry_of(record) <= wall_ms_of(record)
-
-
-def is_token(record: bytes) -> bool:
-    """Whether a record has a value that is short enough for a lock."""
-    flags = record[FLAGS_AT]
-    return bool(flags & ENCODING_MASK) and len(record) - VALUE_AT[flags] <= TOKEN_BYTES_MAX
-
-
-def is_lock(record: bytes) -> bool:
-    """Whether a value was written as a lock (see `replicator.paxos.locks`).
-
-    The lock may not have an expiry yet.
-    """
-    stamp = value_stamp_of(record)
-    if not is_ballot(stamp) or is_no_lock_stamp(stamp):
-        return False
-    return is_lock_stamp(stamp) or is_lock_of_release_0_4(record)
-
-
-def is_lock_of_release_0_4(record: bytes) -> bool:
-    """Whether a register looks like a lock from release 0.4.0 or earlier, which did not tag locks.
-
-    That means a lease, or a Redis client's token, which is a short `bytes` value with an expiry.
-    """
-    is_bytes = record[FLAGS_AT] & ~KEPT == EXPIRES | BYTES
-    return is_token(record) if is_bytes else is_lease(record)
 
 
 def prolonged(record: bytes, expiry_ms: int) -> bytes:

@@ -36,9 +36,9 @@ from cluster.core.reserved_keys import PREFIX, any_reserved
 from cluster.core.storage.change_log import ChangeLog
 from cluster.core.storage.changes import KeyChanges
 from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_ballot
-from cluster.core.storage.locks.held import DROPPED, HeldLocks
 from cluster.core.storage.merkle import Digests, digest_of
 from cluster.core.storage.overwritten import LAST_BYTE, Overwritten
+from cluster.core.storage.protection import must_keep
 from cluster.core.storage.purge_cutoffs import PurgeCutoffs
 from cluster.core.storage.record import (
     ENCODING_MASK,
@@ -51,7 +51,6 @@ from cluster.core.storage.record import (
     ends_by_its_ballot,
     expiry_marker,
     flags_of,
-    is_lock,
     value_of,
     version,
 )
@@ -85,7 +84,10 @@ _EXPIRING_VALUE_FLAGS: Final = frozenset(
 
 _EXPIRES_OR_DELETED: Final = EXPIRES | TOMBSTONE
 _COUNTED: Final = _EXPIRES_OR_DELETED | KEPT
-"""Records with any of these flags go through `_count_in`. KEPT covers locks without an expiry."""
+"""Records with any of these flags go through `_count_in`. KEPT covers protected values."""
+
+_DROPPED: Final = -1
+"""The pseudo-partition of records waiting to be freed. It indexes the last item of `_spared`."""
 
 _SWEEP_WORTH: Final = 8
 """A sweep is productive if at least one in this many of the partition's records had expired."""
@@ -146,6 +148,7 @@ class TableStatistics:
         reserved: reserved keys that have a value.
         held_bytes: the memory that counts towards the limit.
         marker_bytes: the total memory of tombstones, expiry markers and retired registers.
+        protected_bytes: the memory of counters and locks.
     """
 
     records: int
@@ -156,6 +159,7 @@ class TableStatistics:
     reserved: int = 0
     held_bytes: int = 0
     marker_bytes: int = 0
+    protected_bytes: int = 0
 
 
 class RecordTable:
@@ -188,9 +192,9 @@ class RecordTable:
         "gone",
         "gone_register_bytes",
         "gone_registers",
-        "locks",
         "log",
         "overwritten",
+        "protected_bytes",
         "purge_cutoffs",
         "removals",
         "reserved",
@@ -228,9 +232,9 @@ class RecordTable:
         self._bytes = 0
         self._marker_bytes = 0
         self._spared = [0] * (partitions + 1)
-        """The number of markers and locks per partition. The last item is for dropped records."""
-        self.locks: Final = HeldLocks(partitions, RECORD_OVERHEAD_BYTES)
-        """The memory of the locks, by kind."""
+        """The number of markers and protected values per partition, and in `_DROPPED`."""
+        self.protected_bytes = 0
+        """The memory of counters and locks; see `protection`."""
         self.aside_bytes = 0
         """The memory of quarantined records, which `recovery.stray_writes` holds."""
         self.uncounted_bytes_max = 0
@@ -526,9 +530,8 @@ class RecordTable:
         records = self._partitions[partition]
         self._partitions[partition] = {}
         self.dropped.add(records)
-        self._spared[DROPPED] += self._spared[partition]
+        self._spared[_DROPPED] += self._spared[partition]
         self._spared[partition] = 0
-        self.locks.drop(partition)
         self.reserved -= _reserved_values(records) if self.reserved else 0
         self.removals[partition] += len(records) + 1
         self._bookmarks.clear()
@@ -546,7 +549,7 @@ class RecordTable:
         records = self.dropped.take(limit)
         for key, record in records:
             self._bytes -= _size_of(key, record)
-            self._count_out(DROPPED, key, record)
+            self._count_out(_DROPPED, key, record)
         return len(records)
 
     def retire_record(self, key: bytes) -> None:
@@ -603,7 +606,7 @@ class RecordTable:
         return len(self._partitions[partition]) + self.retired_registers.count_in(partition)
 
     def values_in(self, partition: int) -> int:
-        """Return the number of values in a partition, excluding locks."""
+        """Return the number of values in a partition, excluding protected ones."""
         return len(self._partitions[partition]) - self._spared[partition]
 
     def longest_value_bytes(self, above: int) -> int:
@@ -634,6 +637,7 @@ class RecordTable:
             reserved=self.reserved,
             held_bytes=self.held_bytes,
             marker_bytes=self.marker_bytes,
+            protected_bytes=self.protected_bytes,
         )
 
     def unexpired_until_ms(self, partition: int) -> int:
@@ -677,15 +681,15 @@ class RecordTable:
         return dropped
 
     def _count_in(self, partition: int, key: bytes, record: bytes) -> None:
-        """Add an expiring record, a tombstone or a lock to the counts, and schedule its sweep."""
+        """Add an expiring, deleted or KEPT record to the counts, and schedule its sweep."""
         flags = record[FLAGS_AT]
         if flags & _EXPIRES_OR_DELETED:
             self.digests.note_marker(partition, record)
         if flags in _EXPIRING_VALUE_FLAGS:
             self.expiring += 1
-            if record >= LOWEST_BALLOT and is_held_lock(key, record):
+            if record >= LOWEST_BALLOT and must_keep(key, record):
                 self._spared[partition] += 1
-                self.locks.count(partition, key, record, change=1)
+                self.protected_bytes += _size_of(key, record)
             expiry = record[HEADER_BYTES:_EXPIRY_END]
             if expiry < self._sweep_at[partition]:  # noqa: PLR1730 - min() costs three times this
                 self._sweep_at[partition] = expiry
@@ -701,18 +705,18 @@ class RecordTable:
                 self.gone_register_bytes += _size_of(key, record)
             self._spared[partition] += 1
             self._marker_bytes += _size_of(key, record)
-        elif flags & KEPT and is_held_lock(key, record):
+        elif flags & KEPT and must_keep(key, record):
             self._spared[partition] += 1
-            self.locks.count(partition, key, record, change=1)
+            self.protected_bytes += _size_of(key, record)
 
     def _count_out(self, partition: int, key: bytes, record: bytes) -> None:
         """Undo `_count_in` for a record that leaves the table."""
         flags = record[FLAGS_AT]
         if flags in _EXPIRING_VALUE_FLAGS:
             self.expiring -= 1
-            if record >= LOWEST_BALLOT and is_held_lock(key, record):
+            if record >= LOWEST_BALLOT and must_keep(key, record):
                 self._spared[partition] -= 1
-                self.locks.count(partition, key, record, change=-1)
+                self.protected_bytes -= _size_of(key, record)
         elif flags & TOMBSTONE:
             self.tombstones -= 1
             self.deleted_registers -= is_ballot(record)
@@ -725,9 +729,9 @@ class RecordTable:
                 self.gone_register_bytes -= _size_of(key, record)
             self._spared[partition] -= 1
             self._marker_bytes -= _size_of(key, record)
-        elif flags & KEPT and is_held_lock(key, record):
+        elif flags & KEPT and must_keep(key, record):
             self._spared[partition] -= 1
-            self.locks.count(partition, key, record, change=-1)
+            self.protected_bytes -= _size_of(key, record)
 
     def _next_due(self, wall: bytes) -> int | None:
         """Return the next partition that is due for a sweep, in round-robin order."""
@@ -758,8 +762,8 @@ class RecordTable:
             if is_ballot(record):
                 self.gone_registers += 1
                 self.gone_register_bytes += _size_of(key, marker)
-            if record >= LOWEST_BALLOT and is_held_lock(key, record):
-                self.locks.count(partition, key, record, change=-1)
+            if record >= LOWEST_BALLOT and must_keep(key, record):
+                self.protected_bytes -= _size_of(key, record)
             else:
                 self._spared[partition] += 1
         self.reserved -= _reserved_values(dict(expired)) if self.reserved else 0
@@ -771,11 +775,6 @@ class RecordTable:
         if self.unsaved is not None:
             self.unsaved.note([key for key, _ in expired])
         return len(expired)
-
-
-def is_held_lock(key: bytes, record: bytes) -> bool:
-    """Whether a record is a client's lock, with or without an expiry."""
-    return bool(record[FLAGS_AT] & _COUNTED) and is_lock(record) and not key.startswith(PREFIX)
 
 
 def _size_of(key: bytes, record: bytes) -> int:

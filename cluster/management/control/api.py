@@ -126,6 +126,7 @@ def _records_status(statistics: Mapping[str, int], recovery: RecoveryStatus) -> 
         "memory_bytes": statistics["records_held_bytes"],
         "too_small": recovery.is_too_small,
         "tombstone_bytes": statistics["records_marker_bytes"],
+        "protected_bytes": statistics["records_protected_bytes"],
         "loss": attrs.asdict(recovery.loss) if recovery.loss else None,
     }
 

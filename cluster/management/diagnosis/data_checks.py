@@ -11,6 +11,8 @@ from typing import Final
 from cluster.client.control.answers import replicas_per_key
 from cluster.core.reserved_keys import database_label
 from cluster.core.ring.waiting import void_text
+from cluster.core.storage.memory.limit import PROTECTED_PERMILLE
+from cluster.core.types import PERMILLE
 from cluster.management.diagnosis.advice import (
     as_consequence,
     for_late_disks,
@@ -171,6 +173,12 @@ def _memory(situation: Situation) -> Finding:
         advice = (
             f"tombstones are purged within minutes while all owners are running; otherwise {advice}"
         )
+    if any(map(_protected_bytes, full)):
+        advice = (
+            "counters and locks (incr, add, SET NX) are never evicted, and new ones are refused at "
+            f"{PROTECTED_PERMILLE // 10} % of --memory-max: delete some, store cached values with "
+            f"set, or {advice}"
+        )
     if full and {each.id for each in full} <= set(situation.low_limits):
         small = [each.id for each in full]
         headline = nodes_that(small, "has too low a memory limit", "have too low a memory limit")
@@ -190,6 +198,8 @@ def _memory_use_text(node: NodeAnswers) -> str:
     text = f"{node.id} uses {used} of {size_text(int(node.memory_size_bytes))}"
     if gone_bytes := _marker_bytes(node):
         text += f", {size_text(gone_bytes)} of it for tombstones"
+    if protected_bytes := _protected_bytes(node):
+        text += f", {size_text(protected_bytes)} of it for counters and locks"
     return text
 
 
@@ -212,6 +222,13 @@ def _marker_bytes(node: NodeAnswers) -> int:
     return counted if counted > GONE_SHARE_MAX * status["memory_max"] else 0
 
 
+def _protected_bytes(node: NodeAnswers) -> int:
+    """Return the bytes that counters and locks take; 0 unless they are near their limit."""
+    protected = int(node.status.get("protected_bytes", 0))
+    limit = node.status.get("memory_max", 0) * PROTECTED_PERMILLE / PERMILLE
+    return protected if 0 < MEMORY_SHARE_MAX * limit < protected else 0
+
+
 def _void(situation: Situation) -> Iterator[Finding]:
     """Warn of void members: those whose replicas no longer count after a long absence."""
     void = situation.void
@@ -230,7 +247,8 @@ def _void(situation: Situation) -> Iterator[Finding]:
 def _is_nearly_full(node: NodeAnswers) -> bool:
     """Whether the records of a node take nearly all memory that they may."""
     limit = node.status.get("memory_max", 0)
-    return bool(limit) and memory_of(node.status) > MEMORY_SHARE_MAX * limit
+    is_full = bool(limit) and memory_of(node.status) > MEMORY_SHARE_MAX * limit
+    return is_full or bool(_protected_bytes(node))
 
 
 def _evicted_share(nodes: Sequence[NodeAnswers]) -> float:

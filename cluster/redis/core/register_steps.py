@@ -5,10 +5,11 @@ from functools import partial
 from typing import Final
 
 from cluster.core.commands import ExecuteCalls, KeyCommands
-from cluster.core.replicator.paxos import locks
+from cluster.core.storage import protection
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.types import Stamp
+from cluster.redis.core.commands.answers import Answer, Problem
 from cluster.redis.core.commands.calls import (
     OVERHEAD_BYTES_MAX,
     Call,
@@ -27,6 +28,10 @@ from cluster.redis.core.commands.cell import cell_of
 
 _UNWRITTEN: Final = bytes(STAMP_BYTES - 1) + b"\1"
 """The stamp of answers if the calls have written nothing."""
+
+_INCREMENTS: Final = frozenset(
+    b"incr incrby incrbyfloat decr decrby hincrby hincrbyfloat zincrby".split()
+)
 
 
 def _why_invalid(body: bytes) -> str:
@@ -65,33 +70,33 @@ def _execute(
     if outcome.body is None:
         return rec.tombstone(stamp), rec.make(stamp, answers, expiry_ms=1)
     after = rec.make(stamp, outcome.body, outcome.expiry_ms)
-    is_lock = keeps_lock(visible, after, calls, version) if visible else takes_lock(calls, version)
-    after = locks.noted(after, is_lock=is_lock)
+    is_collection = outcome.body[0] != rec.BYTES  # its other fields may be counters
+    protect = (
+        increments(calls, outcome.answers)
+        or (protection.is_short(after) and takes_lock(calls, version))
+        or (visible is not None and protection.stays_protected(visible, after))
+        or (visible is not None and is_collection and protection.is_protected(visible))
+    )
+    after = protection.marked(after, protect=protect)
     return after, rec.make(rec.stamp_of(after), answers, outcome.expiry_ms)
 
 
-def keeps_lock(held: bytes, after: bytes, calls: Sequence[Call], version: bytes | None) -> bool:
-    """Whether calls renew a held lock, or give it a new token on the condition that it is there."""
-    if locks.is_renewal(held, after):
-        return True
-    return rec.is_lock(held) and _sets_on_condition(calls, b"XX", has_checked=bool(version))
+def increments(calls: Sequence[Call], answers: Sequence[Answer]) -> bool:
+    """Whether one of the calls has incremented a number, also in a hash or sorted set."""
+    return any(
+        call[0] in _INCREMENTS and not isinstance(answer, Problem)
+        for call, answer in zip(calls, answers, strict=True)
+    )
 
 
 def takes_lock(calls: Sequence[Call], version: bytes | None) -> bool:
-    """Whether calls set a key only if it is absent; `version` is as in `calls.body_of_calls`."""
-    has_found_absent = version is not None and is_absent(version)
-    has_setnx = any(name == b"setnx" for name, *_ in calls)
-    return has_setnx or _sets_on_condition(calls, b"NX", has_checked=has_found_absent)
-
-
-def _sets_on_condition(calls: Sequence[Call], option: bytes, *, has_checked: bool) -> bool:
-    """Whether a call is a `SET` with this option, or any set after the key was checked."""
-    for name, *arguments in calls:
-        if name == b"set" and option in map(bytes.upper, arguments[1:]):
-            return True
-        if has_checked and name in (b"set", b"setex", b"psetex"):
-            return True
-    return False
+    """Whether calls write a key only if it is absent; `version` is as in `calls.body_of_calls`."""
+    if version is not None and is_absent(version):  # a script or WATCH has found it absent
+        return True
+    return any(
+        name in (b"setnx", b"hsetnx") or (name == b"set" and b"NX" in map(bytes.upper, words[1:]))
+        for name, *words in calls
+    )
 
 
 KEY_COMMANDS: Final = KeyCommands(

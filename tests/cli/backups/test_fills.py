@@ -14,7 +14,8 @@ from cluster.client.machine.operation import AtomicOperation
 from cluster.core.messages.operations import NO_LOCK, AtomicKind
 from cluster.core.replicator.requests.fills import _fill_id
 from cluster.core.storage.clock import is_ballot
-from cluster.core.storage.record import STR, is_lock
+from cluster.core.storage.protection import is_protected
+from cluster.core.storage.record import STR
 from cluster.core.types import Level
 from cluster.errors import Timeout
 from tests.cli.backups.test_backup import bodies, run
@@ -56,7 +57,20 @@ async def test_keys_keep_their_kind(tmp_path):
     async with memory_cluster() as cluster:
         assert (await run(cluster, "restore", "--snapshots", tmp_path / "n1")).code == 0
         assert await bodies(cluster, *KEYS, part=is_ballot) == [False, True, True]
-        assert await bodies(cluster, *KEYS, part=is_lock) == [False, False, True]
+        assert await bodies(cluster, *KEYS, part=is_protected) == [False, True, True]
+
+
+@virtual()
+async def test_an_import_protects_counters_and_locks_again(tmp_path):
+    async with memory_cluster(1) as cluster, cluster.client() as cache:
+        await cache.set("plain", 1)
+        await cache.incr("counter", 5)
+        await cache.add("token", "mine", ttl=600)
+        assert (await run(cluster, "export", tmp_path / "keys")).code == 0
+    async with memory_cluster(1) as cluster, cluster.client() as cache:
+        assert (await run(cluster, "import", tmp_path / "keys")).code == 0
+        assert await bodies(cluster, *KEYS, part=is_protected) == [False, True, True]
+        assert await cache.incr("counter") == 6
 
 
 @virtual()

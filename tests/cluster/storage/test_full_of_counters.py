@@ -1,15 +1,20 @@
-"""Nodes whose memory is full of counters: counters are evicted like other keys, locks never are."""
+"""Nodes whose memory is full of counters: they refuse new ones, and still cache other values."""
+
+from contextlib import suppress
 
 import pytest
 import trio
 
 from actors.testing import virtual
-from tests.cluster.kit.memory_cluster import ONE, memory_cluster
+from cluster.client.limiting import RateLimit
+from cluster.errors import BatchError, StoreFull
+from tests.cluster.kit.memory_cluster import ONE, QUIET, memory_cluster
 from tests.cluster.storage.test_memory import metric
+from tests.redis.port.talk import redis_cluster, talker
 
 LIMIT = 120_000
-FITS = 700
-"""Nearly so many counters fill a node. The markers of evicted ones have a room of their own."""
+FITS = 600
+"""More counters than a node accepts."""
 OPTIONS = {"memory_max_bytes": LIMIT, "value_max_bytes": 2_000, "virtual_nodes": 256}
 
 
@@ -21,25 +26,73 @@ async def count(cache, numbers):
             await trio.sleep(0.02)
 
 
-@pytest.mark.nightly
+async def fill(cache, ttl=None):
+    """Create counters until they are refused, and return those that were accepted."""
+    with pytest.raises(BatchError) as refused:
+        await cache.incr_many({f"counter:{number}": 1 for number in range(120)}, ttl=ttl)
+    assert {type(each) for each in refused.value.errors.values()} == {StoreFull}
+    accepted = dict(refused.value.results)
+    for key in list(refused.value.errors)[:10]:  # a batch leaves a little room
+        with suppress(StoreFull):
+            accepted[key] = await cache.incr(key, ttl=ttl)
+    return accepted
+
+
+SMALL = {"memory_max_bytes": 22_000, "value_max_bytes": 1_000, **QUIET}
+
+
 @pytest.mark.swarm
-@virtual(horizon_s=2_000)
-async def test_new_counters_are_taken_and_no_lock_is_lost():
-    """At a rate at which the markers of the old ones can be purged."""
-    async with memory_cluster(3, **OPTIONS) as cluster, cluster.client() as cache:
-        async with cache.lock("held all the time", ttl=10):
-            await count(cache, range(FITS))
-            first = FITS
-            for _ in range(30):
-                await count(cache, range(first, first + 5))
-                first += 5
-                assert max(await metric(cluster, "memory_bytes")) <= LIMIT
-                await trio.sleep(10)
-        assert sum(await metric(cluster, "evicted_total")) > 100
-        assert await metric(cluster, "full_refusals_total") == [0, 0, 0]
-        assert await cache.incr(f"counter:{first - 1}") == 2
-        again = [await cache.incr(f"counter:{number}") for number in range(20)]
-        assert set(again) == {1, 2}, "some were evicted, and begin anew"
+@virtual()
+async def test_new_counters_and_locks_are_refused_and_everything_else_works():
+    async with redis_cluster(1, **SMALL) as cluster, cluster.client() as cache:
+        say = await talker(cluster)
+        assert await say("SET held token NX") == "OK"
+        counters = await fill(cache)
+        with pytest.raises(StoreFull, match=r"never evicted.*--memory-max"):
+            await cache.add("lock", "token")
+        with pytest.raises(StoreFull):
+            await RateLimit(cache, "logins", 5, per=60).hit("ann")
+        for line in ("INCR new", "SET new token NX", "HINCRBY new field 1"):
+            assert str(await say(line)).startswith("-OOM")
+        assert await cache.get("new") is None
+        assert (await metric(cluster, "full_refusals_total"))[0] >= 5
+        async with cache.lock("report"):
+            for number in range(40):
+                assert await cache.add(f"page:{number}", "p" * 300)
+                assert await cache.get(f"page:{number}")
+                await trio.sleep(0.1)
+        assert sum(await metric(cluster, "evicted_total")) > 20
+        assert await cache.incr_many(counters) == dict.fromkeys(counters, 2)
+        lines = "INCR counter:0", "SET held other NX", "EXPIRE held 9", "DEL held"
+        assert [await say(line) for line in lines] == [3, None, 1, 1]
+        await cache.delete_many(counters)
+        assert await cache.add("lock", "token")
+
+
+@pytest.mark.swarm
+@virtual()
+async def test_expired_counters_make_room_for_new_ones():
+    async with memory_cluster(1, **SMALL) as cluster, cluster.client() as cache:
+        await fill(cache, ttl=5)
+        await trio.sleep(7)
+        assert await cache.incr("new") == 1
+
+
+@pytest.mark.swarm
+@virtual()
+async def test_deletes_and_renewals_work_while_markers_fill_the_memory():
+    options = SMALL | {"tombstone_max_bytes": 0}
+    async with redis_cluster(1, **options) as cluster, cluster.client(timeout=1) as cache:
+        say = await talker(cluster)
+        assert [await say(f"SET {key} 1 NX") for key in "abc"] == ["OK"] * 3
+        with pytest.raises(StoreFull, match="deleted, expired or evicted"):  # noqa: PT012
+            for number in range(200):
+                await cache.add(f"code:{number}", "secret")
+                assert await cache.pop(f"code:{number}") == "secret"
+        await cache.set("ordinary", "takes the last room")
+        lines = "INCR a", "EXPIRE a 60", "DEL a", "GETDEL b"
+        assert [await say(line) for line in lines] == [2, 1, 1, b"1"]
+        assert await cache.pop("c") == b"1"
 
 
 @pytest.mark.swarm

@@ -1,4 +1,4 @@
-"""A full cache evicts unread results, and keeps its popular keys and all kinds of locks."""
+"""A full cache evicts unread results, and keeps its popular keys and all counters and locks."""
 
 import pytest
 import trio
@@ -20,7 +20,7 @@ TAKE = (
 
 
 async def take_locks(cluster, cache):
-    """Take and renew a lock in each way; returns their keys."""
+    """Take and renew a lock in each way, and create counters; returns their keys."""
     say = await talker(cluster)
     for key in ("plain", "pexpire", "extended"):
         assert await say(f"SET {key} token NX PX 600000") == "OK"
@@ -31,7 +31,22 @@ async def take_locks(cluster, cache):
     for key in ("added", "touched"):
         assert await cache.add(key, "worker 1", ttl=600)
     assert await cache.touch("touched", 900)
-    return ["plain", "pexpire", "extended", "old", "lua", "added", "touched"]
+    await cache.set("count", 0)
+    assert await cache.incr("count") == 1
+    counted = await say.many([b"INCR", b"hits"], [b"EXPIRE", b"hits", b"600"])
+    assert [*counted, await say("INCRBYFLOAT sum 2")] == [1, 1, b"2"]
+    return [
+        "plain",
+        "pexpire",
+        "extended",
+        "old",
+        "lua",
+        "added",
+        "touched",
+        "count",
+        "hits",
+        "sum",
+    ]
 
 
 def loading(value):
@@ -41,8 +56,8 @@ def loading(value):
     return lambda cache, key: cache.get_or_load(key, loader, ttl=60)
 
 
-async def count_call(cache, key):
-    await cache.incr(key, ttl=60)
+async def add_page(cache, key):
+    await cache.add(key, "p" * 1_000)
 
 
 async def update(cache, key):
@@ -56,7 +71,7 @@ async def update(cache, key):
         pytest.param(loading("p" * 1_000), 100, id="pages"),
         pytest.param(loading("0123456789abcdef"), 300, id="like leases"),
         pytest.param(loading(b"token"), 300, id="like tokens", marks=pytest.mark.nightly),
-        pytest.param(count_call, 300, id="rate limits", marks=pytest.mark.nightly),
+        pytest.param(add_page, 100, id="added pages", marks=pytest.mark.nightly),
         pytest.param(update, 300, id="updates", marks=pytest.mark.nightly),
     ],
 )

@@ -143,6 +143,14 @@ def test_a_full_node_blames_tombstones_only_if_they_count(tombstone_mib, is_blam
     assert ("--tombstone-bytes-max" in advice) == is_blamed
 
 
+def test_counters_and_locks_near_their_limit_are_named():
+    sizes = {"memory_max": 100 * MIB, "memory_bytes": 81 * MIB}
+    assert found(seen_by("n1", protected_bytes=60 * MIB, **sizes)) == []
+    [(_, seen, advice)] = found(seen_by("n1", protected_bytes=80 * MIB, **sizes))
+    assert seen.endswith("80.0 MiB of it for counters and locks")
+    assert "never evicted" in advice
+
+
 def test_scripts_that_were_refused():
     [(word, seen, advice)] = found(seen_by("n2", metrics=[("scripts_without_lua_total", 68)]))
     assert (word, seen, "pip install lupa" in advice) == ("WRONG", "n2 has refused 68", True)

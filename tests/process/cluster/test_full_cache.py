@@ -151,10 +151,10 @@ class Load:
         await self._new(10, 100)
 
     async def _count(self):
-        """Create counters, which may be evicted, while holding a lock, which may not."""
+        """Create counters that expire, while holding a lock."""
         async with self.cache.lock("lock", ttl=5):
             for _ in range(COUNTERS_PER_STEP):
-                await self.cache.incr(f"counter:{next(self._numbers)}")
+                await self.cache.incr(f"counter:{next(self._numbers)}", ttl=60)
 
     async def _rewrite(self):
         number = next(self._numbers)

@@ -1,7 +1,8 @@
 """Eviction of records and registers, and watermarks. Steps decide when memory is short.
 
 To the judge, an eviction is a delete that takes effect once or never. So a value may vanish, but
-neither it nor an older one may come back. The setup needs a `memory_max` that is never reached.
+neither it nor an older one may come back. A counter or lock may not vanish.
+The setup needs a `memory_max` that is never reached.
 With `deletes=1` most moves delete values instead, so that watermarks stand for tombstones.
 """
 
@@ -19,6 +20,7 @@ from cluster.core.storage.clock import LOWEST_BALLOT
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.watermarks import Watermarks
+from cluster.core.storage.protection import is_protected
 
 
 class Evicting(WorldPart):
@@ -38,7 +40,8 @@ class Evicting(WorldPart):
     def do_evict(self, name: str) -> None:
         """Let a node evict one record of its choice."""
         if node := self.world.awake(name):
-            self._may_vanish(name, [key for key in KEYS if value_in(node.record(key))])
+            held = [key for key in KEYS if value_in(node.record(key))]
+            self._may_vanish(name, [key for key in held if not is_protected(node.record(key))])
             self._memories[name].evict()
             node.settle()
 

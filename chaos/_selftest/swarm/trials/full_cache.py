@@ -1,8 +1,8 @@
 """Plans in which pages that no client reads fill nodes that evict.
 
 Pages are written under all faults. In the trial, more of them come beside sessions that are read
-all the time, and beside held locks. A flood of values that pass for locks follows. Then a node goes
-away, and a client reads evicted pages.
+all the time, counters and held locks. A flood of small values or of deduplication keys follows.
+Then a node goes away, and a client reads evicted pages.
 """
 
 import itertools
@@ -48,6 +48,7 @@ LEVELS: Final = (Consistency.ONE, Consistency.QUORUM, Consistency.ALL)
 LOCKS: Final = [f"held:{number}" for number in range(4)]
 REDIS_LOCKS: Final = 8
 ADDED_LOCKS: Final = 8
+COUNTERS: Final = 8
 LOCK_TTL_S: Final = 600
 """It outlasts the trial, which can take a minute on nodes with disks."""
 FIRST_READS: Final = 30
@@ -59,16 +60,12 @@ OLD_PAGES: Final = [f"old-page:{number}" for number in range(10)]
 """Pages that the reader at `ONE` writes first, so that they are evicted."""
 
 FLOOD: Final = "flood:"
-FLOOD_VALUES: Final = (
-    ("v" * 128, 14 * 24 * 3600),
-    ("v" * 128, 14 * 24 * 3600),
-    ("v" * 128, LOCK_TTL_S // 4),
-    ("1", LOCK_TTL_S),
-    ("0" * 36, LOCK_TTL_S),
-)
-"""What the flood stores by `add`, in turn, with its ttl: sessions of anonymous visitors, and keys
-of deduplication that end before the held locks, or with them. The last ones have their ttl and
-about their length."""
+SMALL_VALUE: Final = "v" * 129
+"""Too long for a lock, and so short that evicting it frees little more than its marker takes."""
+SEEN: Final = "seen:"
+PROTECTED_BYTES_MIN: Final = LIMIT_BYTES * 3 // 4
+"""A deduplication key may be refused if counters and locks take this much at a node."""
+FLOOD_TTL_S: Final = 14 * 24 * 3600
 FLOOD_KEY_DIGITS: Final = 1_000
 """Its keys are long, so that few calls fill the memory."""
 FLOOD_OF_A_NODE: Final = LIMIT_BYTES // FLOOD_KEY_DIGITS
@@ -127,7 +124,8 @@ class FullCache:
         async with world.cache(timeout=TIMEOUT_S) as reader:
             await reader.set_many(dict.fromkeys(OLD_PAGES, PAGE))
             await self.demand_popular_keys(rng.choice(LEVELS), self.push_out_pages)
-            await self.demand_popular_keys(rng.choice(LEVELS), self.flood)
+            flood = rng.choice((self.flood, self.flood_with_locks))
+            await self.demand_popular_keys(rng.choice(LEVELS), flood)
             await self._demand_room(reader)
             if node := await spare_node(world, rng):
                 async with absent(world, node, rng.choice(WAYS)):
@@ -136,7 +134,7 @@ class FullCache:
     async def demand_popular_keys(
         self, level: Consistency, load: Callable[[Cache, Consistency], Awaitable[None]]
     ) -> None:
-        """Let a load fill the memory, and report the sessions and locks that it pushes out."""
+        """Let a load fill the memory, and report the wanted keys that it pushes out."""
         world = self._world
         if level is Consistency.ALL and world.up() != list(world.nodes):
             level = Consistency.QUORUM
@@ -148,12 +146,14 @@ class FullCache:
                 await nursery.start(_hold, cache, name, released, lost_locks)
             taken_by_redis = await self._take_by_redis(redis_locks)
             taken_by_add = await self._take_by_add(cache, self._names(ADDED_LOCKS))
+            counters = await cache.incr_many(dict.fromkeys(self._names(COUNTERS), 1))
             await _make_sessions_popular(cache, level)
             await load(cache, level)
             sessions = await cache.get_many(SESSIONS)
             lost_locks.update([name for name in LOCKS if await _is_free(cache, name)])
             lost_by_redis = await self._missing_in_redis(taken_by_redis)
-            lost_by_add = await self._take_by_add(cache, taken_by_add)
+            lost_by_add = await _missing(cache, taken_by_add)
+            lost_counters = await _missing(cache, counters)
             unread = len([key for start in ("page:", FLOOD) async for key in cache.keys(start)])
             released.set()
         lost_sessions = tuple(key for key in SESSIONS if key not in sessions)
@@ -163,15 +163,10 @@ class FullCache:
                 count=len(SESSIONS),
                 lost=lost_sessions,
             ),
-            WantedKeys(kind="held locks", count=len(LOCKS), lost=tuple(sorted(lost_locks))),
-            WantedKeys(
-                kind="held locks of Redis clients",
-                count=len(taken_by_redis),
-                lost=tuple(lost_by_redis),
-            ),
-            WantedKeys(
-                kind="held locks of `add`", count=len(taken_by_add), lost=tuple(lost_by_add)
-            ),
+            _protected("held locks", LOCKS, sorted(lost_locks)),
+            _protected("held locks of Redis clients", taken_by_redis, lost_by_redis),
+            _protected("held locks of `add`", taken_by_add, lost_by_add),
+            _protected("counters", counters, lost_counters),
         ]
         world.found(popular_keys.check(wanted, unread, world.now_s()))
 
@@ -190,30 +185,51 @@ class FullCache:
             await world.sleep(PAGE_PAUSE_S)
 
     async def flood(self, cache: Cache, level: Consistency) -> None:
-        """Read the sessions while values that pass for locks fill the whole memory."""
+        """Read the sessions while small, evictable registers fill the whole memory."""
+        await self._add_keys(cache, level, FLOOD, SMALL_VALUE)
+
+    async def flood_with_locks(self, cache: Cache, level: Consistency) -> None:
+        """Add deduplication keys until they are refused. All must stay, until they are deleted."""
+        added = await self._add_keys(cache, level, SEEN, "1")
+        lost = _protected("deduplication keys", added, await _missing(cache, added))
+        self._world.found(popular_keys.check([lost], unread=0, at_s=self._world.now_s()))
+        for first in range(0, len(added), FLOOD_BATCH):
+            await cache.delete_many(added[first : first + FLOOD_BATCH])
+
+    async def _add_keys(
+        self, cache: Cache, level: Consistency, prefix: str, value: str
+    ) -> list[str]:
+        """Add more keys than fit, unless they are refused, and return those that were added."""
         count = round(FLOOD_OF_A_NODE * await self._nodes_for_each_replica())
-        keys = (f"{FLOOD}{number:0{FLOOD_KEY_DIGITS}}" for number in itertools.count())
+        keys = (f"{prefix}{number:0{FLOOD_KEY_DIGITS}}" for number in itertools.count())
+        added: list[str] = []
         refusals = 0
-        batch = self._flood_batch
-        for value, ttl_s in itertools.islice(itertools.cycle(FLOOD_VALUES), count // batch):
+
+        async def add(key: str) -> None:
+            await cache.add(key, value, FLOOD_TTL_S)
+            added.append(key)
+
+        for _ in range(count // self._flood_batch):
             try:
                 async with trio.open_nursery() as nursery:
-                    for key in itertools.islice(keys, batch):
-                        nursery.start_soon(cache.add, key, value, ttl_s)
+                    for key in itertools.islice(keys, self._flood_batch):
+                        nursery.start_soon(add, key)
             except* StoreFull:
                 refusals += 1
                 await self._judge_refusal(cache)
             if refusals == FLOOD_REFUSALS:
-                return
+                break
             await cache.get_many(SESSIONS, consistency=level)
             await self._world.sleep(PAGE_PAUSE_S)
+        return added
 
     async def _judge_refusal(self, cache: Cache) -> None:
-        """Demand that markers have used up their room, and that ordinary writes go on."""
+        """Demand that markers or locks have used up their room, and that pages are still stored."""
         world = self._world
-        marker_bytes = [(await world.ask(node, "status"))["tombstone_bytes"] for node in world.up()]
-        counted_bytes = max(marker_bytes) - self._tombstone_max_bytes
-        world.found(refused_registers.check(counted_bytes, LIMIT_BYTES, world.now_s()))
+        statuses = [await world.ask(node, "status") for node in world.up()]
+        counted = max(each["tombstone_bytes"] for each in statuses) - self._tombstone_max_bytes
+        if max(each["protected_bytes"] for each in statuses) < PROTECTED_BYTES_MIN:
+            world.found(refused_registers.check(counted, LIMIT_BYTES, world.now_s()))
         await cache.set(next(self._pages), PAGE, PAGE_TTL_S)
 
     async def _demand_room(self, cache: Cache) -> None:
@@ -242,7 +258,7 @@ class FullCache:
         return len(world.up()) / replicas
 
     def _names(self, count: int) -> list[str]:
-        """Return names of locks that no client has taken yet."""
+        """Return names that no client has used yet."""
         return list(itertools.islice(self._jobs, count))
 
     async def _take_by_add(self, cache: Cache, names: list[str]) -> list[str]:
@@ -260,7 +276,7 @@ class FullCache:
         return [name for name, answer in zip(names, answers, strict=True) if answer is not None]
 
     async def _missing_in_redis(self, names: list[str]) -> list[str]:
-        """Return the locks that are gone. A full node refuses any `SET NX`, as Redis does."""
+        """Return the locks that are gone."""
         answers = await self._ask_redis([["GET", name] for name in names])
         return [name for name, answer in zip(names, answers, strict=True) if answer is None]
 
@@ -279,6 +295,15 @@ class FullCache:
                     raise Unavailable(answer.text)
                 answers.append(answer)
         return answers
+
+
+def _protected(kind: str, keys: Collection[str], lost: list[str]) -> WantedKeys:
+    return WantedKeys(kind=kind, count=len(keys), lost=tuple(lost), is_protected=True)
+
+
+async def _missing(cache: Cache, keys: Collection[str]) -> list[str]:
+    found = await cache.get_many(keys)
+    return [key for key in keys if key not in found]
 
 
 async def _make_sessions_popular(cache: Cache, level: Consistency) -> None:

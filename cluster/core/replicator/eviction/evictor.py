@@ -158,7 +158,7 @@ class Evictor:
         )
         self._registers: Final = registers
         self._sampler: Final = VictimSampler(
-            table, popularity, rng, registers.may_evict, registers.under_way, memory_limit.bytes_max
+            table, popularity, rng, registers.may_evict, registers.under_way
         )
         self._follow_limit()
         self.forgotten = 0
@@ -184,7 +184,7 @@ class Evictor:
     def _follow_limit(self) -> None:
         """Derive the eviction thresholds from the limit, which changes with the container size."""
         bytes_max = self._memory_limit.bytes_max
-        self._registers.bytes_max = self._sampler.bytes_max = bytes_max
+        self._registers.bytes_max = bytes_max
         self._sample_from = bytes_max * LOOK_PERMILLE // PERMILLE
         self._low = bytes_max * LOW_PERMILLE // PERMILLE
         self._start_at = bytes_max * START_PERMILLE // PERMILLE

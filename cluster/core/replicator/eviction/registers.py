@@ -1,16 +1,16 @@
 """Eviction of registers, the keys that were written at LINEARIZABLE.
 
 An ordinary record is evicted by merging an eviction marker into each replica. For a register, that
-would bypass proposals in progress, so an increment could return a different sum than the one
+would bypass proposals in progress, so an update could return a different value than the one
 stored. A register is therefore evicted by a step that is proposed like a client's, and that does
 nothing if the record has changed since it was selected. All clients see the value before that step
-and no value after it, so a counter restarts at 0. The step needs a majority of the owners. Without
-one, only ordinary records are evicted.
+and no value after it. The step needs a majority of the owners. Without one, only ordinary records
+are evicted. Counters and locks are never selected (`storage.protection`).
 
 **The reserve.** An evicted register's marker or ballot outranks every ordinary write to its key, so
 it is kept until all owners are known to have dropped the record (`retired_register_gc`). That takes
-several minutes, or as long as an owner is unreachable. For a counter, the marker takes as much
-memory as the value did. Memory is therefore reserved in advance, up to a fifth of the limit if all
+several minutes, or as long as an owner is unreachable. For a small value, the marker takes as
+much memory as the value. Memory is therefore reserved in advance, up to a fifth of the limit if all
 records are registers, and only as many registers are evicted as fit into the reserve. Otherwise a
 single waiting write would evict all registers, and still have to wait. Larger registers, such as
 most cached function results, free more than their markers take and need no reserve. The memory that
@@ -30,6 +30,7 @@ from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import above, is_ballot
 from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.protection import must_keep
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.types import NO_STAMP, Level, Stamp
 
@@ -88,7 +89,7 @@ class RegisterEvictions:
         self._under_way_bytes = 0
         """Memory that the markers of the evictions in progress will use."""
         self._share = 0.0
-        """The estimated fraction of registers among the records that have a value."""
+        """The estimated fraction of evictable registers among the records that have a value."""
         self._next_partition = 0
         self._sample_at_ms = 0
 
@@ -138,10 +139,14 @@ class RegisterEvictions:
         are_registers = list[bool]()
         looked = 0
         for _ in range(table.partitions):
-            records = list(islice(table.partition(self._next_partition).values(), SAMPLED))
+            records = list(islice(table.partition(self._next_partition).items(), SAMPLED))
             looked += len(records)
             self._next_partition = (self._next_partition + 1) % table.partitions
-            are_registers += [is_ballot(each) for each in records if rec.has_value(each)]
+            are_registers += [
+                is_ballot(record) and not must_keep(key, record)
+                for key, record in records
+                if rec.has_value(record)
+            ]
             if len(are_registers) >= SAMPLED or looked >= LOOKED_MAX:
                 break
         self._share = sum(are_registers) / max(len(are_registers), 1)

@@ -2,14 +2,12 @@
 
 Records are sampled at random, and the least popular are evicted, with ties going to the oldest. A
 record written within the last second gets a popularity bonus, because clients have had no time to
-use it. Deleted and expired records are never selected, and neither are `reserved_keys`.
-
-**Locks** (`paxos.locks`) are protected, because an evicted lock could get a second holder, but only
-up to a fraction of the memory (`locks.held`). Our own client's leases are never selected.
+use it. Deleted and expired records are never selected, and neither are `reserved_keys`, counters
+and locks (`storage.protection`).
 
 Registers may have to wait, because concurrent evictions are limited, and small registers are
 evicted only while their markers have room (`eviction.registers`). Meanwhile **the more popular half
-of the memory is protected**, so that a flood of unread registers does not push out the values that
+of the memory is kept**, so that a flood of unread registers does not push out the values that
 clients read. New registers wait instead. Other writes must not wait for markers, so popular values
 are still evicted if that is needed to keep the node below `MemoryLimit.high_max`.
 
@@ -24,7 +22,7 @@ lower stamps than the marker, and are evicted with it. A register is evicted by 
 
 import random
 from bisect import bisect_left
-from collections.abc import Callable, Collection, Container, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 from itertools import accumulate, chain, islice
 from math import ceil
@@ -40,9 +38,9 @@ from cluster.core.storage.clock import (
     above,
     reading_of,
 )
-from cluster.core.storage.locks.kinds import LockGroup, group_of
 from cluster.core.storage.memory.popularity import Popularity
-from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable, is_held_lock
+from cluster.core.storage.protection import must_keep
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
 from cluster.core.types import COUNTER_BITS
 
 DRAWN_PER_VICTIM: Final = 8
@@ -69,21 +67,15 @@ def eviction_marker(record: bytes, wall_ms: int) -> bytes:
     return rec.absent(above(record, EVICTED_ABOVE), wall_ms)
 
 
-def _may_go(unspared: Container[LockGroup], key: bytes, record: bytes) -> bool:
-    """Return whether a record has an evictable value. Locks qualify only if in `unspared`."""
+def _may_go(key: bytes, record: bytes) -> bool:
+    """Return whether a record has an evictable value."""
     if not record[rec.FLAGS_AT] & rec.ENCODING_MASK or key.startswith(PREFIX):
         return False
-    if record < LOWEST_BALLOT or not is_held_lock(key, record):
-        return True
-    return group_of(key, record) in unspared
+    return record < LOWEST_BALLOT or not must_keep(key, record)
 
 
 class VictimSampler:
-    """Samples one table for records to evict.
-
-    Attributes:
-        bytes_max: the memory limit for records. Locks are protected up to a fraction of it.
-    """
+    """Samples one table for records to evict."""
 
     def __init__(
         self,
@@ -92,7 +84,6 @@ class VictimSampler:
         rng: random.Random,
         may_evict: Callable[[int, bytes], bool],
         under_way: Collection[bytes],
-        bytes_max: int,
     ) -> None:
         """Set up the sampler.
 
@@ -102,14 +93,12 @@ class VictimSampler:
             rng: selects partitions and keys.
             may_evict: given a partition and a register's record, returns whether it is evictable.
             under_way: the keys of the registers that are being evicted.
-            bytes_max: the memory limit for records.
         """
         self._table: Final = table
         self._popularity: Final = popularity
         self._rng: Final = rng
         self._may_evict: Final = may_evict
         self._under_way: Final = under_way
-        self.bytes_max = bytes_max
         self._choices = 0
         self._capacity = 0
 
@@ -214,7 +203,7 @@ class VictimSampler:
             return 0.0
         size = sum(map(len, drawn)) + sum(map(len, drawn.values()))
         mean_bytes = RECORD_OVERHEAD_BYTES + size / len(drawn)
-        return mean_bytes * sum(map(self._counter(self._unspared()), partitions))
+        return mean_bytes * sum(map(self._table.values_in, partitions))
 
     def some(self, partitions: Sequence[int], wanted: int) -> dict[bytes, bytes]:
         """Sample evictable records from consecutive partitions, starting at a random one.
@@ -224,13 +213,11 @@ class VictimSampler:
             wanted: the approximate sample size. It is smaller if the partitions are sparse.
         """
         rotated = self._rotated(partitions)
-        unspared = self._unspared()
-        may_go = partial(_may_go, unspared)
         found: dict[bytes, bytes] = {}
-        for partition in islice(filter(self._counter(unspared), rotated), PARTITIONS_MAX):
+        for partition in islice(filter(self._table.values_in, rotated), PARTITIONS_MAX):
             found.update(
                 (key, record)
-                for key, record in self._some_of(partition, may_go)
+                for key, record in self._some_of(partition)
                 if record < LOWEST_BALLOT  # an ordinary record
                 or (key not in self._under_way and self._may_evict(partition, record))
             )
@@ -242,26 +229,13 @@ class VictimSampler:
         first = self._rng.randrange(len(partitions) or 1)
         return chain(partitions[first:], partitions[:first])
 
-    def _unspared(self) -> set[LockGroup]:
-        """Return the lock groups that are currently evictable like other values."""
-        return self._table.locks.unspared(self.bytes_max)
-
-    def _counter(self, unspared: Collection[LockGroup]) -> Callable[[int], int]:
-        """Return a function that counts a partition's values, plus locks if any are evictable."""
-        table = self._table
-        if not unspared:
-            return table.values_in
-        return lambda partition: table.values_in(partition) + table.locks.counts[partition]
-
-    def _some_of(
-        self, partition: int, may_go: Callable[[bytes, bytes], bool]
-    ) -> list[tuple[bytes, bytes]]:
+    def _some_of(self, partition: int) -> list[tuple[bytes, bytes]]:
         """Sample a partition's evictable records. If they are rare, filter it before sampling."""
         records = self._table.partition(partition)
         keys = self._sample(list(records))
-        found = [key for key in keys if may_go(key, records[key])]
+        found = [key for key in keys if _may_go(key, records[key])]
         if 2 * len(found) < len(keys) < len(records):
-            found = self._sample([key for key, record in records.items() if may_go(key, record)])
+            found = self._sample([key for key, record in records.items() if _may_go(key, record)])
         return [(key, records[key]) for key in found]
 
     def _sample(self, keys: list[bytes]) -> list[bytes]:

@@ -22,6 +22,7 @@ import attrs
 from cluster.core.commands import ExecuteCalls
 from cluster.core.messages.operations import (
     NO_LOCK,
+    PROTECT,
     STAMP_FOLLOWS,
     AtomicKind,
     ClientRequest,
@@ -33,9 +34,8 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.replicator.common.request import EXPIRE, GET, TOUCH, PendingRequest, RequestStage
 from cluster.core.replicator.common.settings import Settings
-from cluster.core.replicator.paxos import locks
 from cluster.core.replicator.paxos.ancestry import is_of
-from cluster.core.storage import claims
+from cluster.core.storage import claims, protection
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import READING_BYTES, STAMP_BYTES
 from cluster.core.storage.integers import (
@@ -45,6 +45,7 @@ from cluster.core.storage.integers import (
     count_of_body,
     integer_of_body,
 )
+from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.record import NO_EXPIRY
 from cluster.core.storage.sealing import seal
 from cluster.core.types import NO_STAMP, Stamp
@@ -98,6 +99,9 @@ ENDINGS: Final = frozenset(ACT_OF_ENDING.values())
 NO_PROBLEM: Final = ""
 """The `StepResult.problem` of a step that is valid for the stored value."""
 
+NO_ROOM: Final = "no room"
+"""The `StepResult.problem` of a step that its `AtomicStep.reached_limit` refuses."""
+
 _NO_CONDITION: Final = b""
 _COUNT_OF_ABSENT: Final = 0
 
@@ -123,6 +127,8 @@ class AtomicStep:
         is_blocked: for a read, whether a ballot has blocked its write-back. The ballot may belong
             to a retired register, which a look does not reveal.
         calls: for `COMMAND`, the function that executes the Redis commands.
+        new_bytes: the memory of the counter or lock that the step may create.
+        reached_limit: the memory limit, if it has no room for another counter or lock.
     """
 
     request: PendingRequest
@@ -135,6 +141,8 @@ class AtomicStep:
     open: bool = True
     is_blocked: bool = False
     calls: ExecuteCalls | None = None
+    new_bytes: int = 0
+    reached_limit: MemoryLimit | None = None
 
 
 def steps_of(
@@ -242,13 +250,15 @@ def execute_steps(
         stamp = below(ballot, later_steps) if later_steps else ballot
         if step.calls is not None:  # Redis commands
             after, answers = step.calls(current, stamp, wall_ms)
-            results.append((step, StepResult(_written(current, after), answers)))
-            current = after
-            continue
-        after, problem = _after(step, current, stamp, wall_ms)
-        if after is not current and after is not None:
-            after = _with_lock_note(step, current, after, wall_ms)
-        results.append((step, StepResult(_written(current, after), after, problem)))
+            result = StepResult(_written(current, after), answers)
+        else:
+            after, problem = _after(step, current, stamp, wall_ms)
+            if after is not current and after is not None:
+                after = _marked(step, current, after, wall_ms)
+            result = StepResult(_written(current, after), after, problem)
+        if step.reached_limit is not None and _needs_room(step, current, after, wall_ms):
+            after, result = current, StepResult(NO_STAMP, current, NO_ROOM)
+        results.append((step, result))
         current = after
     if current is held or current is None:
         return None, results
@@ -261,18 +271,27 @@ def _written(held: bytes | None, after: bytes | None) -> Stamp:
     return NO_STAMP if after is held or after is None else after[:STAMP_BYTES]
 
 
-def _with_lock_note(step: AtomicStep, held: bytes | None, after: bytes, wall_ms: int) -> bytes:
-    """Return a step's new record, marked as a lock if it is one; see `locks`."""
-    if step.act is Act.TOUCH or not rec.is_token(after):  # a touch keeps the value's stamp
+def _marked(step: AtomicStep, held: bytes | None, after: bytes, wall_ms: int) -> bytes:
+    """Return a step's new record, marked if it is a counter or a lock; see `protection`."""
+    if step.act is Act.TOUCH or not rec.has_value(after):  # a touch keeps the value's stamp
         return after
-    if held is not None and rec.is_visible(held, wall_ms):
-        # A lock remains a lock if it is replaced conditionally, or rewritten with the same token.
-        is_conditional = step.act in (Act.REPLACE, Act.UPDATE)
-        is_lock = rec.is_lock(held) if is_conditional else locks.is_renewal(held, after)
+    if step.act is Act.INCREMENT:
+        protect = True
+    elif step.act is Act.ADD:
+        is_lock = step.condition != NO_LOCK and protection.is_short(after)
+        protect = is_lock or step.condition == PROTECT
+    elif held is not None and rec.is_visible(held, wall_ms):
+        protect = protection.stays_protected(held, after)
     else:
-        # An `add` of an absent key acquires a lock, unless the client passes `NO_LOCK`.
-        is_lock = step.act is Act.ADD and step.condition != NO_LOCK
-    return locks.noted(after, is_lock=is_lock)
+        protect = False
+    return protection.marked(after, protect=protect)
+
+
+def _needs_room(step: AtomicStep, held: bytes | None, after: bytes | None, wall_ms: int) -> bool:
+    """Return whether a step adds to the memory of counters and locks."""
+    if after is held or after is None:
+        return False
+    return protection.needs_protected_room(step.request.keys[step.index], held, after, wall_ms)
 
 
 def below(ballot: Stamp, count: int) -> Stamp:
@@ -301,6 +320,8 @@ def _after(
         return _sum(step, before, held, stamp, rec.expiry_of(held))
     if act in (Act.TOUCH, Act.EXPIRE):
         return _with_end(step, held, stamp), NO_PROBLEM
+    if act is Act.ADD and step.condition == PROTECT and _is_unprotected_copy(held, step.body):
+        return rec.make(stamp, step.body, rec.expiry_of(held)), NO_PROBLEM
     if act in (Act.REPLACE, Act.UPDATE) and _meets(held, step.condition):
         expiry_ms = rec.expiry_of(held) if act is Act.UPDATE else expiry_ms
         return rec.make(stamp, step.body, expiry_ms), NO_PROBLEM
@@ -311,6 +332,10 @@ def _after(
     if act is Act.EVICT and rec.stamp_of(held) == step.condition:
         return seal(stamp, wall_ms), NO_PROBLEM
     return held, NO_PROBLEM
+
+
+def _is_unprotected_copy(held: bytes, body: bytes) -> bool:
+    return rec.body_of(held) == body and not protection.is_protected(held)
 
 
 def _after_absent(

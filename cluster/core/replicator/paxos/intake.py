@@ -26,6 +26,8 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import (
     STAMP_BYTES,
 )
+from cluster.core.storage.protection import SHORT_BYTES_MAX
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.types import WALL_MS_MAX, Level, Stamp
 
 _ANY_STAMP: Final = b"\xff" * STAMP_BYTES
@@ -33,6 +35,10 @@ _ANY_STAMP: Final = b"\xff" * STAMP_BYTES
 
 _ANY_CLAIM: Final = rec.absent(_ANY_STAMP, WALL_MS_MAX + 1)
 """A placeholder for a future claim. Like any claim, it expires after the time of its ballot."""
+
+_CREATING: Final = frozenset((Act.ADD, Act.INCREMENT, Act.COMMAND))
+_NEW_KEY_BYTES: Final = RECORD_OVERHEAD_BYTES + rec.VALUE_AT[rec.KEPT | rec.EXPIRES]
+"""The steps that can create a counter or lock, and its memory without the key and value."""
 
 
 class StepIntake:
@@ -84,6 +90,25 @@ class StepIntake:
         if admitted:
             self.queue(admitted)
 
+    def _limit_protected(self, steps: Sequence[AtomicStep]) -> None:
+        """Flag the steps that may not create a counter or lock, assuming that open ones do.
+
+        Only its execution shows whether a step creates one. For keys without a local replica, this
+        node's memory stands in for that of the owners.
+        """
+        limit = self._replicas.memory_limit
+        if limit is None or not limit.evicts:
+            return
+        table = self._replicas.table
+        room = limit.protected_max - table.protected_bytes - self._open_steps.new_bytes
+        for step in steps:
+            key = step.request.keys[step.index]
+            if room <= 0:
+                step.reached_limit = limit
+            elif step.act in _CREATING and not rec.has_value(table.get(key)):
+                step.new_bytes = _NEW_KEY_BYTES + len(key) + min(len(step.body), SHORT_BYTES_MAX)
+                room -= step.new_bytes
+
     def _find_room(
         self, request: PendingRequest, route: Route, steps: Sequence[AtomicStep]
     ) -> list[AtomicStep]:
@@ -114,6 +139,7 @@ class StepIntake:
 
     def queue(self, steps: Sequence[AtomicStep]) -> None:
         """Queue one request's steps, and make the request wait for them."""
+        self._limit_protected(steps)
         self._open_steps.open(steps)
         for step in steps:
             self._queues.add(step)

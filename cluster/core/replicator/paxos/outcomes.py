@@ -14,7 +14,7 @@ from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.rare_branches import Rare, reach
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.request import PendingRequest, RequestPart, RequestStage
-from cluster.core.replicator.paxos.atomic import Act, AtomicStep, StepResult
+from cluster.core.replicator.paxos.atomic import NO_ROOM, Act, AtomicStep, StepResult
 from cluster.core.replicator.paxos.follow_ups import FollowUp
 from cluster.core.replicator.paxos.open_steps import OpenSteps
 from cluster.core.replicator.paxos.proposal import Proposal
@@ -78,6 +78,9 @@ class StepOutcomes:
         elif result.is_unknown:
             self._counters.register_unknown += 1
             self.fail_as_unknown(proposal, step)
+        elif result.problem == NO_ROOM and step.reached_limit is not None:
+            why = step.reached_limit.refuse_protected()
+            self._fail(step, FailureCode.FULL, f"{why}; nothing was done")
         elif result.problem:
             _note_owners(proposal, step.request)
             self._fail(step, FailureCode.WRONG_VALUE, f"{result.problem}; nothing was changed")

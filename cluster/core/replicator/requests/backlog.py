@@ -44,6 +44,7 @@ from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.replicator.requests.reply_cache import SessionReplies
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.memory.limit import MemoryLimit
+from cluster.core.storage.protection import SHORT_BYTES_MAX, is_short
 from cluster.core.storage.record import (
     ENCODING_BYTES,
     EXPIRY_BYTES,
@@ -264,14 +265,16 @@ class Backlog:
         """Return the number of bytes that a write adds to the local replicas."""
         table = self._replicas.table
         head_bytes = _HEAD_BYTES if request.ttl_ms else _HEAD_BYTES - EXPIRY_BYTES
-        is_increment = isinstance(request, Atomic) and request.kind == AtomicKind.INCREMENT
+        kind = request.kind if isinstance(request, Atomic) else None
         do_markers_count = table.counted_marker_bytes > 0
         held_records = table.peek_many(request.keys)
         growth = 0
         for key, body, held in zip(request.keys, request.bodies, held_records, strict=False):
             record_bytes = head_bytes + len(body)
             if held is not None and (has_value(held) or do_markers_count):  # already counted
-                if not is_increment:  # an existing counter grows by a few bytes at most
+                # A short value grows little by an increment or a short command, such as DEL.
+                is_short_command = kind == AtomicKind.COMMAND and len(body) <= SHORT_BYTES_MAX
+                if kind != AtomicKind.INCREMENT and not (is_short_command and is_short(held)):
                     growth += record_bytes - len(held)
             elif self._routes.of_key(key).local:
                 growth += RECORD_OVERHEAD_BYTES + len(key) + record_bytes

@@ -8,6 +8,9 @@ equal. Beyond that, every write that needs more memory is refused, whatever its 
 needs no more memory is always accepted, such as a delete or overwrite of a stored record, or a
 resend of one that was already merged.
 
+Counters and locks are never evicted (`storage.protection`). A node that evicts therefore refuses
+new ones once they take `protected_max`, so that it always has room to cache other values.
+
 Usage is measured by `RecordTable.held_bytes`: keys, records and a fixed overhead per record. The
 process's other memory does not count. Allocator fragmentation counts only for client writes, and
 only while the process would otherwise outgrow its planned memory (`sizing`).
@@ -49,6 +52,9 @@ BEGINS_PERMILLE: Final = 975
 
 HIGH_PERMILLE: Final = 1050
 """`high_max` in permille of `bytes_max`."""
+
+PROTECTED_PERMILLE: Final = 800
+"""`protected_max` in permille of `bytes_max`."""
 
 BLAMED_SHARE: Final = 10
 """A refusal blames markers if their counted memory exceeds `bytes_max` divided by this."""
@@ -139,6 +145,11 @@ class MemoryLimit:
         """The size above which a node that evicts queues client writes (see `backlog`)."""
         self.high_max = bytes_max * HIGH_PERMILLE // PERMILLE
         """Replaces `begins_max` for ordinary writes while `is_blocked`."""
+
+    @property
+    def protected_max(self) -> int:
+        """The memory of counters and locks at which a node that evicts refuses new ones."""
+        return (self.bytes_max - self.wasted) * PROTECTED_PERMILLE // PERMILLE
 
     def count_waste(self, resident_bytes: int) -> None:
         """Update `wasted` from the process's resident memory."""
@@ -254,6 +265,15 @@ class MemoryLimit:
         self.refusals.value += 1
         return False
 
+    def refuse_protected(self) -> str:
+        """Count the refusal of a new counter or lock, and return the message for it."""
+        self._refuse()
+        return (
+            "no memory for another counter or lock (incr, add, SET NX): they are never evicted, "
+            f"and may take {self.protected_max:,} of {self.bytes_max:,} bytes; delete some, give "
+            "them shorter TTLs, store cached values with set, or raise --memory-max"
+        )
+
     def why_full(self, grows: int = 0) -> str:
         """Return the message for a refused write. The caller prefixes the node's name.
 
@@ -273,13 +293,13 @@ class MemoryLimit:
                 "raise --tombstone-bytes-max"
             )
         if self.evicts and not self.can_make_room:
-            what = "data from the ordered databases" if self._table.reserved else "cache keys"
+            what = "data from the ordered databases" if self._table.reserved else "counters"
             return f"{full} and has nothing to evict: delete {what}, or raise --memory-max"
         if self.evicts:
             more = f"{grows:,} bytes" if grows else "memory"
             return (
                 f"{full} and cannot free {more} for this write: raise --memory-max, write less at "
-                "once, or hold fewer locks, which are not evicted"
+                "once, or hold fewer counters and locks, which are not evicted"
             )
         return f"{full} and eviction is off: delete keys, raise --memory-max, or set --eviction lfu"
 

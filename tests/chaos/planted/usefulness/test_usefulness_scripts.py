@@ -43,6 +43,7 @@ async def test_a_node_misses_sessions_between_pages_that_expire(world):
     {
         bugs.reads_make_no_key_popular: violation.POPULAR_KEYS,
         bugs.locks_of_redis_clients_are_values: violation.POPULAR_KEYS,
+        bugs.counters_are_values: violation.POPULAR_KEYS,
     },
     memory_max_bytes=full_cache.LIMIT_BYTES,
     value_max_bytes=full_cache.VALUE_MAX_BYTES,
@@ -55,17 +56,14 @@ async def test_cached_pages_fill_the_memory_beside_sessions_and_locks(world):
 
 @pytest.mark.nightly
 @shows(
-    {
-        bugs.locks_are_spared_in_the_whole_memory: violation.POPULAR_KEYS,
-        bugs.all_locks_are_of_one_kind: violation.POPULAR_KEYS,
-    },
+    {bugs.a_flood_of_locks_is_evicted: violation.POPULAR_KEYS},
     memory_max_bytes=full_cache.LIMIT_BYTES,
     value_max_bytes=full_cache.VALUE_MAX_BYTES,
     **REDIS,
 )
-async def test_values_that_pass_for_locks_flood_the_memory_beside_sessions_and_locks(world):
+async def test_deduplication_keys_flood_the_memory_beside_sessions_and_locks(world):
     trial = full_cache.FullCache(world, random.Random(world.seed), TOMBSTONE_MAX_BYTES)
-    await trial.demand_popular_keys(Consistency.QUORUM, trial.flood)
+    await trial.demand_popular_keys(Consistency.QUORUM, trial.flood_with_locks)
 
 
 @shows(

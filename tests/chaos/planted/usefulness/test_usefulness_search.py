@@ -22,7 +22,7 @@ from tests.chaos.planted.usefulness import usefulness_bugs as bugs
         (bugs.expiry_markers_become_watermarks_at_once, SPARE, violation.SPARE_MEMORY),
         (bugs.reads_make_no_key_popular, FULL_CACHE, violation.POPULAR_KEYS),
         (bugs.locks_of_redis_clients_are_values, FULL_CACHE, violation.POPULAR_KEYS),
-        (bugs.locks_are_spared_in_the_whole_memory, FULL_CACHE, violation.POPULAR_KEYS),
+        (bugs.counters_are_values, FULL_CACHE, violation.POPULAR_KEYS),
         (bugs.stale_reads_ask_all_owners, FULL_CACHE, violation.WEAKER_LEVELS),
         (bugs.the_first_waiter_sleeps_long, LOCK_LINE, violation.LOCK_LINES),
         (bugs.purges_wait_for_an_absent_owner, ABSENCE, violation.LONG_ABSENCE),

@@ -1,15 +1,17 @@
 """Planted bugs that keep every answer right, and make the cluster less useful."""
 
+from contextlib import contextmanager
 from unittest.mock import patch
 
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.methods import lock_line
+from cluster.core.replicator.eviction import victims
 from cluster.core.replicator.eviction.registers import RegisterEvictions
+from cluster.core.replicator.paxos import atomic
 from cluster.core.ring_automation.absence import AbsenceWatch
 from cluster.core.storage import record as rec
+from cluster.core.storage import table as record_table
 from cluster.core.storage.clock import is_ballot
-from cluster.core.storage.locks import held as held_locks
-from cluster.core.storage.locks import kinds
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.popularity import Popularity
@@ -49,14 +51,26 @@ def locks_of_redis_clients_are_values():
     return patch.object(register_steps, "takes_lock", lambda *_: False)
 
 
-def locks_are_spared_in_the_whole_memory():
-    """Whatever passes for a lock goes only after all other values, as in 0.5.0."""
-    return patch.object(held_locks, "SPARED_SHARE", 1)
+def counters_are_values():
+    """An increment does not protect its key, as in 0.9.0."""
+    marked = atomic._marked
+
+    def unless_increment(step, held, after, wall_ms):
+        if step.act is atomic.Act.INCREMENT:
+            return atomic.protection.marked(after, protect=False)
+        return marked(step, held, after, wall_ms)
+
+    return patch.object(atomic, "_marked", unless_increment)
 
 
-def all_locks_are_of_one_kind():
-    """Held locks lose their privilege together with a flood."""
-    return patch.object(kinds, "_ttl_and_lengths", lambda *_: ((0, 0), 0))
+@contextmanager
+def a_flood_of_locks_is_evicted():
+    """Locks are evicted rather than refused, as in 0.9.0."""
+    with (
+        patch.object(victims, "must_keep", lambda *_: False),
+        patch.object(record_table, "must_keep", lambda *_: False),
+    ):
+        yield
 
 
 def popular_values_make_room_for_blocked_registers():

@@ -98,7 +98,7 @@ def test_only_what_has_a_value_is_drawn():
     table.apply_many(live, [record(1)] * 50)
     table.apply_many([b"dead"], [rec.tombstone(stamp(1, 1))])
     table.apply_many([b"gone"], [rec.expiry_marker(record(1, expiry_ms=5))])
-    draw = VictimSampler(table, table.popularity, random.Random(1), lambda *_: True, (), 1 << 20)
+    draw = VictimSampler(table, table.popularity, random.Random(1), lambda *_: True, ())
     found = draw.some(range(256), 1000)
     assert set(found) <= set(live)
     assert found
@@ -444,7 +444,7 @@ def test_a_draw_finds_all_values_of_a_table_whose_partitions_are_mostly_empty():
     table = make_table(1024, 1 << 20, evicts=True)
     keys = [b"key %d" % number for number in range(30)]
     table.apply_many(keys, [record(1)] * len(keys))
-    draw = VictimSampler(table, table.popularity, random.Random(1), lambda *_: True, (), 1 << 20)
+    draw = VictimSampler(table, table.popularity, random.Random(1), lambda *_: True, ())
     assert draw.some(range(1024), 128).keys() == set(keys)
 
 

@@ -1,4 +1,4 @@
-"""Registers are evicted by an atomic step, leases never."""
+"""Registers are evicted by an atomic step, counters and locks never."""
 
 import random
 from collections import Counter
@@ -6,7 +6,7 @@ from itertools import count
 
 import pytest
 
-from cluster.core.messages.operations import Atomic, AtomicKind
+from cluster.core.messages.operations import NO_LOCK, Atomic, AtomicKind
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.eviction.registers import MARKER_BYTES, UNDER_WAY_MAX
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, execute_steps
@@ -54,17 +54,17 @@ class FullCluster(Cluster):
             for name, node in self.nodes.items()
         }
 
-    def atomic(self, name, kind, keys, body, *, ttl_ms=0, timeout_s=2.0):
+    def atomic(self, name, kind, keys, body, *, ttl_ms=0, timeout_s=2.0, condition=b""):
         request_id = next(self._requests)
-        some = ([body] * len(keys), [b""] * len(keys), ttl_ms)
+        some = ([body] * len(keys), [condition] * len(keys), ttl_ms)
         request = Atomic(request_id, STRICT, self.now + timeout_s, list(keys), kind, *some)
         return self.submit(name, request)
 
-    def count(self, numbers, name="n1", **options):
-        """Increment counters."""
+    def fill(self, numbers, name="n1", **options):
+        """Create evictable registers that hold the text "1", so that they can become counters."""
         for start in range(0, len(numbers), 20):
-            keys = [b"counter %d" % number for number in numbers[start : start + 20]]
-            self.atomic(name, AtomicKind.INCREMENT, keys, body_of_integer(1), **options)
+            keys = [b"numeral %d" % number for number in numbers[start : start + 20]]
+            self.atomic(name, AtomicKind.ADD, keys, b"\x021", condition=NO_LOCK, **options)
             self.run(0.01)
 
     def step(self):
@@ -92,26 +92,26 @@ class FullCluster(Cluster):
         return sum(each.evicted for each in self.evictors.values())
 
 
-FITS = LIMIT * 9 // 10 // (128 + len(b"counter 100") + 19)
-"""As many counters as fill nine tenths of the limit."""
+FITS = LIMIT * 9 // 10 // (128 + len(b"numeral 100") + 19)
+"""As many small registers as fill nine tenths of the limit."""
 
 
 @pytest.fixture
 def full():
-    """Return a cluster whose memory is full of counters."""
+    """Return a cluster whose memory is full of small registers."""
     cluster = FullCluster()
-    cluster.count(range(FITS))
+    cluster.fill(range(FITS))
     assert all(node.table.held_bytes > LIMIT * 0.88 for node in cluster.nodes.values())
     return cluster
 
 
 @pytest.mark.slow
-def test_counters_end_at_all_owners_and_begin_anew(full):
+def test_registers_end_at_all_owners(full):
     cluster = full
     cluster.make_room()
     replicas = [cluster.live(name).keys() for name in cluster.nodes]
     assert replicas[0] == replicas[1] == replicas[2]
-    evicted_keys = {b"counter %d" % number for number in range(FITS)} - replicas[0]
+    evicted_keys = {b"numeral %d" % number for number in range(FITS)} - replicas[0]
     assert evicted_keys
     told = [key for each in cluster.evictors.values() for key, _, _ in each.recent.values()]
     assert sorted(told) == sorted(evicted_keys), "each by one node"
@@ -124,7 +124,7 @@ def test_counters_end_at_all_owners_and_begin_anew(full):
 
 @pytest.mark.slow
 def test_no_more_end_than_there_is_room_for_what_is_left_of_them(full):
-    """The remains of evicted counters take as much memory as the counters did, so nothing is
+    """The remains of evicted registers take as much memory as the values did, so nothing is
     gained.
     """
     cluster = full
@@ -138,7 +138,7 @@ def test_no_more_end_than_there_is_room_for_what_is_left_of_them(full):
 
 def test_counters_that_are_there_go_on_in_a_node_without_room():
     cluster = FullCluster()
-    cluster.count(range(5))
+    cluster.fill(range(5))
     node = cluster.nodes["n1"]
     memory_limit = node.coordinator.replicas.memory_limit
     while memory_limit.held_bytes <= memory_limit.begins_max:
@@ -147,7 +147,7 @@ def test_counters_that_are_there_go_on_in_a_node_without_room():
         )
     new, old = (
         cluster.atomic("n1", AtomicKind.INCREMENT, [key], body_of_integer(1))
-        for key in (b"new", b"counter 1")
+        for key in (b"new", b"numeral 1")
     )
     cluster.run(0.1)
     assert cluster.reply(new) is None, "it waits"
@@ -158,7 +158,7 @@ def test_counters_that_are_there_go_on_in_a_node_without_room():
 @pytest.mark.slow
 def test_without_a_majority_only_ordinary_records_end():
     cluster = FullCluster()
-    cluster.count(range(FITS // 2))
+    cluster.fill(range(FITS // 2))
     keys = [b"key %d" % number for number in range(FITS // 2 + 30)]
     for start in range(0, len(keys), 10):
         cluster.write("n1", dict.fromkeys(keys[start : start + 10], b"v"))
@@ -182,22 +182,16 @@ def add(cluster, keys, body, ttl_ms):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("token", [b"\x02mine", b"\x01mine", rec.lease_body(7)])
-def test_leases_never_end_and_other_locks_only_beyond_their_share(token):
+def test_counters_and_locks_never_end(token):
     cluster = FullCluster()
-    leases = [b"%d:lock" % number for number in range(50)]
-    locks = [b"job %d" % number for number in range(130)]
-    add(cluster, leases, rec.lease_body(7), 10_000)
-    add(cluster, locks[:20], token, 600_000)
-    cluster.count(range(FITS - 90), ttl_ms=30_000)
+    locks = [b"job %d" % number for number in range(70)]
+    counters = [b"visits %d" % number for number in range(20)]
+    add(cluster, locks, token, 600_000)
+    cluster.atomic("n1", AtomicKind.INCREMENT, counters, body_of_integer(1))
+    cluster.fill(range(FITS - 110), ttl_ms=30_000)
     cluster.make_room()
     assert cluster.evicted > 0
-    assert {*leases, *locks[:20]} <= cluster.live().keys()
-    for node in cluster.nodes.values():
-        for number in range(FITS - 90):
-            node.table.remove(b"counter %d" % number)
-    add(cluster, locks[20:], token, 600_000)
-    cluster.make_room(3.0)
-    assert {*leases} < cluster.live().keys() < {*leases, *locks}
+    assert {*locks, *counters} <= cluster.live().keys()
 
 
 @pytest.mark.slow
@@ -216,7 +210,7 @@ def test_no_spared_lock_goes_while_a_value_is_left_for_which_another_node_decide
 
 
 @pytest.mark.slow
-def test_a_write_that_waits_beside_nothing_but_the_locks_of_other_deciders_gets_room():
+def test_a_write_that_waits_beside_nothing_but_the_registers_of_other_deciders_gets_room():
     cluster = FullCluster()
     view = cluster.view
     del cluster.evictors["n2"], cluster.evictors["n3"]
@@ -224,7 +218,7 @@ def test_a_write_that_waits_beside_nothing_but_the_locks_of_other_deciders_gets_
     locks = [key for key in keys if view.rows[view.partition_of(key)][0] != "n1"][:130]
     for node in cluster.nodes.values():
         node.table.uncounted_bytes_max = LIMIT
-    add(cluster, locks[:120], b"\x01" + bytes(128), 600_000)
+    add(cluster, locks[:120], b"\x01" + bytes(129), 600_000)
     cluster.write("n1", dict.fromkeys(locks[120:], bytes(300)))
     cluster.make_room()
     assert {*locks[120:]} & cluster.live().keys()
@@ -249,14 +243,14 @@ def test_a_step_ends_only_what_was_looked_at():
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_an_increment_that_is_quicker_is_kept(full, seed):
-    """Counters are incremented while the least popular ones are evicted."""
+    """Registers are incremented while the least popular ones are evicted."""
     cluster = full
     cluster.rng.seed(seed)
     cluster.delay_s = (0.001, 0.01)
     requests = {}
     for turn in range(60):
         cluster.step()
-        keys = [b"counter %d" % cluster.rng.randrange(FITS) for _ in range(5)]
+        keys = [b"numeral %d" % cluster.rng.randrange(FITS) for _ in range(3)]
         keys = sorted(set(keys))
         node = f"n{turn % 3 + 1}"
         requests[cluster.atomic(node, AtomicKind.INCREMENT, keys, body_of_integer(1))] = keys
@@ -275,7 +269,7 @@ def test_an_increment_that_is_quicker_is_kept(full, seed):
     for key, some in sums_by_key.items():
         times_returned = Counter(some)
         assert times_returned[1] <= evictions[key], "a counter returns 1 only after an eviction"
-        # Each sum follows the one below it. One 2 follows the 1 that the fixture has counted.
+        # Each sum follows the one below it. One 2 follows the 1 that the fixture has stored.
         assert all(
             times_returned[each] <= times_returned[each - 1] + (each == 2)
             for each in times_returned
@@ -294,9 +288,10 @@ def test_few_are_under_way_at_a_time(full):
     cluster.cut = {(one, other) for one in cluster.nodes for other in cluster.nodes}
     for _ in range(100):
         cluster.step()
-    assert 0 < len(cluster.evictors["n1"]._registers.under_way) <= UNDER_WAY_MAX
+    under_way = [each._registers.under_way for each in cluster.evictors.values()]
+    assert 0 < max(map(len, under_way)) <= UNDER_WAY_MAX
     cluster.run(6)
-    assert not cluster.evictors["n1"]._registers.under_way
+    assert not any(under_way)
 
 
 @pytest.mark.slow
@@ -324,9 +319,9 @@ def flooded(permille):
     for number in count():
         if table.held_bytes * 1000 > LIMIT * permille:
             break
-        register = rec.make(ballot(5 << COUNTER_BITS, 1), body_of_integer(1))
+        register = rec.make(ballot(5 << COUNTER_BITS, 1), b"\x021")
         marker = rec.tombstone(rec.stamp_of(register))
-        table.apply(b"counter %d" % number, register if number % 3 else marker)
+        table.apply(b"numeral %d" % number, register if number % 3 else marker)
     cluster.make_room(3.0)
     assert cluster.evictors["n1"]._registers.are_blocked
     return cluster

@@ -10,7 +10,7 @@ from cluster.core.messages.operations import NO_LOCK
 from cluster.core.replicator.common.request import ATOMIC, PendingRequest, RequestStage
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, below, execute_steps
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import ballot, stamp
+from cluster.core.storage.clock import ballot, lock_stamp, stamp
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN, body_of_integer, integer_of_body
 from cluster.core.types import Level
 
@@ -68,7 +68,7 @@ def test_where_nothing_is(held):
     """On an absent key, add and increment write, and the steps that need a value do not."""
     assert written_by(Act.ADD, held, b"\x01w", NO_LOCK) == rec.make(BALLOT, b"\x01w")
     record, _ = execute(Act.INCREMENT, held, body_of_integer(5), ttl_ms=TTL_MS)
-    assert record == rec.make(BALLOT, body_of_integer(5), WALL_MS + TTL_MS)
+    assert (rec.body_of(record), rec.expiry_of(record)) == (body_of_integer(5), WALL_MS + TTL_MS)
     for act in (Act.REPLACE, Act.REMOVE, Act.TOUCH, Act.EXPIRE):
         assert written_by(act, held, b"\x01w", ttl_ms=TTL_MS) is None
 
@@ -140,13 +140,13 @@ def test_sums_keep_the_expiry(before, amount):
     record, result = execute(Act.INCREMENT, held, body_of_integer(amount), ttl_ms=TTL_MS)
     assert integer_of_body(rec.body_of(record)) == before + amount
     assert rec.expiry_of(record) == WALL_MS + 1
-    assert result.record == record
+    assert result.record == rec.as_seen(record, WALL_MS)
 
 
 @pytest.mark.parametrize("body", [b"\x027", b"\x017", b"\x017\n"])
 def test_digits_count_on_as_an_integer_and_keep_the_expiry(body):
     record, result = execute(Act.INCREMENT, rec.make(OLD, body, WALL_MS + 1), body_of_integer(5))
-    assert record == rec.make(BALLOT, body_of_integer(12), WALL_MS + 1)
+    assert (rec.body_of(record), rec.expiry_of(record)) == (body_of_integer(12), WALL_MS + 1)
     assert result.problem == ""
 
 
@@ -177,9 +177,9 @@ def test_steps_that_are_taken_together_see_each_other_and_have_stamps_of_their_o
     sums = [integer_of_body(rec.body_of(result.record)) for _, result in results]
     assert sums == [1, 2, 3, 3]
     assert [result.stamp for _, result in results] == [
-        *(below(BALLOT, later) for later in (3, 2, 1)),
+        *(lock_stamp(below(BALLOT, later)) for later in (3, 2, 1)),
         b"",
     ]
     assert rec.stamp_of(record) == BALLOT
-    assert rec.value_stamp_of(record) == below(BALLOT, 1), "the stamp that the last writer got"
+    assert rec.value_stamp_of(record) == lock_stamp(below(BALLOT, 1)), "the last writer's stamp"
     rec.check(record, 1000)

@@ -1,17 +1,18 @@
-"""Which steps write a lock, and how its record tells that."""
+"""Which steps write a counter or a lock, and how its record tells that."""
 
 from itertools import pairwise
 
 import pytest
 
-from cluster.core.messages.operations import NO_LOCK
+from cluster.core.messages.operations import NO_LOCK, PROTECT
 from cluster.core.replicator.paxos.acceptor import STRIDE
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, execute_steps
 from cluster.core.storage import claims
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, boot_of, hlc_of, stamp
 from cluster.core.storage.integers import body_of_integer
-from cluster.core.storage.table import RecordTable, is_held_lock
+from cluster.core.storage.protection import is_protected, must_keep
+from cluster.core.storage.table import RecordTable
 from cluster.core.types import COUNTER_BITS
 from cluster.redis.core.commands.calls import body_of_calls, version_of
 from cluster.redis.core.register_steps import KEY_COMMANDS
@@ -46,14 +47,10 @@ def command(*lines, version=None):
     return AtomicStep(None, 0, Act.COMMAND, body, calls=KEY_COMMANDS.prepare(body, b"", 1_000))
 
 
-def is_spared(record):
-    return is_held_lock(b"k", record)
-
-
 @pytest.mark.parametrize("body", SHAPES)
 def test_the_operation_decides_whether_a_value_is_a_lock_and_its_shape_does_not(body):
     loaded = step(Act.REPLACE, body, b"\0" + claims.token_of(CLAIM), TTL_MS)
-    assert is_spared(record_after(None, add(body)))
+    assert is_protected(record_after(None, add(body)))
     for value in (
         record_after(CLAIM, loaded),
         record_after(CLAIM, loaded, step(Act.REPLACE, body, ttl_ms=TTL_MS)),
@@ -64,7 +61,7 @@ def test_the_operation_decides_whether_a_value_is_a_lock_and_its_shape_does_not(
             rec.make(stamp(1 << COUNTER_BITS, 1), body, END_MS), step(Act.TOUCH, ttl_ms=2 * TTL_MS)
         ),
     ):
-        assert not is_spared(value)
+        assert not is_protected(value)
 
 
 def test_a_loaded_text_of_16_hexadecimal_digits_is_no_lease():
@@ -75,14 +72,14 @@ def test_a_loaded_text_of_16_hexadecimal_digits_is_no_lease():
 
 @pytest.mark.parametrize(("size", "is_lock"), [(128, True), (129, False)])
 def test_a_lock_has_a_short_value(size, is_lock):
-    assert is_spared(record_after(None, add(b"\x01" + bytes(size)))) == is_lock
+    assert is_protected(record_after(None, add(b"\x01" + bytes(size)))) == is_lock
 
 
-def test_a_lock_is_spared_with_or_without_an_expiry():
+def test_a_lock_is_protected_with_or_without_an_expiry():
     taken = record_after(None, command("setnx token"))
-    assert is_spared(taken)
-    assert is_spared(record_after(taken, command("expire 10")))
-    assert is_spared(record_after(taken, command("expire 10"), command("persist")))
+    assert is_protected(taken)
+    assert is_protected(record_after(taken, command("expire 10")))
+    assert is_protected(record_after(taken, command("expire 10"), command("persist")))
 
 
 @pytest.mark.parametrize(
@@ -93,12 +90,19 @@ def test_a_lock_is_spared_with_or_without_an_expiry():
         (command("set token px 5000", version=version_of(None, WALL_MS)), True),
         (command("set token px 5000", version=b""), False),
         (command("set nx px 5000"), False),
-        (command("incr", "expire 5"), False),
+        (command("hset tokens 5", version=version_of(None, WALL_MS)), True),
+        (command("set " + "p" * 129 + " nx"), False),
+        (command("set " + "p" * 129, "incr"), False),
+        (command("incr", "expire 5"), True),
+        (command("decrby 2"), True),
+        (command("incrbyfloat 0.5"), True),
+        (command("hincrby field 1"), True),
+        (command("zincrby 1 member"), True),
         (command("hset field token", "expire 5"), False),
     ],
 )
-def test_a_redis_client_takes_a_lock_by_setting_a_key_only_if_it_is_absent(taking, is_lock):
-    assert is_spared(record_after(None, taking)) == is_lock
+def test_redis_commands_protect_what_they_increment_or_write_only_if_absent(taking, is_lock):
+    assert is_protected(record_after(None, taking)) == is_lock
 
 
 @pytest.mark.parametrize(
@@ -112,16 +116,40 @@ def test_a_redis_client_takes_a_lock_by_setting_a_key_only_if_it_is_absent(takin
         (command("pexpire 9000"), True),
         (command("set 1 xx px 9000"), True),
         (command("set other xx px 9000"), True),
-        (command("set other px 9000"), False),
-        (step(Act.SET, TOKEN, ttl_ms=TTL_MS), False),
-        (step(Act.INCREMENT, body_of_integer(1)), False),
-        (command("incr"), False),
+        (command("getset other"), True),
+        (step(Act.SET, TOKEN, ttl_ms=TTL_MS), True),
+        (step(Act.INCREMENT, body_of_integer(1)), True),
+        (command("incr"), True),
+        (command("set " + "p" * 129), False),
+        (step(Act.SET, b"\x01" + bytes(129)), False),
     ],
 )
-def test_renewals_keep_a_lock_and_other_writes_end_it(change, is_lock):
+def test_only_a_long_value_ends_the_protection(change, is_lock):
     of_release_0_4 = rec.make(OLD, b"\x011", END_MS)
     for held in (record_after(None, add(b"\x011")), of_release_0_4):
-        assert is_spared(record_after(held, change)) == is_lock
+        assert is_protected(record_after(held, change)) == is_lock
+
+
+def test_a_counter_is_protected_from_its_first_increment_until_it_is_deleted():
+    zero = step(Act.SET, body_of_integer(0))
+    counter = record_after(None, zero, step(Act.INCREMENT, body_of_integer(1)))
+    assert is_protected(counter)
+    assert is_protected(record_after(counter, zero))
+    assert not is_protected(record_after(counter, step(Act.DELETE), zero))
+
+
+def test_a_django_session_is_evictable_but_a_lock_on_it_is_not():
+    session, added = b":1:django.contrib.sessions.cache" + b"a" * 32, record_after(None, add(TOKEN))
+    assert not must_keep(session, added)
+    assert must_keep(session + b":busy", added)
+
+
+def test_a_long_hash_of_counters_stays_protected():
+    held = record_after(None, command("hincrby views 1"), command("hset text " + "p" * 200))
+    assert is_protected(record_after(held, step(Act.EXPIRE, ttl_ms=TTL_MS)))
+    imported = add(rec.body_of(held), PROTECT)
+    assert is_protected(record_after(None, imported))
+    assert is_protected(record_after(None, step(Act.SET, rec.body_of(held)), imported))
 
 
 @pytest.mark.parametrize("body", SHAPES)
@@ -131,15 +159,16 @@ def test_the_note_outlives_a_rewrite_under_another_ballot(body, condition):
     record = rec.rewritten_as(
         record_after(None, add(body, condition)), ballot(END_MS << COUNTER_BITS, 9)
     )
-    assert is_spared(record) == (not condition)
+    assert is_protected(record) == (not condition)
     assert boot_of(rec.value_stamp_of(record)) == BOOT
 
 
 @pytest.mark.parametrize(
-    ("body", "is_lock"), [(TOKEN, True), (rec.lease_body(1), True), (b"\x02page", False)]
+    ("body", "is_lock"),
+    [(TOKEN, True), (rec.lease_body(1), True), (body_of_integer(7), True), (b"\x02page", False)],
 )
-def test_locks_that_a_node_of_release_0_4_wrote_are_spared(body, is_lock):
-    assert is_spared(rec.make(OLD, body, END_MS)) == is_lock
+def test_unmarked_locks_and_counters_of_earlier_releases_are_protected(body, is_lock):
+    assert is_protected(rec.make(OLD, body, END_MS)) == is_lock
 
 
 def test_the_stamps_of_a_full_batch_rise_above_the_held_record():
@@ -159,7 +188,7 @@ def test_a_table_counts_the_values_that_may_go_before_locks():
     assert table.values_in(0) == 39
     table.apply_many(keys[1:21], [rec.tombstone(stamp(2 << COUNTER_BITS, 1))] * 20)
     table.remove(keys[1])
-    table.apply(b"lock", record_after(lock, step(Act.SET, b"\x01value")))
+    table.apply(b"lock", record_after(lock, step(Act.SET, b"\x01" + bytes(129))))
     assert table.values_in(0) == 20
     table.expire(END_MS, 100)
     assert table.values_in(0) == 1
@@ -171,7 +200,7 @@ def test_a_table_counts_the_values_that_may_go_before_locks():
 
 
 @pytest.mark.parametrize("is_restored", [False, True])
-@pytest.mark.parametrize("ending", ["del", "set other", "expire 1", "remove", "drop"])
+@pytest.mark.parametrize("ending", ["del", "set " + "p" * 129, "expire 1", "remove", "drop"])
 def test_a_table_counts_locks_without_an_expiry_until_they_end(is_restored, ending):
     table, lock = RecordTable(1), record_after(None, command("set token nx"))
     keys = [b"%02d" % number for number in range(40)]
@@ -179,9 +208,7 @@ def test_a_table_counts_locks_without_an_expiry_until_they_end(is_restored, endi
         table.restore(0, dict.fromkeys(keys, lock))
     else:
         table.apply_many(keys, [lock] * 40)
-    assert (table.values_in(0), table.locks.counts[0]) == (0, 40)
-    assert not table.locks.unspared(11 * table.held_bytes)
-    assert table.locks.unspared(9 * table.held_bytes)
+    assert (table.values_in(0), table.protected_bytes) == (0, table.held_bytes)
     if ending == "remove":
         for key in keys:
             table.remove(key)
@@ -191,6 +218,5 @@ def test_a_table_counts_locks_without_an_expiry_until_they_end(is_restored, endi
     else:
         table.apply_many(keys, [record_after(lock, command(ending))] * 40)
         table.expire(WALL_MS + 2_000, 100)
-    assert table.locks.counts == [0, 0]
-    assert not table.locks.unspared(0)
-    assert table.values_in(0) == (40 if ending == "set other" else 0)
+    assert table.protected_bytes == 0
+    assert table.values_in(0) == (40 if ending.startswith("set") else 0)
