@@ -84,9 +84,18 @@ class TableCell:
         return self.illness.blocks_pulls and self.event is SECOND_EVENTS["early_power_cut"]
 
     @property
+    def may_leave_one_working_disk(self) -> bool:
+        """Whether some keys may have to be served although only one of their owners can save."""
+        if self.illness.needs_disks:
+            return self.event not in (SECOND_EVENTS["none"], SECOND_EVENTS["deletion"])
+        return self.event in (SECOND_EVENTS["disk_fills"], SECOND_EVENTS["relapse_and_disk_fills"])
+
+    @property
     def options(self) -> dict[str, Any]:
         """The options of all nodes."""
-        disks = {"data_dir": "disk"} if self.has_disks else {}
+        disks: dict[str, Any] = {"data_dir": "disk"} if self.has_disks else {}
+        if self.may_leave_one_working_disk:  # by default, a write needs two
+            disks["fsync_interval_s"] = 1.0
         return OPTIONS | disks | {"eviction": self.eviction}
 
 
