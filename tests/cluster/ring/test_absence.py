@@ -219,7 +219,7 @@ async def test_a_member_keeps_its_replicas_if_another_disk_fills_while_it_become
 @pytest.mark.parametrize("is_lossy", [False, True])
 @virtual()
 async def test_one_whole_disk_and_the_void_member_serve_after_a_full_stop(is_lossy):
-    async with filled(**DISKS) as cluster:
+    async with filled(**DISKS, fsync_interval_s=1.0) as cluster:
         cluster.kill("n3")
         await delete_without(cluster, "n3")
         await ring_becomes(cluster, "n3")
