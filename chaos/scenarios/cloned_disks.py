@@ -1,6 +1,7 @@
 """Copies of all disks start on other hosts, and their clients delete keys.
 
-The original cluster loses no key, even while one node is down and could be mistaken for its clone.
+One copy has a seed that leads to the original. The original cluster loses no key, even while that
+copy's node is down and could be mistaken for it.
 """
 
 from chaos.world import World
@@ -15,9 +16,9 @@ async def scenario(world: World) -> None:
         await world.sleep(2)
         clone = world.clone()
         await world.sleep(2)
-        await world.crash("n3")
-        await world.sleep(2)
-        await world.restart("n3")
+        await world.crash("n1")
+        await world.sleep(6)
+        await world.restart("n1")
         await world.sleep(2)
         clone.stop()
     await world.settle(timeout=30, idle_s=0)

@@ -7,7 +7,7 @@ have those writes by the time n1 and n2 have left.
 from chaos.world import World
 
 NODES = 1
-OPTIONS = {"no_hints": True, "no_anti_entropy": True}
+OPTIONS = {"data_dir": "disk", "no_hints": True, "no_anti_entropy": True}
 KEYS = 50
 
 

@@ -25,6 +25,7 @@ async def run_clone(
     prefix: str,
     options: Mapping[str, Any],
     keys: Callable[[], Sequence[str]],
+    wrong_seed: str,
 ) -> None:
     """Start a node for each disk of the clone, and let clients delete keys, until cancelled.
 
@@ -33,6 +34,7 @@ async def run_clone(
         prefix: of the names of its hosts.
         options: of its nodes.
         keys: returns the keys to delete.
+        wrong_seed: a host of the original, which the last node to start gets as another seed.
     """
     waiting = list(clone.disks)
     seeds = tuple(prefix + name for name in waiting)
@@ -40,7 +42,8 @@ async def run_clone(
         while True:
             if waiting:
                 name = waiting.pop()
-                await clone.start(name, host=prefix + name, seeds=seeds, **options)
+                wrong = (wrong_seed,) if len(seeds) > 1 and not waiting else ()
+                await clone.start(name, host=prefix + name, seeds=seeds + wrong, **options)
             with trio.move_on_after(PAUSE_S):
                 with suppress(ClusterError):  # the clone may lack a majority
                     async with clone.client_at(f"{prefix}client{trio.current_time()}") as cache:

@@ -640,7 +640,7 @@ class SimulatedWorld(World):
             )
             copy.disks.update(disks)
             with scope:
-                await clone.run_clone(copy, prefix, self._options, keys)
+                await clone.run_clone(copy, prefix, self._options, keys, wrong_seed=max(disks))
 
     def _put_in_disk(self, node: str, disk: MemoryFiles | None, text: str) -> None:
         if self.node(node, CRASHED, STOPPED) not in self.cluster.disks:

@@ -42,6 +42,8 @@ class PlacementOptions:
         "",
         "failure domain, such as a data centre; replicas go to different zones",
     )
+    """If no node has one, nodes that advertise the same host share a zone, provided that there are
+    at least `--replication-factor` hosts."""
 
     weight: float = option(
         "weight",

@@ -40,6 +40,8 @@ NONCE_BYTES: Final = 32
 ROLE_PEER: Final = "peer"
 ROLE_CLIENT: Final = "client"
 
+_CLONE_ADVICE: Final = "give the nodes of a clone only each other as --seed"
+
 
 @attrs.frozen
 class Hello:
@@ -79,6 +81,9 @@ class Hello:
         journal_position: one tuple of the journal's boot, its flush number and whether the node
             considers it intact; empty without a journal, and up to release 0.6.0.
         runs_detector: whether the node answers SWIM probes; false up to release 0.8.0.
+        connected: the id and boot of the node's reachable peers, if it is dialling a seed; empty up
+            to release 0.9.0.
+        seeds: the addresses of its seeds, under the same conditions.
     """
 
     version_min: int
@@ -105,6 +110,8 @@ class Hello:
     journal_ends_ms: list[int] = attrs.field(factory=list)
     journal_position: list[tuple[int, int, bool]] = attrs.field(factory=list)
     runs_detector: bool = False
+    connected: list[tuple[str, int]] = attrs.field(factory=list)
+    seeds: list[str] = attrs.field(factory=list)
 
     def journal_end_by_boot(self) -> dict[int, int]:
         """Map each of the journal's boots to an upper bound on the time of its last write."""
@@ -114,7 +121,12 @@ class Hello:
     def introduced(self, by: Introduction) -> "Hello":
         """Return a copy with the fields that depend on the address being dialled."""
         return attrs.evolve(
-            self, roots=list(by.cluster_ids), sought=by.sought, is_to_seed=by.is_to_seed
+            self,
+            roots=list(by.cluster_ids),
+            sought=by.sought,
+            is_to_seed=by.is_to_seed,
+            connected=list(by.connected),
+            seeds=list(by.seeds),
         )
 
 
@@ -338,6 +350,16 @@ def judge(
             f"node {mine.node_id} at {mine.address} belongs to another cluster with the same "
             "name; if the two nodes belong together, give one of them the other as --seed"
         )
+    if hello.cluster == mine.cluster and are_strangers(hello.roots, cluster_ids):
+        if dict(hello.connected).get(mine.node_id, mine.boot) != mine.boot:
+            return clone_refusal(mine, mine.node_id)
+        # If this node has moved too, it may know the boot only from a more recent copy of a disk.
+        if without_journal and known_boot >= min(cluster_ids):
+            return Reject(
+                f"the --data-dir of node {hello.id} is a copy, and its original has continued in "
+                f"the cluster of node {mine.node_id}: {_CLONE_ADVICE}; or, to replace the "
+                "original, start with an empty --data-dir"
+            )
     keeps_id = not stops and (ring is not None or mine.address < hello.address)
     refusal = _refusal(hello, mine, known_boot, without_journal, keeps_id=keeps_id)
     if refusal is not None:
@@ -358,6 +380,14 @@ def judge(
         takes_any_keys=mine.takes_any_keys,
         roots=list(cluster_ids),
         runs_detector=mine.runs_detector,
+    )
+
+
+def clone_refusal(mine: LocalNode, doubled_id: str) -> Reject:
+    """Refuse a stranger that is in touch with another node of this id; see `cluster_ids`."""
+    return Reject(
+        f"node {mine.node_id} at {mine.address} belongs to another cluster, which has its own node "
+        f"{doubled_id}: {_CLONE_ADVICE}"
     )
 
 

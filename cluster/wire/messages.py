@@ -40,6 +40,8 @@ class MembersUpdate:
     """The sender and the members it knows. With a ring, later updates omit unchanged peers."""
 
     members: list[MemberEntry]
+    uses_host_zones: bool = False
+    """Whether the sender bootstraps rings with host zones; false up to release 0.9.0."""
 
 
 ToPeer: TypeAlias = (

@@ -39,7 +39,7 @@ def test_a_recorded_frame_is_read_and_written_as_ever(line):
         del new[3][len(old[3]) :]
         assert new[: len(old)] == old
     elif isinstance(message, MembersUpdate):  # its entries have got more fields
-        ([_, old],), ([_, new],) = (msgpack.unpackb(each)[-1] for each in (frame, written))
+        ([_, old, *_],), ([_, new, *_],) = (msgpack.unpackb(each)[-1] for each in (frame, written))
         assert [entry[: len(old[0])] for entry in new] == old
         assert not any(entry.runs_detector for entry in message.members)
     else:  # it has got more fields since

@@ -68,7 +68,10 @@ async def follow(shell: Shell, made: Mapping[str, Any]) -> None:
             ring = await _look(shell, addresses)
     replicas = {each["id"]: each["copies"] for each in ring["nodes"]}
     if any(replicas.get(each["id"], 0) != each["copies_after"] for each in made["nodes"]):
-        raise Unavailable(f"it was cancelled ({made['text']}); the ring is as it was before")
+        raise Unavailable(
+            f"it was cancelled ({made['text']}); the ring is as it was before: run the command "
+            "again to retry, or to see what prevents the change"
+        )
 
 
 async def _look(shell: Shell, addresses: Sequence[str]) -> Any:

@@ -12,7 +12,13 @@ from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.quoting import unquoted, unquoted_prefix
-from cluster.core.ring.waiting import void_text, waiting_advice, waiting_text
+from cluster.core.ring.waiting import (
+    STALLED_ADVICE,
+    stalled_text,
+    void_text,
+    waiting_advice,
+    waiting_text,
+)
 from cluster.management.diagnosis.answers import (
     Answer,
     database_text,
@@ -225,7 +231,10 @@ async def _ring(shell: Shell, arguments: argparse.Namespace) -> int:
 
 
 def waiting_line(change: Mapping[str, Any]) -> str:
-    """Name the nodes or disks that a ring change waits for, with advice; empty: none."""
+    """Describe what blocks a ring change, with advice; empty if nothing does."""
     # A node of an earlier release does not report them.
     nodes, disks = change.get("waits_for", ()), change.get("waits_for_disks", ())
-    return f"{waiting_text(nodes, disks)}: {waiting_advice(nodes)}" if nodes or disks else ""
+    if nodes or disks:
+        return f"{waiting_text(nodes, disks)}: {waiting_advice(nodes)}"
+    stalled = stalled_text(change.get("stalled_s", 0))
+    return f"{stalled}: {STALLED_ADVICE}" if stalled else ""

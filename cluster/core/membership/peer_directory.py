@@ -25,7 +25,7 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from cluster.core.ring.cluster_ids import ClusterIds, Introduction
+from cluster.core.ring.cluster_ids import CONNECTED_MAX, SEEDS_MAX, ClusterIds, Introduction
 from cluster.core.ring.ring_spec import MEMBERS_MAX, UNKNOWN_ADDRESS, RingMember
 from cluster.core.storage.clock import OFFSET_MAX_MS_DEFAULT
 from cluster.core.types import COUNTER_BITS, BootId, CoreError, NodeId
@@ -410,11 +410,13 @@ class PeerDirectory:
         is_to_seed = address in self.seeds and address not in self._left_seeds
         entries = (self._peers[node].entry for node in self.members_at(address))
         sought = max(entries, key=lambda entry: entry.boot, default=None)
+        boots = [(node, peer.told.boot) for node, peer in self._peers.items() if peer.told]
+        connected = tuple(sorted(boots)[:CONNECTED_MAX]) if is_to_seed else ()
+        seeds = tuple(self.seeds)[:SEEDS_MAX] if is_to_seed else ()
         if sought is None:
-            return Introduction(cluster_ids, "", is_to_seed)
-        return Introduction(
-            (*cluster_ids, sought.boot) if sought.boot else cluster_ids, sought.id, is_to_seed
-        )
+            return Introduction(cluster_ids, "", is_to_seed, connected, seeds)
+        roots = (*cluster_ids, sought.boot) if sought.boot else cluster_ids
+        return Introduction(roots, sought.id, is_to_seed, connected, seeds)
 
     def members_at(self, address: str) -> list[NodeId]:
         """List the members whose entry has this address."""

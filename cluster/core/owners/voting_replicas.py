@@ -304,7 +304,9 @@ class VotingReplicas:
         valid = {n: heard[n] for n in others if n in heard and is_current(n, heard[n].boot)}
         rule = self._complete_replica(partition, others, valid)
         if self._replicas.unpulled >> partition & 1:
-            rule = self._sync(partition, len(row), valid) or rule
+            synced = self._sync(partition, len(row), valid)
+            # A sync without a loss must not hide that the recovery lacked a quorum.
+            rule = synced if rule is None or synced is VotingRule.LOSS else rule
         self.lost += rule is VotingRule.LOSS
         return rule
 

@@ -10,6 +10,7 @@ from typing import TypeAlias
 
 import attrs
 
+from cluster.core.ring.host_zones import with_host_zones
 from cluster.core.ring.ring_spec import RingMember, RingSpec
 from cluster.core.types import NODE_ID_CHARS_MAX, CoreError, NodeId
 
@@ -84,6 +85,9 @@ class NodeReport:
     is_recovering: bool = False
     """Whether any of the node's replicas cannot vote."""
 
+    founds_alone: bool = False
+    """Whether the node would create a one-node cluster if it restarted."""
+
 
 Reports: TypeAlias = Mapping[NodeId, NodeReport]
 """A report for each known node, including nodes that own nothing."""
@@ -142,8 +146,9 @@ def target_of(ring: RingSpec, request: ChangeRequest, reports: Reports) -> RingT
     for new in sorted(request.join):
         joiner = _joiner(new, members, reports)
         kept[new] = attrs.evolve(joiner, placement_id=_free_placement_id(new, kept.values()))
+    after = [kept[each] for each in sorted(kept)]
     return RingTarget(
-        members=tuple(kept[each] for each in sorted(kept)),
+        members=with_host_zones(after, ring.replication_factor, ring.members),
         joining=tuple(sorted({*request.join, *request.replace.values()})),
         leaving=tuple(sorted(leaving)),
         removed=tuple(sorted(removed)),

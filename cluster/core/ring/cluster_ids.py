@@ -7,6 +7,8 @@ the same ids without a vote, and the ids outlive the nodes that they came from.
 1. Nodes and clients without a common id are strangers. Strangers can meet only through a seed.
 2. Cluster ids and addresses on a disk are valid only at the location where they were saved.
    Anywhere else, the disk may be a copy whose original is still running.
+3. A node that has moved and a clone are both strangers at first. A stranger is refused as a clone
+   if its node has continued without that disk, or if some node id is running on both sides.
 
 See docs/protocol/membership.md.
 """
@@ -16,11 +18,15 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
-from cluster.core.types import BootId
+from cluster.core.types import BootId, NodeId
 
 CLUSTER_IDS_MAX: Final = 8
 """Maximum number of cluster ids per node. Keeping several lets a cluster still be recognised after
 a node with an earlier boot has joined it."""
+
+CONNECTED_MAX: Final = 64
+SEEDS_MAX: Final = 16
+"""Maximum number of peers and seeds in an `Introduction`, which must fit into the first frame."""
 
 ClusterIds: TypeAlias = tuple[BootId, ...]
 
@@ -45,6 +51,8 @@ class Introduction:
     cluster_ids: ClusterIds = ()
     sought: str = ""
     is_to_seed: bool = False
+    connected: tuple[tuple[NodeId, BootId], ...] = ()
+    seeds: tuple[str, ...] = ()
 
 
 @attrs.frozen

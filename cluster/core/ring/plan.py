@@ -60,7 +60,8 @@ class RingPlan:
     """A human-readable description of the change."""
     target: RingTarget
     loss: bool
-    """Whether the caller has accepted that writes may be lost in `lost_partitions`."""
+    """Whether the caller has accepted the loss of writes that only removed members have. This
+    also covers owners that restart during the change."""
     lost_partitions: int
     """Number of partitions whose remaining owners may not have all acknowledged writes."""
     moves: int
@@ -141,6 +142,7 @@ def ring_spec_of(
     try:
         target = target_of(ring, request, reports)
         _check_target(ring, request, target, reports)
+        _check_founders(ring, target, reports)
         return begin(ring, target.members, removed=target.removed), target
     except InvalidRingError as error:
         raise ChangeRefusedError(str(error)) from None
@@ -176,6 +178,15 @@ def planning(
             "(then remove them one by one), or continue with the remaining data: "
             "--accept-data-loss"
         )
+    recovering = [node for node, report in reports.items() if report.is_recovering]
+    lost = _lost_partitions(changing, recovering)
+    if lost and not accept_data_loss:
+        raise NotNowError(
+            f"{listed(recovering)} is recovering, and may need writes that only "
+            f"{listed(target.removed)} had, in up to {lost} of {changing.virtual_nodes} "
+            "partitions: wait for the recovery (--wait), restart the dead nodes under the same "
+            "names, or continue with the remaining data: --accept-data-loss"
+        )
     yield
     loads = yield from _loads(changing, reports)
     yield
@@ -187,7 +198,7 @@ def planning(
         epoch=changing.epoch - 1,
         text=change_text(changing),
         target=target,
-        loss=bool(lost),
+        loss=accept_data_loss and bool(target.removed),
         lost_partitions=lost,
         moves=moved,
         moves_least=sum(max(0, each.replicas_after - each.replicas) for each in loads),
@@ -232,6 +243,21 @@ def _check_target(
             raise ChangeRefusedError(f"{member.id} cannot own a part of this ring: {unfit}")
 
 
+def _check_founders(ring: RingSpec, target: RingTarget, reports: Reports) -> None:
+    """Refuse to give peers to a node that would forget them in a restart, and then serve alone."""
+    for node in (each.id for each in target.members if reports[each.id].founds_alone):
+        problem = f"{node} has no --data-dir, and would serve alone after a restart"
+        restart = f"restart {node} with --seed and --join, and without --bootstrap-expect 1"
+        if node in target.joining:
+            raise ChangeRefusedError(f"the join is refused, because {problem}: {restart}")
+        if len(ring.members) == 1 and target.joining:
+            raise ChangeRefusedError(
+                f"the join is refused, because {problem}: start all N nodes with "
+                f"--bootstrap-expect N; or, to keep its data, run hypercache plan replace {node} "
+                f"--with {min(target.joining)} --commit, and then {restart}"
+            )
+
+
 def _check_room(changing: RingView, target: RingTarget, reports: Reports) -> None:
     """Refuse a change that needs a full, undersized member to pull replicas."""
     for each in changing.members:
@@ -274,15 +300,18 @@ def _silence(member: RingMember, reports: Reports) -> str:
     return "it is not known here" if report is None else report.silent
 
 
-def _lost_partitions(changing: RingView) -> int:
-    """Count the partitions whose remaining owners may lack writes that a majority stored."""
+def _lost_partitions(changing: RingView, recovering: Collection[NodeId] = ()) -> int:
+    """Count the partitions in which only removed members may have a write that a majority stored.
+
+    A `recovering` owner may have forgotten such a write.
+    """
     removed = set(changing.removed)
-    if not removed:
-        return 0
+    lacking = removed.union(recovering)
     return sum(
         partitions
         for holders, partitions in Counter(changing.holders).items()
-        if len(removed.intersection(holders)) >= changing.quorum_size
+        if not removed.isdisjoint(holders)
+        and len(lacking.intersection(holders)) >= changing.quorum_size
     )
 
 

@@ -10,6 +10,14 @@ RETURN_PAUSE_S: Final = 600.0
 """A member that becomes void again within this time of its return stays void for this long,
 unless the other nodes need it earlier. Every new ring restarts purging, which takes minutes."""
 
+STALLED_S: Final = 30.0
+"""A ring change counts as stuck once no member has completed a partition for this long."""
+
+STALLED_ADVICE: Final = (
+    "see what the nodes wait for (hypercache status, and their logs), check --no-rebalance and "
+    "--rebalance-rate, or cancel the ring change (hypercache cancel)"
+)
+
 DISK_ADVICE: Final = "free space on the disk that holds --data-dir, or repair it"
 
 
@@ -18,6 +26,11 @@ def waiting_text(nodes: Sequence[NodeId], disks: Sequence[NodeId] = ()) -> str:
     if nodes:
         return f"waits for {', '.join(nodes)}, which cannot be reached"
     return f"waits for the disk of {', '.join(disks)} to store the replicas"
+
+
+def stalled_text(stalled_s: float) -> str:
+    """Describe a change that has made no progress for this long; empty if it is not stuck."""
+    return f"has made no progress for over {STALLED_S:g} s" if stalled_s >= STALLED_S else ""
 
 
 def waiting_advice(nodes: Sequence[NodeId]) -> str:

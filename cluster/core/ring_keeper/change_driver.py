@@ -12,6 +12,10 @@ has been unreachable for `AWAY_S`. A change that makes a member void is also can
 target member is unreachable for that long or its disk is stuck. This is because, during such a
 change, writes need all remaining owners of their key, even if the absent member has returned. The
 same applies when a 0.5.0 node uses a change to reinstate a void member.
+
+A removal is cancelled if it stalls while a member is recovering. That member has restarted during
+the change, and waits for writes that only the dead node may have. The loss of those writes was not
+accepted, so the change could never finish.
 """
 
 from math import inf
@@ -21,6 +25,7 @@ import attrs
 
 from cluster.core.ring.decisions import cancel, finish
 from cluster.core.ring.ring_spec import RingSpec
+from cluster.core.ring.waiting import STALLED_S
 from cluster.core.types import BootId, NodeId
 
 AWAY_S: Final = 10.0
@@ -58,13 +63,18 @@ class ChangeDriver:
         """When the change became ready to finish or cancel; infinite if it is not ready."""
         self._reports: Final[dict[NodeId, tuple[BootId, int]]] = {}
         """Each target member's last report: its boot and the number of missing partitions."""
+        self._recovering: Final[dict[NodeId, int]] = {}
+        """The number of recovering partitions in each member's last report."""
+        self._progressed_at = 0.0
         self._saving_since: Final[dict[NodeId, float]] = {}
 
     def enter(self, ring: RingSpec, proposer: NodeId, now: float) -> None:
         """Adopt a ring. If it begins a change, `proposer` is the node whose proposal decided it."""
         if self._ring is None or ring.epoch != self._ring.epoch:
             self._reports.clear()
+            self._recovering.clear()
             self._saving_since.clear()
+            self._progressed_at = now
             self._began_at, self._due_since = now, inf
             self.proposer = proposer
         self._ring = ring
@@ -78,10 +88,20 @@ class ChangeDriver:
         if node in self._peers and self._peers[node].away_since is None:
             self._peers[node].away_since = now
 
-    def progress(self, epoch: int, node: NodeId, boot: BootId, unsynced: int) -> None:
-        """Note how many partitions a target member still has to pull."""
-        if self._ring is not None and epoch == self._ring.epoch:
-            self._reports[node] = (boot, unsynced)
+    def progress(
+        self, epoch: int, node: NodeId, boot: BootId, unsynced: int, *, recovering: int, now: float
+    ) -> None:
+        """Note how many partitions a member still has to pull for the target, and to recover."""
+        if self._ring is None or epoch != self._ring.epoch:
+            return
+        if (self._reports.get(node), self._recovering.get(node)) != ((boot, unsynced), recovering):
+            self._progressed_at = now
+        self._reports[node] = (boot, unsynced)
+        self._recovering[node] = recovering
+
+    def stalled_s(self, now: float) -> float:
+        """Return the time since any member last reported progress in this change."""
+        return now - self._progressed_at
 
     def note_saving(self, node: NodeId, now: float, *, is_saving: bool) -> None:
         """Note whether a target member has pulled all its replicas but is still saving them."""
@@ -175,4 +195,16 @@ class ChangeDriver:
             return cancel(ring)
         if any(self._has_timed_out(node, now) for node in watched):
             return cancel(ring)
-        return None if any(self.unsynced().values()) else finish(ring)
+        if not any(self.unsynced().values()):
+            return finish(ring)
+        return cancel(ring) if self._needs_removed(ring, now) else None
+
+    def _needs_removed(self, ring: RingSpec, now: float) -> bool:
+        """Return whether a member's recovery has stalled for lack of a node being removed."""
+        return (
+            not ring.loss
+            and any(each.id in ring.removed for each in ring.members)
+            and any(self._recovering.values())
+            and self.stalled_s(now) >= STALLED_S
+            and not self.waits_for()
+        )

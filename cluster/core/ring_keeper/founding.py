@@ -20,10 +20,6 @@ STARTUP_WAIT_S: Final = 3.0
 """How long a starting node waits for others to send it the latest ring. The wait matters if there
 is no node to ask, or the nodes asked lack that ring. It is `peers.link.REDIAL_MAX_S` plus 2 s."""
 
-FIRST_STARTUP_WAIT_S: Final = 1.5
-"""How long the first node of a cluster waits for others to send it the latest ring. Its clients are
-blocked meanwhile, and most time out after 2 s."""
-
 
 @attrs.frozen(kw_only=True)
 class FoundingOptions:
@@ -47,9 +43,12 @@ class FoundingOptions:
         return NO_FOUNDERS if self.has_seeds else 1
 
     @property
-    def is_first_node(self) -> bool:
-        """Whether this may be a restarted first node, whose address other nodes still know."""
-        return self.bootstrap_expect is None and not self.has_seeds and self.has_fixed_port
+    def founds_alone(self) -> bool:
+        """Whether each boot without a saved ring creates a one-node cluster at the same address.
+
+        Such a node cannot know that it had peers, so it may only have peers if it has a disk.
+        """
+        return self.founders == 1 and self.has_fixed_port
 
 
 @attrs.frozen(kw_only=True)
@@ -58,21 +57,13 @@ class StartPlan:
 
     Attributes:
         founders: how many members, including this node, must meet to bootstrap a cluster.
-        founds_after_wait: whether to bootstrap a one-node cluster if no node with a ring connects
-            within `wait_s`.
         saved_ring: the latest ring on the node's disk, if any.
         saved_founding: the boot of each founder of that ring; empty if unknown.
     """
 
     founders: int = NO_FOUNDERS
-    founds_after_wait: bool = False
     saved_ring: RingSpec | None = None
     saved_founding: tuple[tuple[NodeId, BootId], ...] = ()
-
-    @property
-    def wait_s(self) -> float:
-        """How long to wait for other nodes to send their ring."""
-        return FIRST_STARTUP_WAIT_S if self.founds_after_wait else STARTUP_WAIT_S
 
 
 def plan_start(
@@ -93,6 +84,4 @@ def plan_start(
     if saved:
         latest = max(saved, key=lambda ring: ring.epoch)
         return StartPlan(saved_ring=latest, saved_founding=tuple(founding))
-    if options.is_first_node:
-        return StartPlan(founds_after_wait=True)
     return StartPlan(founders=options.founders)

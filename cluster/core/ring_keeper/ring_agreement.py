@@ -55,6 +55,8 @@ PREEMPTED_FIRST_S: Final = 0.05
 PREEMPTED_MAX_S: Final = 1.0
 """Initial and maximum backoff before retrying a proposal that a higher ballot has preempted."""
 
+RESTART_ADVICE: Final = "start the unreachable members again, on any machine, under the same names"
+
 ANY_EPOCH: Final = 0
 """In a cancel request, this epoch matches whichever change is in progress."""
 
@@ -330,10 +332,14 @@ class RingAgreement:
     def _give_up_change(self) -> None:
         """Stop proposing the requested ring, and report the timeout to the requester."""
         unsaved = ", ".join(self.consensus.unsaved_members())
+        votes = self.consensus.reported_votes
+        restarted = ", ".join(sorted(node for node in votes if not votes[node].votes))
         self.consensus.abandon()
         why = f"fewer than a majority of the members have answered within {DECIDE_S:g} s"
         if unsaved:
             why += f", as {unsaved} could not save a vote: {DISK_ADVICE}"
+        elif restarted:
+            why += f", as {restarted} has restarted and cannot vote yet: {RESTART_ADVICE}"
         self._answer_change(refused=f"{why}; it may still be decided")
 
     def _drive(self) -> None:
@@ -348,11 +354,19 @@ class RingAgreement:
     # ------------------------------------------------------------------ requested changes
 
     def on_progress(
-        self, epoch: int, node: NodeId, boot: BootId, unsynced: int, *, waits_for_disk: bool
+        self,
+        epoch: int,
+        node: NodeId,
+        boot: BootId,
+        unsynced: int,
+        *,
+        waits_for_disk: bool,
+        recovering: int = 0,
     ) -> None:
-        """Note how many partitions a target member still lacks."""
-        self.change_driver.progress(epoch, node, boot, unsynced)
-        self.change_driver.note_saving(node, self._now(), is_saving=waits_for_disk)
+        """Note how many partitions a member still lacks for the target, and is recovering."""
+        now = self._now()
+        self.change_driver.progress(epoch, node, boot, unsynced, recovering=recovering, now=now)
+        self.change_driver.note_saving(node, now, is_saving=waits_for_disk)
         if not unsynced:
             self._drive()
 
@@ -408,7 +422,8 @@ class RingAgreement:
             raise ChangeRefusedError("there is no ring yet")
         if not self.consensus.confirmed:
             raise ChangeRefusedError(
-                "this node has just been started and does not know the latest ring yet"
+                "this node has just been started and does not know the latest ring yet; if this "
+                f"lasts, {RESTART_ADVICE}"
             )
         if self._pending_change is not None:
             raise ChangeRefusedError("another change is being decided here")

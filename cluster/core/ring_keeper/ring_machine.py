@@ -28,7 +28,7 @@ from cluster.core.ring_keeper.effects import (
     RingQuery,
     SendToPeer,
 )
-from cluster.core.ring_keeper.founding import FIRST_STARTUP_WAIT_S, StartPlan
+from cluster.core.ring_keeper.founding import StartPlan
 from cluster.core.ring_keeper.ring_agreement import PeerVote, RingAgreement, RingPeer
 from cluster.core.ring_keeper.ring_consensus import RingConsensus
 from cluster.core.ring_keeper.ring_tracker import RingOutput, RingTracker
@@ -41,11 +41,6 @@ Such a step takes a few milliseconds."""
 PLACED_MAX: Final = 8
 """Maximum number of large rings whose owners are assumed to be in the `placement` cache.
 That cache holds more rings than this."""
-
-STARTUP_WAIT: Final = (
-    f"this node has no --seed, and waits {FIRST_STARTUP_WAIT_S:g} s for former peers to connect; "
-    "--bootstrap-expect 1 skips the wait"
-)
 
 
 class RingMachine:
@@ -115,7 +110,7 @@ class RingMachine:
     def start(self, address: str) -> None:
         """Adopt the saved ring or bootstrap a one-node cluster, if the plan says so.
 
-        Call this before passing in any ring or member. After `StartPlan.wait_s`, call
+        Call this before passing in any ring or member. After `STARTUP_WAIT_S`, call
         `end_startup_wait`.
         """
         self.is_started = True
@@ -128,17 +123,13 @@ class RingMachine:
         self._apply(self.tracker.start(), self._own)
 
     def end_startup_wait(self) -> None:
-        """End the startup wait. If the plan says so and no ring is known, bootstrap a cluster."""
+        """Note that other nodes have had time to send their ring."""
         self._has_waited = True
-        if self.plan.founds_after_wait:
-            self._apply(self.tracker.bootstrap_alone(), self._own)
         self.agreement.on_startup_wait_over()
 
     def why_no_ring(self) -> str:
         """Return why there is no ring; empty if there is one or the reason is unknown."""
-        if self._has_waited:
-            return self.tracker.obstacle
-        return STARTUP_WAIT if self.plan.founds_after_wait and self.tracker.view is None else ""
+        return self.tracker.obstacle if self._has_waited else ""
 
     # ------------------------------------------------------------------ peers
 
@@ -161,9 +152,12 @@ class RingMachine:
         digest: int,
         known_there: Iterable[NodeId],
         known_here: Iterable[NodeId],
+        uses_host_zones: bool = True,
     ) -> None:
         """Pass a node's introduction to `RingTracker.introduced`, which may bootstrap a ring."""
-        met = self.tracker.introduced(member, epoch, digest, boot, known_there, known_here)
+        met = self.tracker.introduced(
+            member, epoch, digest, boot, known_there, known_here, uses_host_zones=uses_host_zones
+        )
         self._apply(met, member.id)
 
     def on_frame(self, sender: NodeId, epoch: int, digest: int) -> None:

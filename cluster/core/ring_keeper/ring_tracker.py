@@ -4,8 +4,7 @@
 all. Every such node sorts the same members into the same view, so no vote is needed. The members
 must all know each other and no other node. Because the set of nodes that a node knows only grows,
 no node ends up in two first rings, even if there are more nodes than expected. All other nodes
-adopt the view of a ring member. A node that expects no members never bootstraps, except for the
-first node of a cluster if no former peer connects to it in time (`bootstrap_alone`).
+adopt the view of a ring member. A node that expects no members never bootstraps.
 
 **Later rings.** A view is replaced only by a later ring from the same bootstrap, so its epoch never
 decreases. A separately bootstrapped ring is a conflict, whatever its epoch. It is reported and
@@ -22,6 +21,7 @@ from collections.abc import Iterable
 
 import attrs
 
+from cluster.core.ring.host_zones import HOST_ZONE, with_host_zones
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import (
     FIRST_EPOCH,
@@ -101,6 +101,7 @@ class RingTracker:
         self._bootstrap_expect = bootstrap_expect
         self._met: dict[NodeId, RingMember] = {own.id: own}
         self._has_ring: dict[NodeId, bool] = {own.id: False}
+        self._uses_host_zones: dict[NodeId, bool] = {}
         self._known_to: dict[NodeId, frozenset[NodeId]] = {}
         """The nodes that each node last reported knowing. This node has an entry too."""
         self.view: RingView | None = None
@@ -184,12 +185,6 @@ class RingTracker:
         """Bootstrap a one-node cluster if `bootstrap_expect` is 1 and no ring is known."""
         return RingOutput(changed=self._bootstrap_if_complete())
 
-    def bootstrap_alone(self) -> RingOutput:
-        """Bootstrap a cluster of one node, unless a ring is known already."""
-        if self.view is not None or any(self._has_ring.values()):
-            return RingOutput()
-        return RingOutput(changed=self._begin((self._own,)))
-
     @property
     def obstacle(self) -> str:
         """Why no ring can be bootstrapped and how to fix that; empty if no reason is known."""
@@ -215,6 +210,8 @@ class RingTracker:
         boot: BootId = 0,
         known_there: Iterable[NodeId] = (),
         known_here: Iterable[NodeId] = (),
+        *,
+        uses_host_zones: bool = True,
     ) -> RingOutput:
         """Handle the introduction of another node.
 
@@ -225,6 +222,7 @@ class RingTracker:
             boot: Its boot id.
             known_there: All nodes that it knows, according to its introduction.
             known_here: All nodes that this node knows, including those that it has not met.
+            uses_host_zones: Whether its release bootstraps rings with host zones.
         """
         if self.view is not None and self.view.member(member.id) is None:
             # Do not record nodes outside the ring, because their number could grow without bound.
@@ -233,6 +231,7 @@ class RingTracker:
             return RingOutput(conflict=f"{member.id}: more than {MEMBERS_MAX} nodes met")
         self._met[member.id] = member
         self._boots[member.id] = boot
+        self._uses_host_zones[member.id] = uses_host_zones
         self._has_ring[member.id] = epoch != NO_EPOCH
         for node, known in ((member.id, known_there), (self._own.id, known_here)):
             if known:
@@ -394,6 +393,8 @@ class RingTracker:
         return self._begin(tuple(self._met.values()))
 
     def _begin(self, members: tuple[RingMember, ...]) -> RingView:
+        if all(self._uses_host_zones.values()):  # all founders must compute the same ring
+            members = with_host_zones(members, self._replication_factor)
         self.view = RingView(FIRST_EPOCH, members, self._virtual_nodes, self._replication_factor)
         self.founding = {member.id: self._boots[member.id] for member in members}
         return self.view
@@ -428,7 +429,10 @@ class RingTracker:
         if view is None or view.founded:  # `founded` is set only on rings after the first
             return None
         known = view.member(member.id)
-        if known is None or (known.weight, known.zone) == (member.weight, member.zone):
+        if known is None:
+            return None
+        is_host_zone = not member.zone and known.zone.startswith(HOST_ZONE)
+        if known.weight == member.weight and (is_host_zone or known.zone == member.zone):
             return None
         return (
             f"{member.id} is configured for weight {member.weight} and zone {member.zone!r}, but "

@@ -34,7 +34,7 @@ from cluster.client.drivers.access import ClientAccess
 from cluster.core.membership.tickets import LastTickets
 from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.owners.peer_journals import JournalClaim, JournalVerdict
-from cluster.core.ring.cluster_ids import merged
+from cluster.core.ring.cluster_ids import SEEDS_MAX, are_strangers, merged
 from cluster.core.ring.ring_spec import MEMBERS_MAX
 from cluster.core.scheduling.usage import InFlight
 from cluster.core.telemetry.metrics import Counter
@@ -95,6 +95,7 @@ from cluster.wire.handshake import (
     Reject,
     Welcome,
     client_hello,
+    clone_refusal,
     judge,
 )
 
@@ -109,9 +110,6 @@ CLIENTS_MAX: Final = 10_000
 
 PENDING_HANDSHAKES_MAX: Final = 256
 """Maximum number of open connections that have not authenticated yet."""
-
-RING_LATE_S: Final = 0.25
-"""Extra time that clients wait for a node's first ring, beyond `ring_within_s`."""
 
 CONNECTION_BITS: Final = 40
 """Width of a connection number. The higher bits hold the front door's incarnation."""
@@ -139,23 +137,34 @@ async def still_runs(
         options: the frame limits and the probe timeout.
         token: the token that nodes use to authenticate as clients.
     """
+    found = await _welcome_at(known.address, known.boot, environment, options, token)
+    return found is not None and (found.node_id, found.boot) == (known.node_id, known.boot)
+
+
+async def _welcome_at(
+    address: str,
+    session: int,
+    environment: Environment,
+    options: "FrontDoorOptions",
+    token: str | None,
+) -> Welcome | None:
+    """Return how the node at an address describes itself; None if none answers in time."""
     dial = environment.transport.dial
     timeout_s = min(max(CHECK_MIN_S, 2 * options.probe_timeout_s), CHECK_MAX_S)
     with trio.move_on_after(timeout_s):
         try:
-            async with dial(known.address, timeout_s=timeout_s) as connection:
+            async with dial(address, timeout_s=timeout_s) as connection:
                 # Dial as a client, which every release accepts. Nothing is requested, so the
                 # session has no effect.
-                found = await dial_handshake(
+                return await dial_handshake(
                     connection,
-                    client_hello(known.boot),
+                    client_hello(session),
                     Codec("msgpack", options.limits),
                     credential=ClientAccess(token=token).credential(environment.entropy),
                 )
         except ClusterError:
-            return False
-        return (found.node_id, found.boot) == (known.node_id, known.boot)
-    return False
+            return None
+    return None
 
 
 @attrs.frozen(kw_only=True)
@@ -175,8 +184,6 @@ class FrontDoorOptions:
         has_saved_ring: whether the node started with a ring loaded from disk.
         clients_max: maximum number of connected clients. Further ones are refused in the handshake,
             so that peers can always connect.
-        ring_within_s: the expected time until a starting node has a ring. Clients that connect
-            earlier wait for it. If 0, they are accepted at once and told that there is no ring.
         probe_timeout_s: the failure detector's timeout, which operators raise on slow networks.
     """
 
@@ -191,7 +198,6 @@ class FrontDoorOptions:
     tickets: LastTickets = attrs.field(factory=LastTickets)
     has_saved_ring: bool = False
     clients_max: int = CLIENTS_MAX
-    ring_within_s: float = 0.0
     probe_timeout_s: float = 0.0
 
 
@@ -238,8 +244,6 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         self._addresses: Final = ClientAddresses()
         self._bound: Final = trio.Event()
         self._failure: OSError | None = None
-        self._has_ring: Final = trio.Event()
-        self._ring_by = -math.inf
         """The deadline for clients that wait for the first ring."""
         self._peer_sessions: dict[int, PeerConnection] = {}
         self._peer_hellos: Final[dict[int, Hello]] = {}
@@ -278,7 +282,6 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         match message:
             case RingChanged():
                 self._ring.use(message.view)
-                self._has_ring.set()
             case PeerUp():
                 self._peers.add(message)
                 self._options.gate.has_peers = True
@@ -297,7 +300,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             case BootsKnown():
                 self._on_journals_known(message)
             case _Listening():
-                self._on_listening(ctx, message.address)
+                self._on_listening(message.address)
             case Republish():
                 self._tell_again(message.to)
             case _ListeningEnded():
@@ -337,10 +340,8 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
                 ctx.ref.tell_control(_Listening(address))
             self._bound.set()
 
-    def _on_listening(self, ctx: _Context, address: str) -> None:
+    def _on_listening(self, address: str) -> None:
         self._local = self._options.local(address)
-        if self._options.ring_within_s:
-            self._ring_by = ctx.now() + self._options.ring_within_s + RING_LATE_S
         bound = Bound(self._local.address)
         self._node.refs.ring_keeper.tell_control(bound)
         self._node.refs.peers.tell_control(bound)
@@ -413,7 +414,11 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         try:
             with pending.scope:
                 return await accept_handshake(
-                    connection, judged, self._options.limits, admit=admitted, doubt=self._check
+                    connection,
+                    judged,
+                    self._options.limits,
+                    admit=admitted,
+                    doubt=self._refuse_duplicate_id,
                 )
         except ConnectionLost:
             self._metrics.silent.value += 1
@@ -448,7 +453,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             is_new=is_alone and not self._options.has_saved_ring,
         )
         if isinstance(answer, Reject):
-            namesake = self._other_boot(hello) if answer.known_boot else None
+            namesake = self._other_boot(hello.id, hello.boot) if answer.known_boot else None
             return answer if namesake is None else attrs.evolve(answer, namesake=namesake.address)
         if hello.role == ROLE_CLIENT:
             refusal = self._client_slots.take(number, self._principals[number])
@@ -483,35 +488,64 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             if hello.id in raised and self._journal_refusal(hello):
                 self._peer_scopes[number].cancel("its journal is outdated")
 
-    def _other_boot(self, hello: Hello) -> PeerConnection | None:
+    def _other_boot(self, node_id: str, boot: int) -> PeerConnection | None:
         """Return the connection from a different boot of the same node id, if any."""
         for up in self._peer_sessions.values():
-            if up.node_id == hello.id and up.boot != hello.boot:
+            if up.node_id == node_id and up.boot != boot:
                 return up
         return None
 
-    async def _check(self, hello: Hello) -> Reject | None:
-        """Delay a client until this node has a ring, and refuse a node whose id is taken."""
-        if hello.role != ROLE_CLIENT:
-            return await self._refuse_duplicate_id(hello)
-        with trio.move_on_at(self._ring_by):
-            await self._has_ring.wait()
-        return None
-
     async def _refuse_duplicate_id(self, hello: Hello) -> Reject | None:
-        """Refuse a node that has just started if another node with the same id still runs.
+        """Refuse a node if its id is taken, or if it is a stranger and one of its peers' ids is.
 
         The running node holds data, and would lose its vote once the new boot is known.
         """
-        other = self._other_boot(hello)
-        if other is None or not await self._still_runs(other):
+        own, node = self._local, self._node
+        assert own is not None, "`_answer` has accepted the node"
+        if hello.role == ROLE_CLIENT:
+            return None
+        taken: dict[str, str] = {}  # the addresses of the nodes that have these ids here
+
+        async def check_id(node_id: str, boot: int) -> None:
+            if node_id == own.node_id and boot != own.boot:
+                taken[node_id] = own.address
+            elif (other := self._other_boot(node_id, boot)) and await self._still_runs(other):
+                taken[node_id] = other.address
+
+        async def check_seed(seed: str) -> None:
+            found = await _welcome_at(seed, own.boot, node.environment, self._options, node.token())
+            if found is not None and found.cluster == own.cluster:
+                await check_id(found.node_id, found.boot)
+
+        if are_strangers(hello.roots, self._reader_context.cluster_ids_told):
+            async with trio.open_nursery() as nursery:
+                for node_id, boot in ((hello.id, hello.boot), *hello.connected):
+                    nursery.start_soon(check_id, node_id, boot)
+                for seed in self._foreign_seeds(hello):
+                    nursery.start_soon(check_seed, seed)
+        else:
+            await check_id(hello.id, hello.boot)
+        if not taken:
             return None
         self._metrics.refused(hello)
+        if doubled := taken.keys() - {hello.id}:
+            return clone_refusal(own, min(doubled))
         return Reject(
-            f"node id {hello.id} is taken by the node at {other.address}, which is running: stop "
+            f"node id {hello.id} is taken by the node at {taken[hello.id]}, which is running: stop "
             "one of the two, or give it another --node-id",
-            namesake=other.address,
+            namesake=taken[hello.id],
         )
+
+    def _foreign_seeds(self, hello: Hello) -> list[str]:
+        """Return the seeds of a returning member that are not addresses in this node's ring.
+
+        A clone dials all its seeds at once, so it may not be connected to the other copies yet.
+        """
+        view = self._ring.view
+        if view is None or view.member(hello.id) is None:
+            return []
+        known = {hello.address, *(each.address for each in view.everyone())}
+        return [seed for seed in hello.seeds if seed not in known][:SEEDS_MAX]
 
     async def _still_runs(self, other: PeerConnection) -> bool:
         node = self._node

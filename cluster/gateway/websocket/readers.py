@@ -682,7 +682,8 @@ class PeerReader:
             elif isinstance(message, SwimMessage):
                 swim.append(message)
             elif isinstance(message, MembersUpdate):
-                refs.peers.tell(MembersHeard(sender, header, message.members))
+                members = MembersHeard(sender, header, message.members, message.uses_host_zones)
+                refs.peers.tell(members)
             elif isinstance(message, OrderedPart):
                 self._trace_reading([message])
                 refs.ordered.hand_over(OrderedHeard(sender, message))

@@ -96,4 +96,5 @@ def _with_status(report: NodeReport, status: Mapping[str, Any]) -> NodeReport:
         memory_max_bytes=status.get("memory_max", 0),
         is_too_small=status.get("too_small", False),
         is_recovering=bool(status.get("warming")),
+        founds_alone=status.get("founds_alone", False),
     )

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from cluster.client.control.answers import replicas_per_key
-from cluster.core.ring.waiting import waiting_advice, waiting_text
+from cluster.core.ring.waiting import STALLED_ADVICE, stalled_text, waiting_advice, waiting_text
 from cluster.core.values import quorum
 from cluster.management.diagnosis import advice
 from cluster.management.diagnosis.answers import Answer, ring_text
@@ -227,12 +227,16 @@ def _seeds(situation: Situation) -> Finding:
 
 
 def _change(situation: Situation) -> Finding:
-    """Check whether a ring change waits for an unreachable node, or for a disk."""
+    """Check whether a ring change waits for an unreachable node or a disk, or has stalled."""
     changes = [each.ring["change"] for each in situation.with_ring if each.ring.get("change")]
     away = sorted({node for change in changes for node in change.get("waits_for", ())})
     disks = sorted({node for change in changes for node in change.get("waits_for_disks", ())})
     joining = {node for change in changes for node in change.get("join", ())}
-    remedy = waiting_advice(away)
+    # Nodes up to 0.9.0 do not report it. A node that has just started reports too little.
+    problem = stalled_text(max((change.get("stalled_s", 0) for change in changes), default=0))
+    remedy = STALLED_ADVICE
+    if away or disks:
+        problem, remedy = waiting_text(away, disks), waiting_advice(away)
     if disks and not away:
         remedy = advice.for_disks_in_change(disks)
     if away and joining.issuperset(away):
@@ -240,7 +244,7 @@ def _change(situation: Situation) -> Finding:
     texts = ", ".join(dict.fromkeys(change["text"] for change in changes))
     return judged(
         "a change of the ring goes on",
-        f"{texts}: {waiting_text(away, disks)}" if away or disks else "",
+        f"{texts}: {problem}" if problem else "",
         _unless_caused(situation, remedy),
         f"under way: {texts}" if texts else "none is under way",
         headline="A ring change is stuck",

@@ -16,6 +16,7 @@ def check_setup(situation: Situation) -> Iterator[Finding]:
     """Run all checks of this module."""
     yield from _options(situation)
     yield from _event_options(situation)
+    yield from _founders(situation)
     yield _releases(situation)
 
 
@@ -80,6 +81,20 @@ def _event_options(situation: Situation) -> Iterator[Finding]:
             headline="Nodes differ in --notify-keyspace-events",
             is_warning=True,
         ).about(_minority(options) or options)
+
+
+def _founders(situation: Situation) -> Iterator[Finding]:
+    """Check for a first node that was joined under an earlier release, which allowed that."""
+    founders = (each for each in situation.with_ring if each.status.get("founds_alone"))
+    if alone := [each.id for each in founders if len(each.ring["nodes"]) > 1]:
+        advice = "give it another member as --seed, and remove any --bootstrap-expect 1"
+        yield judged(
+            "restarted nodes find the cluster",
+            f"{named(alone)}: without --data-dir, it creates a one-node cluster when it starts",
+            with_restarts(situation, advice, alone),
+            headline=nodes_that(alone, *["would serve alone after a restart"] * 2),
+            is_warning=True,
+        ).about(alone)
 
 
 def _releases(situation: Situation) -> Finding:

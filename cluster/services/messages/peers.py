@@ -81,6 +81,7 @@ class MembersHeard:
     sender: str
     header: FrameHeader
     members: list[MemberEntry]
+    uses_host_zones: bool = False
 
 
 @attrs.define

@@ -35,6 +35,7 @@ class MemberMet:
         digest: digest of its ring.
         known_there: ids of all nodes known to that member.
         known_here: ids of all nodes known to this node.
+        uses_host_zones: whether its release bootstraps rings with host zones.
     """
 
     entry: MemberEntry
@@ -42,6 +43,7 @@ class MemberMet:
     digest: int
     known_there: frozenset[str] = frozenset()
     known_here: frozenset[str] = frozenset()
+    uses_host_zones: bool = False
 
 
 @attrs.frozen
@@ -110,6 +112,8 @@ class TargetProgress:
     unsynced: int
     waits_for_disk: bool = False
     """Whether the member has pulled all its partitions but not yet saved them to disk."""
+    recovering: int = 0
+    """How many of its current replicas cannot vote."""
 
 
 @attrs.frozen
@@ -134,6 +138,8 @@ class RingStatus:
     """Why there is no ring yet, and what to do. Empty if a ring exists or the cause is unknown."""
     waits_for_disks: tuple[str, ...] = ()
     """Ids of target members that must save their replicas to disk before the change can end."""
+    stalled_s: float = 0.0
+    """During a ring change, the time since any member last reported progress."""
 
 
 @attrs.frozen

@@ -311,7 +311,7 @@ class Peers(Behaviour[PeersMessage]):
             message.address, message.node_id, message.boot, runs_detector=message.runs_detector
         )
         await self._do(ctx, output)
-        self._send(message.link, MembersUpdate(members.entries()))
+        self._send(message.link, members.entries())
 
     async def _forget_gone(self, ctx: _Context, members: PeerDirectory) -> None:
         self._minute_timer.restart(ctx, MINUTE_S)
@@ -354,7 +354,8 @@ class Peers(Behaviour[PeersMessage]):
             if entry.id == message.sender:
                 there = frozenset(each.id for each in message.members)
                 here = there.union(each.id for each in members.entries())
-                met = MemberMet(entry, message.header.epoch, message.header.digest, there, here)
+                epoch, digest = message.header.epoch, message.header.digest
+                met = MemberMet(entry, epoch, digest, there, here, message.uses_host_zones)
                 self._node.refs.ring_keeper.tell(met)
 
     def _introduce_again(self, ctx: _Context) -> None:
@@ -362,9 +363,9 @@ class Peers(Behaviour[PeersMessage]):
         if self._ring.view is not None:
             return
         if self._members is not None:
-            update = MembersUpdate(self._members.entries())
+            entries = self._members.entries()
             for address in self._connected:
-                self._send(self._links[address], update)
+                self._send(self._links[address], entries)
             self._dial_failures.check(self._members, ctx.now())
         self._introduce_timer.restart(ctx, INTRODUCE_INTERVAL_S)
 
@@ -417,9 +418,9 @@ class Peers(Behaviour[PeersMessage]):
         if output.up or output.down or self._ring.view is None:
             self._tell_members()
         if output.news and self._members is not None:
-            update = MembersUpdate(self._members.take_news(has_ring=self._ring.view is not None))
+            entries = self._members.take_news(has_ring=self._ring.view is not None)
             for link in self._links.values():
-                self._send(link, update)
+                self._send(link, entries)
         if self._members is not None:
             self._tell_links(self._members)
 
@@ -460,7 +461,8 @@ class Peers(Behaviour[PeersMessage]):
             )
         )
 
-    def _send(self, link: Ref[Outgoing], update: MembersUpdate) -> None:
+    def _send(self, link: Ref[Outgoing], entries: list[MemberEntry]) -> None:
+        update = MembersUpdate(entries, uses_host_zones=True)
         link.hand_over(Outgoing(self._ring.header, [update], urgent=True))
 
     def _unreachable_addresses(self) -> tuple[UnreachableAddress, ...]:

@@ -337,12 +337,13 @@ class ReplicaRecovery:
         view = self._view
         if view is None or not view.is_changing or not self.voting.confirmed:
             return
-        settings = self._coordinator.settings
+        node, boot = self._coordinator.settings.node_id, self._coordinator.settings.boot
         # The announcer's count includes replicas that have been pulled but are not yet on disk.
         unsynced = self.recovery.announcer.unsynced.bit_count()
         waits_for_disk = unsynced > 0 and not self.voting.unsynced
+        recovering = self.voting.recovering_count
         self._forward_progress(
-            TargetProgress(view.epoch, settings.node_id, settings.boot, unsynced, waits_for_disk)
+            TargetProgress(view.epoch, node, boot, unsynced, waits_for_disk, recovering)
         )
 
     def _forward_progress(self, progress: TargetProgress) -> None:
@@ -527,8 +528,10 @@ class ReplicaRecovery:
         if self.recovery.peer_news.is_latest(batch.sender, batch.boot, report):
             unsynced = int.from_bytes(report.unsynced, "little").bit_count()
             waits_for_disk = any(each.holds_up_change for each in report.disk)
+            recovering = int.from_bytes(report.warming, "little").bit_count()
+            node, boot = batch.sender, batch.boot
             self._forward_progress(
-                TargetProgress(report.epoch, batch.sender, batch.boot, unsynced, waits_for_disk)
+                TargetProgress(report.epoch, node, boot, unsynced, waits_for_disk, recovering)
             )
 
     def _report_superseded(self, ctx: Context[RecoveryTimer], peer: str) -> None:

@@ -29,7 +29,7 @@ from cluster.core.ring_keeper.effects import (
     SaveVote,
     SendToPeer,
 )
-from cluster.core.ring_keeper.founding import NO_FOUNDERS
+from cluster.core.ring_keeper.founding import NO_FOUNDERS, STARTUP_WAIT_S
 from cluster.core.ring_keeper.ring_agreement import PeerVote, RingPeer
 from cluster.core.ring_keeper.ring_machine import RingMachine
 from cluster.core.types import CoreError
@@ -205,7 +205,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._core.start(address)
         self._carry_out_effects(ctx)
         self._waiting_timer.restart(ctx, WAITING_S)
-        self._startup_timer.restart(ctx, self._core.plan.wait_s)
+        self._startup_timer.restart(ctx, STARTUP_WAIT_S)
         # `receive` has dropped all messages about rings and members so far, so ask again.
         self._request_state(ctx)
 
@@ -256,6 +256,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             waits_for=change_driver.waits_for(),
             obstacle=self._core.why_no_ring(),
             waits_for_disks=change_driver.waits_for_disks(ctx.now()),
+            stalled_s=change_driver.stalled_s(ctx.now()),
         )
 
     def _on_request(self, ctx: _Context, request: ChangeRing | CancelChange | ReturnToRing) -> None:
@@ -287,7 +288,12 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
 
     def _on_progress(self, said: TargetProgress) -> None:
         self._agreement.on_progress(
-            said.epoch, said.node_id, said.boot, said.unsynced, waits_for_disk=said.waits_for_disk
+            said.epoch,
+            said.node_id,
+            said.boot,
+            said.unsynced,
+            waits_for_disk=said.waits_for_disk,
+            recovering=said.recovering,
         )
 
     def _on_ring(self, message: RingHeard) -> None:
@@ -333,6 +339,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             digest=message.digest,
             known_there=message.known_there,
             known_here=message.known_here,
+            uses_host_zones=message.uses_host_zones,
         )
 
     # ------------------------------------------------------------------ effects

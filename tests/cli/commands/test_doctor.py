@@ -152,6 +152,25 @@ def test_a_change_that_goes_on_is_no_illness():
     assert (found.ok, found.seen) == (True, "under way: n5 joins")
 
 
+@pytest.mark.parametrize(("stalled_s", "is_ok"), [(29, True), (30, False)])
+def test_a_change_without_progress_is_stuck_although_all_nodes_answer(stalled_s, is_ok):
+    change = {"text": "n4 is removed", "waits_for": [], "stalled_s": stalled_s}
+    findings = diagnose(survey(rings=[Answer(NODES[0], RING | {"change": change})]))
+    assert [each.headline for each in findings if not each.ok] == (
+        [] if is_ok else ["A ring change is stuck"]
+    )
+
+
+def test_a_member_that_would_restart_alone_is_reported():
+    ring = RING | {
+        "nodes": [{"id": name, "copies": 1024, "primaries": 341} for name in ("n1", "n2", "n3")]
+    }
+    statuses = with_second(status("n2", founds_alone=True))
+    findings = diagnose(survey(statuses=statuses, rings=[Answer(x, ring) for x in NODES]))
+    (wrong,) = [each for each in findings if each.advice]
+    assert wrong.headline == "Node n2 would serve alone after a restart"
+
+
 def test_a_coordinator_that_has_gone_is_no_illness():
     assert all(each.ok for each in diagnose(without_third("coordinator")))
 

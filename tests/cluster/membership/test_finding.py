@@ -6,7 +6,7 @@ import trio
 from actors.testing import virtual
 from chaos.simulated.cluster import PORT
 from cluster.core.membership import peer_directory as core_membership
-from cluster.errors import ConnectionLost, Unavailable
+from cluster.errors import ConnectionLost, InvalidValue, Unavailable
 from tests.cluster.kit.memory_cluster import ALL, QUIET, QUORUM, empty_cluster, memory_cluster
 
 
@@ -247,54 +247,60 @@ async def test_a_member_that_was_restarted_without_seeds_yields_and_the_others_s
 
 @pytest.mark.slow
 @virtual()
-async def test_a_first_node_that_comes_back_without_seeds_is_ready_with_its_keys_only():
+@pytest.mark.parametrize(
+    "options", [{}, {"bootstrap_expect": 1}, {"bootstrap_expect": 1, "seeds": ("n2",)}], ids=str
+)
+async def test_a_node_that_would_restart_alone_refuses_joins_but_hands_over_its_data(options):
     async with empty_cluster() as cluster:
-        await cluster.start("n1")
-        await cluster.serving("n1")
-        for name in ("n2", "n3"):
-            await cluster.start(name, seeds=("n1",), join=True)
-        while len((await cluster.ask("n1", "ring"))["nodes"]) < 3:  # noqa: ASYNC110 - of others
-            await trio.sleep(1)
-        await cluster.serving()
-        async with cluster.client("n2") as cache:
-            await cache.set("key", "value", consistency=ALL)
-        cluster.kill("n1")
+        await cluster.start("n1", **options)
+        async with cluster.client() as cache:
+            await cache.set("key", "value")
+        await cluster.start("n2", seeds=("n1",), join=True)
+        await trio.sleep(10)
+        assert await owners_at(cluster, "n1") == ["n1"]
+        assert cluster.logged("n2 warning", "join is refused", "plan replace n1 --with n2")
+        await cluster.ask("n1", "change", replace="n1=n2")
         await trio.sleep(5)
-        await cluster.start("n1")
-        await cluster.serving("n1")
-        async with cluster.only("n1") as one:
-            assert await one.get("key") == "value"
+        with pytest.raises(InvalidValue, match="restart n1 with --seed"):
+            await cluster.ask("n2", "change", join="n1")
+        await cluster.stop("n1")
+        await cluster.start("n1", seeds=("n2",), join=True)
+        await trio.sleep(10)
+        assert await owners_at(cluster, "n1") == ["n1", "n2"]
+        async with cluster.client() as cache:
+            assert await cache.get("key", consistency=ALL) == "value"
+
+
+async def owners_at(cluster, name):
+    return [each["id"] for each in (await cluster.ask(name, "ring"))["nodes"]]
 
 
 @pytest.mark.slow
 @virtual()
-async def test_readiness_advises_no_restart_while_the_first_node_waits_for_others():
+async def test_a_first_node_with_a_disk_accepts_joins_and_never_serves_alone():
     async with empty_cluster() as cluster:
-        await cluster.start("n1")
-        await cluster.start("n2", seeds=("n1",))
-        await trio.sleep(1)
-        for name, told in (
-            ("n1", "waits 1.5 s for former peers to connect"),
-            ("n2", "looking for a cluster"),
-        ):
-            reason = await cluster[name].node.control.readiness(1.0)
-            assert "2 members known" in reason
-            assert told in reason
-            assert "start each of them" not in reason
-        async with cluster.only("n2") as one:
-            with pytest.raises(Unavailable, match="hypercache status says what it waits for"):
+        await cluster.start("n1", data_dir="disk")
+        for name in ("n2", "n3"):
+            await cluster.start(name, seeds=("n1",), join=True)
+        await trio.sleep(20)
+        cluster.kill("n1")
+        cluster.network.faults.partition(["n1"], ["n2", "n3"])
+        await cluster.start("n1", data_dir="disk")
+        await trio.sleep(10)
+        assert await owners_at(cluster, "n1") == ["n1", "n2", "n3"]
+        async with cluster.only("n1") as one:
+            with pytest.raises(Unavailable):
                 await one.get("key")
-        await cluster.serving()
 
 
 @virtual()
-async def test_a_client_of_a_first_node_waits_for_its_ring():
+async def test_a_single_node_serves_at_once():
     async with empty_cluster() as cluster:
         await cluster.start("n1")
         async with cluster.client("n1") as cache:
             await cache.set("key", "value")
             assert await cache.get("key") == "value"
-        assert trio.current_time() < 2
+        assert trio.current_time() < 0.5
 
 
 @pytest.mark.slow

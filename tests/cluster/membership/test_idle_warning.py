@@ -31,7 +31,7 @@ async def replicas(cluster):
 
 @virtual()
 async def test_two_nodes_with_only_a_seed_warn_once_and_join_by_their_commands_at_one_time():
-    async with memory_cluster(1, **SMALL) as cluster:
+    async with memory_cluster(1, data_dir="disk", **SMALL) as cluster:
         for name in ("n2", "n3"):
             await cluster.start(name, seeds=("n1",), **SMALL)
         await cluster.serving("n2", "n3")

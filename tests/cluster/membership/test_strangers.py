@@ -298,3 +298,67 @@ async def test_nodes_that_restart_while_cut_off_rejoin_and_keep_their_clients(re
             await trio.sleep(3 * REDIAL_S)
             await cache.set("whose", "prod", consistency=ALL)
             assert sum(link.state == "up" for link in cache.statistics().links) == 3
+
+
+async def start_clone(staging, order, wrong_seed, **options):
+    """Start copies in this order. n3's has one seed that leads to the original."""
+    for name in order:
+        seeds = (*ELSEWHERE, wrong_seed) if name == "n3" else ELSEWHERE
+        await staging.start(name, host=f"x{name[1]}", seeds=seeds, bootstrap_expect=3, **options)
+        await trio.sleep(0.5)
+    await trio.sleep(2 * REDIAL_S)
+
+
+@virtual()
+@pytest.mark.parametrize(
+    ("order", "has_continued", "options"),
+    [(NAMES, False, DISK), (NAMES[::-1], True, DISK), (NAMES, False, {})],
+    ids=["the other copies run", "the original has continued", "copied options"],
+)
+async def test_a_clone_with_a_wrong_seed_is_refused_while_its_original_is_down(
+    order, has_continued, options
+):
+    async with memory_cluster(3, **options) as prod, beside(prod) as staging:
+        await mark(prod, "prod")
+        await prod.stop("n3")
+        staging.disks.update({name: prod.copy_of_disk(name) for name in prod.disks})
+        if has_continued:
+            await prod.start("n3", seeds=NAMES, **options)
+            await trio.sleep(REDIAL_S)
+            await prod.stop("n3")
+        await start_clone(staging, order, "n1", **options)
+        assert prod.logged("n3 warning", "give the nodes of a clone only each other as --seed")
+        await mark(staging, "staging")
+        await prod.start("n3", seeds=NAMES, **options)
+        await trio.sleep(2 * REDIAL_S)
+        assert (await whose(prod), await whose(staging)) == ("prod", "staging")
+        for name in NAMES:
+            assert await addresses_told(prod, name) == set(NAMES)
+            assert await addresses_told(staging, name) == set(ELSEWHERE)
+
+
+@virtual()
+async def test_a_running_clone_is_refused_when_its_stopped_original_starts():
+    async with memory_cluster(3, **DISK) as prod, beside(prod) as staging:
+        await mark(prod, "prod")
+        await stop_all(prod)
+        staging.disks.update({name: prod.copy_of_disk(name) for name in NAMES})
+        await start_clone(staging, NAMES, "n1", **DISK)
+        await mark(staging, "staging")
+        for name in NAMES:
+            await prod.start(name, seeds=NAMES, **DISK)
+            await trio.sleep(REDIAL_S)
+        assert (await whose(prod), await whose(staging)) == ("prod", "staging")
+
+
+@virtual()
+async def test_copies_of_different_ages_form_one_cluster_at_new_addresses():
+    async with memory_cluster(3, **DISK) as prod, beside(prod) as staging:
+        staging.disks["n3"] = prod.copy_of_disk("n3")
+        await mark(prod, "prod")
+        await trio.sleep(10 * REDIAL_S)
+        await stop_all(prod)
+        staging.disks.update({name: prod.copy_of_disk(name) for name in NAMES[:2]})
+        staging._boots_max = 3
+        await start_all(staging, ELSEWHERE, **DISK)
+        assert await whose(staging) == "prod"

@@ -389,9 +389,9 @@ def test_the_driver_finishes_without_a_report_of_the_void_member():
     voiding, driver = begun(ring(), "n3"), ChangeDriver("n1", 1)
     driver.up("n2", boot=1)
     driver.enter(voiding.spec, "n1", 0.0)
-    driver.progress(voiding.epoch, "n1", boot=1, unsynced=0)
+    driver.progress(voiding.epoch, "n1", boot=1, unsynced=0, recovering=0, now=0.0)
     assert (driver.next_ring(MUCH_LATER_S), driver.waits_for()) == (None, ())
-    driver.progress(voiding.epoch, "n2", boot=1, unsynced=0)
+    driver.progress(voiding.epoch, "n2", boot=1, unsynced=0, recovering=0, now=0.0)
     assert driver.next_ring(MUCH_LATER_S).void == {"n3"}
 
 

@@ -24,14 +24,14 @@ def driving(own="a", asked="a", ring=JOINING):
 
 def all_synced(driver, *nodes, boot=1):
     for node in nodes:
-        driver.progress(JOINING.epoch, node, boot, 0)
+        driver.progress(JOINING.epoch, node, boot, 0, recovering=0, now=0.0)
 
 
 def test_it_is_finished_once_everybody_has_all():
     driver = driving()
     assert driver.next_ring(0.0) is None
     all_synced(driver, *"abc")
-    driver.progress(JOINING.epoch, "d", 1, 7)
+    driver.progress(JOINING.epoch, "d", 1, 7, recovering=0, now=0.0)
     assert driver.next_ring(0.0) is None
     assert driver.unsynced() == {"a": 0, "b": 0, "c": 0, "d": 7}
     all_synced(driver, "d")
@@ -45,7 +45,7 @@ def test_progress_from_an_earlier_boot_or_another_epoch_is_ignored():
     driver.up("d", 2)
     assert driver.unsynced()["d"] == NOT_REPORTED
     assert driver.next_ring(1.0) is None
-    driver.progress(JOINING.epoch - 1, "d", 2, 0)
+    driver.progress(JOINING.epoch - 1, "d", 2, 0, recovering=0, now=0.0)
     assert driver.next_ring(1.0) is None
     all_synced(driver, "d", boot=2)
     assert driver.next_ring(1.0) == finish(JOINING)
@@ -68,7 +68,7 @@ def test_it_waits_for_members_that_are_away_as_long_as_anybody_lacks_replicas():
     driver = driving()
     assert driver.waits_for() == ()
     all_synced(driver, *"abc")
-    driver.progress(JOINING.epoch, "d", 1, 7)
+    driver.progress(JOINING.epoch, "d", 1, 7, recovering=0, now=0.0)
     driver.down("b", 1.0)
     assert driver.waits_for() == ("b",), "d has to pull from it, though it has all itself"
     driver.down("d", 1.0)

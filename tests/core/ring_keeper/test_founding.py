@@ -21,16 +21,12 @@ RINGS = st.integers(1, 4).map(lambda epoch: attrs.evolve(founded("abc"), epoch=e
 @given(OPTIONS, RINGS, st.none() | RINGS)
 def test_a_node_with_saved_rings_goes_on_with_the_latest_and_never_founds(options, one, other):
     for plan in (plan_start(options, one, other), plan_start(options, other, one)):
-        assert (plan.founders, plan.founds_after_wait) == (NO_FOUNDERS, False)
+        assert plan.founders == NO_FOUNDERS
         assert plan.saved_ring.epoch == max(one.epoch, (other or one).epoch)
 
 
 @given(OPTIONS)
-def test_a_node_founds_unasked_only_without_seeds_and_waits_if_others_may_know_it(options):
-    plan = plan_start(options)
-    if options.bootstrap_expect is not None:
-        assert (plan.founders, plan.founds_after_wait) == (options.bootstrap_expect, False)
-    elif options.has_seeds or options.has_fixed_port:
-        assert (plan.founders, plan.founds_after_wait) == (NO_FOUNDERS, not options.has_seeds)
-    else:
-        assert (plan.founders, plan.founds_after_wait) == (1, False)
+def test_a_node_founds_unasked_only_without_seeds(options):
+    unasked = NO_FOUNDERS if options.has_seeds else 1
+    expected = unasked if options.bootstrap_expect is None else options.bootstrap_expect
+    assert plan_start(options).founders == expected
