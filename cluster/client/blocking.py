@@ -89,6 +89,9 @@ class _Block(AbstractContextManager[Lock]):
         self._cache = cache  # keeps the client alive, as it closes when collected
         self._block = block
 
+    def __bool__(self) -> bool:
+        return bool(self._block)
+
     def __enter__(self) -> Lock:
         return self._do(_enter(self._block.begin()))
 

@@ -370,7 +370,7 @@ class Cache(BaseCache):
         *,
         itersize: int | None = None,  # noqa: ARG002 - only tunes the SCAN of django-redis
     ) -> int | None:
-        """Delete the keys that match a Redis pattern, and return how many there were.
+        """Delete the keys that match a Redis pattern, except held locks, and return their number.
 
         `prefix` replaces `KEY_PREFIX`, and `itersize` has no effect.
         """
@@ -390,10 +390,13 @@ class Cache(BaseCache):
     ) -> "DjangoLock":
         """Return a lock with the methods of redis-py's `Lock`. It never ignores errors.
 
+        Without a `timeout`, the lock is renewed until it is released, and expires within 10 s if
+        its process ends. `acquire(token=...)` is not renewed: it outlives the process.
+
         Args:
             key: the cache key that holds the lock.
             version: the key's version.
-            timeout: seconds until the lock expires, even while in use. None means never.
+            timeout: seconds until the lock expires, even while in use.
             sleep: seconds between attempts to acquire it.
             blocking: whether to wait if the lock is held.
             blocking_timeout: maximum seconds to wait. None means no limit.

@@ -337,8 +337,12 @@ async def _clear(shell: Shell, arguments: argparse.Namespace) -> int:
         total, by_database = await _count_keys(cache, prefix)
         with _trace_id_shown(shell, arguments, cache):
             await cache.clear(prefix)
+        remaining, _ = await _count_keys(cache, prefix)
+    total = max(0, total - remaining)
     shown = {"prefix": prefix, "keys": total, "redis_databases": by_database}
     _done(shell, shown, _cleared_text(prefix, total, by_database))
+    if remaining:
+        shell.output.remark(f"not deleted: {remaining:,} (held locks, or keys written meanwhile)")
     if arguments.all:
         shell.output.remark(ORDERED_STAY)
     return DONE

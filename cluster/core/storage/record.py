@@ -94,9 +94,7 @@ LEASE_SUFFIXES: Final = (LOCK_SUFFIX, LOADING_SUFFIX)
 """The key suffixes that all client releases use for lock leases and load leases."""
 
 FIXED_LEASE_PREFIX: Final = b"\0hypercache-lock:"
-"""The prefix of the `bytes` value of a lease that is not renewed, such as a Django lock. Such a
-lease can have any key, and need not expire.
-"""
+"""The prefix of the `bytes` value of a Django lock, which can have any key and need not expire."""
 
 LEASE_OWNER_BITS: Final = 64
 _LEASE_DIGITS: Final = LEASE_OWNER_BITS // 4
