@@ -111,6 +111,8 @@ class Rounds:
         self.recent_refusals: Final = RecentRefusals()
         self.unresponsive: Final[dict[NodeId, None]] = {}
         """Nodes that have needed a resend since the last `Coordinator.take_unresponsive`."""
+        self.silent: Final = set[NodeId]()
+        """Peers that have sent no reply since one of theirs became overdue."""
         self.progress_at: Final[dict[NodeId, float]] = {}
         """When a large message to or from each peer last made progress. Progress postpones resends,
         up to a round's deadline. A `ResendTimer` would expire too early, because any number of
@@ -208,6 +210,7 @@ class Rounds:
             is_overdue = self.is_past_timeout(round_, node)
             if is_overdue:  # a quick refusal must not raise the timeout of other rounds
                 timeouts.asked_again(node, now)
+                self.silent.add(node)
             if is_overdue or node in turned_away:
                 round_.is_repeated = True
                 late.append(node)
@@ -224,6 +227,8 @@ class Rounds:
 
         The round-trip time is used to adjust the sender's resend timeout.
         """
+        if self.silent:
+            self.silent.discard(sender)
         round_ = self._open.get(reply.round_id)
         if round_ is None:
             self._counters.answers_late += 1

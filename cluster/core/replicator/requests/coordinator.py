@@ -351,12 +351,14 @@ class Coordinator:
     def _must_ask(self, group: int, pending: PendingRequest) -> bool:
         """Whether a write must ask a group's owners for their stamps instead of guessing.
 
-        The write must ask if an owner is unreachable, recovering or being replaced, or has
+        The write must ask if an owner is unreachable, silent, recovering or being replaced, or has
         recently refused a message. If too few owners are available, the write fails without asking.
         """
         route = self.routes.route(group)
         if not route.is_stable or route.reachable < len(route.owners):
             return route.serves[pending.level]
+        if self._rounds.silent and not self._rounds.silent.isdisjoint(route.owners):
+            return True  # the failure detector can take many seconds to suspect a hung owner
         if self._rounds.recent_refusals.are_healthy(route.owners, self.time.now):
             return False
         reach(Rare.ASKED_AFTER_REFUSAL)

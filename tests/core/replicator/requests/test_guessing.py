@@ -79,6 +79,18 @@ def test_writes_ask_first_for_a_while_after_a_refusal(monkeypatch):
     assert not is_final(written(cluster).stamp)
 
 
+def test_a_hung_owner_that_is_not_yet_suspected_leaves_no_write_undecided():
+    cluster = Cluster(3)
+    silence(cluster, "n3")
+    assert not is_final(written(cluster).stamp)
+    cluster.run(1.0)
+    newer = hold_newer(cluster, "n2")  # n1 would hold a guess, n2 refuse it, and n3 never decide
+    assert written(cluster).stamp > newer
+    silence(cluster)
+    written(cluster)
+    assert not is_final(written(cluster).stamp)
+
+
 def test_silent_owners_fail_only_their_keys_of_a_batch_that_asks_first():
     cluster, keys = Cluster(7), [b"k%d" % number for number in range(60)]
     cluster.nodes["n1"].coordinator.peer_down("n2")
