@@ -16,7 +16,7 @@ import enum
 import inspect
 import numbers
 import operator
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import AsyncIterable, Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import cache
 from importlib import import_module
@@ -216,7 +216,7 @@ class _Omitted:
 
 
 OMITTED: Final[Any] = _Omitted()
-"""The default `ttl`, which differs from an explicit None."""
+"""The default of an argument for which None has a different meaning."""
 
 
 def chosen_ttl(ttl: Duration | None, *, has_timeout: bool) -> Duration | None:
@@ -257,9 +257,14 @@ def ttl_to_ms(ttl: Duration | None, name: str = "a ttl") -> int:
     if (seconds := seconds_of(ttl)) is not ttl:
         return ttl_to_ms(seconds, name)
     raise InvalidValue(
-        f"{name} must be a positive number of seconds up to {TTL_S_MAX}, or None, not "
-        f"{ttl!r:.{_SHOWN_CHARS}}"
+        f"{name} must be a positive number of seconds up to {TTL_S_MAX}, or None, not {_shown(ttl)}"
     )
+
+
+def _shown(given: object) -> str:
+    """Describe an invalid number. Anything else may be a private value in the wrong position."""
+    is_number = isinstance(given, numbers.Number)
+    return f"{given!r:.{_SHOWN_CHARS}}" if is_number else type_name(given)
 
 
 def check_timeout(timeout: Duration, name: str = "a timeout") -> float:
@@ -391,7 +396,7 @@ def check_amount(amount: int) -> int:
     amount = plain_number(amount)
     if type(amount) is int and -AMOUNT_LIMIT <= amount < AMOUNT_LIMIT:
         return amount
-    raise InvalidValue(f"the amount must be a signed 64-bit integer, not {amount!r:.80}")
+    raise InvalidValue(f"the amount must be a signed 64-bit integer, not {_shown(amount)}")
 
 
 def body_of_amount(amount: int) -> bytes:
@@ -423,7 +428,10 @@ def has_stamp(stamp: object) -> bytes:
     """
     if isinstance(stamp, bytes) and len(stamp) == STAMP_BYTES:
         return STAMP_FOLLOWS + stamp
-    raise InvalidValue(f"expected must be a Stamp, as returned by set and get_entry, not {stamp!r}")
+    raise InvalidValue(
+        f"expected must be a Stamp, such as entry.stamp, not {type_name(stamp)}: omit it for an "
+        "unconditional call, or use `add` to require an absent key"
+    )
 
 
 def record_of(body: bytes) -> bytes:
@@ -519,6 +527,8 @@ def type_name(value: object) -> str:
 
 def _unawaited(given: object) -> str:
     """Return a hint for an error message if an awaitable was given instead of its result."""
+    if isinstance(given, AsyncIterable):
+        return " (collect it first: [key async for key in ...])"
     return " (await it first)" if inspect.isawaitable(given) else ""
 
 

@@ -10,6 +10,7 @@ import pytest
 import trio
 
 from cluster.client import Cache, Stamp, limiting
+from cluster.client.caching import cached
 from cluster.client.limiting import Hit, RateLimit
 from cluster.client.methods import error_log
 from cluster.client.methods.awaitables import must_be_awaited
@@ -75,6 +76,7 @@ async def test_a_call_without_await_has_no_truth_value_and_no_effect(town):
             cache.update("k", bool),
             cache.get_or_load("k", trio.lowlevel.checkpoint),
             RateLimit(cache, "logins", 5, per=60).hit(),
+            cached(cache, 60)(trio.sleep)(0),
         ):
             with pytest.raises(TypeError, match="add `await`"):
                 bool(call)
@@ -167,6 +169,8 @@ async def test_other_guesses_raise(town):
             lambda: cache.set("k", 1, 0),
             lambda: cache.expire("k", -1),
             lambda: cache.delete("a", "b"),
+            lambda: cache.delete("a", expected=None),
+            lambda: cache.replace("a", 1, expected=None),
             lambda: cache.delete(["a", "b"]),
             lambda: cache.exists("a", "b"),
             lambda: cache.get_many("ab"),
@@ -184,6 +188,19 @@ async def test_other_guesses_raise(town):
         ):
             with pytest.raises((AttributeError, TypeError, InvalidKey, InvalidValue)):
                 await guess()
+
+
+@in_time
+async def test_a_value_in_the_wrong_position_stays_out_of_the_error(town):
+    async with town.client("a") as cache:
+        for guess in (
+            lambda: cache.set("k", 60, "secret"),
+            lambda: cache.incr("k", "secret"),
+            lambda: cache.delete("k", expected={"value": "secret"}),
+        ):
+            with pytest.raises(InvalidValue) as raised:
+                await guess()
+            assert "secret" not in str(raised.value)
 
 
 @pytest.mark.slow

@@ -111,9 +111,7 @@ def test_a_rate_limit_refuses_invalid_arguments():
     for limit, per in ((-1, 60), (1.5, 60), (1, 0), (1, None)):
         with pytest.raises(InvalidValue):
             RateLimit(None, "logins", limit, per)
-    with pytest.raises(
-        InvalidValue, match=r"^per must be a positive number of seconds .* not '1m'"
-    ):
+    with pytest.raises(InvalidValue, match=r"^per must be a positive number of seconds .* not str"):
         RateLimit(None, "logins", 1, "1m")
     limit = RateLimit(None, "logins", 1, 60)
     with pytest.raises(InvalidValue, match="connect first"):

@@ -33,6 +33,7 @@ from cluster.client.caching.keys.names import name_of
 from cluster.client.caching.keys.wrappers import functions_inside
 from cluster.client.caching.results.codec import ResultCodec
 from cluster.client.methods import cache as _cache
+from cluster.client.methods.awaitables import must_be_awaited
 from cluster.client.methods.error_log import kind_of, warn
 from cluster.client.methods.loading.load_request import Loading
 from cluster.client.values import Duration, Key, check_timeout, optional_seconds, seconds_of
@@ -185,6 +186,7 @@ def cached(
         if made.is_async:
 
             @functools.wraps(function)
+            @must_be_awaited
             async def call(*args: P.args, **kwargs: P.kwargs) -> Any:
                 return await made.get(args, kwargs)
 

@@ -7,7 +7,7 @@ after the whole step, never in between.
 import inspect
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
 from cluster.client.entry import Consistency, Stamp
 from cluster.client.machine.operation import AtomicOperation
@@ -35,9 +35,6 @@ from cluster.core.storage.record import body_of, has_value, stamp_of
 from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue
 
 T = TypeVar("T")
-
-_ANYTHING: Final = object()
-"""Marks an omitted argument, since None is a valid value."""
 
 
 class AtomicCache(DataCache):
@@ -80,8 +77,8 @@ class AtomicCache(DataCache):
         value: Any,
         ttl: Duration | None = OMITTED,
         *,
-        expected: Stamp | None = None,
-        expected_value: Any = _ANYTHING,
+        expected: Stamp = OMITTED,
+        expected_value: Any = OMITTED,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
         keep_ttl: bool | None = None,
     ) -> Stamp | None:
@@ -107,8 +104,8 @@ class AtomicCache(DataCache):
             InvalidValue: an argument is invalid, or both `expected` and `expected_value` are given.
             ValueTooLarge: the value exceeds the nodes' size limit.
         """
-        condition = b"" if expected is None else has_stamp(expected)
-        if expected_value is not _ANYTHING:
+        condition = b"" if expected is OMITTED else has_stamp(expected)
+        if expected_value is not OMITTED:
             if condition:
                 raise InvalidValue("replace: give expected or expected_value, not both")
             condition = self._values.encode(expected_value)
@@ -187,7 +184,7 @@ class AtomicCache(DataCache):
         """Atomically apply a function to a key's value, and return the new value.
 
         If another client changes the key concurrently, the function is called again with the newer
-        value, so it should have no side effects.
+        value, so it should have no side effects. If it raises, nothing is written.
 
         Args:
             key: `str` or `bytes`.

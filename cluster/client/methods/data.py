@@ -223,7 +223,7 @@ class DataCache(Calls):
         self,
         key: Key,
         *,
-        expected: Stamp | None = None,
+        expected: Stamp = OMITTED,
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> Stamp | None:
@@ -237,7 +237,7 @@ class DataCache(Calls):
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
             InvalidValue: `expected` is not a stamp, or is combined with `consistency`.
         """
-        if expected is None:
+        if expected is OMITTED:
             level, deadline = self._level_and_deadline(consistency, timeout)
             operation = DeleteOperation(level, deadline, [encode_key(key, self._prefix)])
             await self._runner.run(operation, "delete")

@@ -36,8 +36,8 @@ NOT_KNOWN: Final = (
     "administrator for a new one (hypercache token creates one)"
 )
 SAY_WHO: Final = (
-    "authentication required: provide a token (connect(token=...), --token, HYPERCACHE_TOKEN, or "
-    "Authorization: Bearer over HTTP) or a client certificate"
+    "authentication required: provide a token (connect(token=...) in Python, --token or "
+    "HYPERCACHE_TOKEN for commands, or Authorization: Bearer over HTTP) or a client certificate"
 )
 SHOW_MEMBERSHIP: Final = (
     "this cluster accepts only nodes that know its secret: start yours with an --auth-file whose "

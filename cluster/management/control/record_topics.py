@@ -15,7 +15,7 @@ from cluster.core.storage import record as records
 from cluster.core.storage.counting import KeySelection
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.types import Stamp, partition_of, partition_shift
-from cluster.errors import InvalidValue
+from cluster.errors import Forbidden, InvalidValue
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import (
     ENCODING_NAMES,
@@ -140,6 +140,8 @@ class RecordTopics:
         # An identity that may see only some keys gets the keys of one permitted prefix after the
         # other. So not even a cursor reveals another key.
         prefixes = given.asker.within(prefix)
+        if not prefixes and given.flag("claims"):  # an empty list would pass for a finished clear
+            raise Forbidden("cannot clear the prefix: it is outside this identity's key_prefixes")
         prefix_index, cursor = parse_cursor(given, len(prefixes))
         keys = list[bytes]()
         pages = list[RecordPage]()

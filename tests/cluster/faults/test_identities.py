@@ -57,6 +57,17 @@ async def test_a_forbidden_call_is_recorded_without_its_key_and_the_story_needs_
         assert "other" not in repr(records)
 
 
+@virtual()
+async def test_a_clear_outside_the_permitted_prefixes_is_forbidden(identities):
+    path = identities(job=scopes("read", "write") + '\nkey_prefixes = ["job:"]')
+    async with memory_cluster(1, auth_file=path) as cluster, cluster.client(token="job") as cache:
+        await cache.set("job:1", 1)
+        with pytest.raises(Forbidden, match="key_prefixes"):
+            await cache.clear("other:")
+        await cache.clear("")
+        assert not await cache.exists("job:1")
+
+
 @pytest.mark.slow
 @virtual()
 async def test_a_cluster_with_identities_serves_those_who_are_known(identities):
