@@ -13,7 +13,7 @@ CLIENT = {
     "cluster": ["errors", "plugins"],
     "cluster.client": ["entry", "trio", "values"],
     "cluster.client.methods": [
-        "arguments", "atomic", "cache", "calls", "data", "lease", "lock",
+        "arguments", "atomic", "awaitables", "cache", "calls", "data", "lease", "lock",
         "lock_line", "retry_pauses",
     ],
     "cluster.client.methods.loading": ["load_request"],
@@ -45,7 +45,7 @@ OTHERS = [
 ]  # fmt: skip
 """Modules that a program without trio does not need."""
 
-MODULES_MAX = 117
+MODULES_MAX = 118
 """The most modules of this project in a client without trio. Each delays the start of every
 program.
 """

@@ -77,7 +77,7 @@ async def test_requests_that_are_over_leave_nothing_behind():
         cluster.network.faults.partition("n1", ["n2", "n3"])
         async with cluster.only("n1") as one:
             for number in range(5):
-                await cluster.note("n1", one, "set", f"key-{number}", 1, timeout=0.5)
+                await cluster.note("n1", one, "set", f"key-{number}", 1, None, timeout=0.5)
         cluster.network.faults.clear()
         await trio.sleep(10)
         async with cluster.client() as cache:

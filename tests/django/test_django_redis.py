@@ -49,6 +49,8 @@ PATTERNS = [
     "[a",
     "",
 ]
+SPARING_THE_LOCK = [each for each in PATTERNS if each not in ("job", "*", "*b")]
+"""Unlike django-redis, `delete_pattern` leaves a held lock."""
 SETTINGS = [
     {},
     {"KEY_PREFIX": "s[h]o*p", "VERSION": 2},
@@ -126,8 +128,12 @@ def outcomes(cache, seed):
                 (ttl, (key, version), {}),
                 (ttl, ("job", None), {}),
                 *[(cache.keys, (pick(PATTERNS), version), {})] * 3,
-                (cache.delete_pattern, (pick(PATTERNS), version), {"itersize": 100}),
-                (cache.delete_pattern, (pick(PATTERNS),), {"prefix": pick(["own", "*"])}),
+                (cache.delete_pattern, (pick(PATTERNS), 7), {"itersize": 100}),
+                (
+                    cache.delete_pattern,
+                    (pick(SPARING_THE_LOCK),),
+                    {"prefix": pick([None, "own", "*"])},
+                ),
                 (
                     lock.acquire,
                     (),

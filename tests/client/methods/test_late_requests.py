@@ -105,9 +105,13 @@ def test_a_write_with_more_time_neither_extends_nor_shares_the_timeout_of_anothe
             await cache.get_many(KEYS)
             async with trio.open_nursery() as nursery:
                 with world.pause("n1"):
-                    nursery.start_soon(for_all_keys, lambda key: cache.set(key, "late", timeout=4))
+                    nursery.start_soon(
+                        for_all_keys, lambda key: cache.set(key, "late", None, timeout=4)
+                    )
                     for key in others:
-                        nursery.start_soon(partial(cache.set, key, "patient", timeout=patient_s))
+                        nursery.start_soon(
+                            partial(cache.set, key, "patient", None, timeout=patient_s)
+                        )
                     await world.sleep(4.01)
             await world.sleep(2)
             assert await cache.get_many(KEYS) == dict.fromkeys(KEYS, "first")

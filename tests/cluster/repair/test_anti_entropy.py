@@ -93,7 +93,7 @@ async def test_a_write_that_ended_in_doubt_is_looked_after_at_once():
         await trio.sleep(600)  # a few gaps of 225 s, the shortest
         cut = cluster.network.faults.partition("n3", ["n1", "n2", "client-1"])
         async with cluster.only("n1") as one:
-            await cluster.note("n1", one, "set", "key", "new", consistency=ALL, timeout=2)
+            await cluster.note("n1", one, "set", "key", "new", None, consistency=ALL, timeout=2)
         for fault in cut:
             fault.stop()
         await trio.sleep(1)

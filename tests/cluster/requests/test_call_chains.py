@@ -45,8 +45,9 @@ CALLS = {
     "add_many": ({"r": 1, "s": 1},),
     "incr_many": ({"r": 1, "s": 1},),
     "update": ("r", lambda _: 5),
+    "pop": ("s",),
     "get_or_load": ("l", partial(trio.sleep, 0.1)),
-    "clear": ("r",),
+    "clear": ("",),
 }
 
 

@@ -38,7 +38,7 @@ async def test_every_method_stays_behind_the_prefix(near):
         "update": ("k", lambda held: held + 1), "get_many": (["k", b"k", "x"],), "delete": ("k",),
         "add": ("k", 5), "delete_many": (["k"],), "get_or_load": ("k", one), "clear": ("",),
         "add_many": ({"k": 7},), "incr_many": ({"k": 1},), "set_many": ({b"x": 9},),
-        "decr": ("k",),
+        "decr": ("k",), "pop": ("y",),
     }  # fmt: skip
     public = {name for name in dir(Cache) if not name.startswith("_")}
     assert public - calls.keys() == {"keys", "lock", "control", "last_chain", "statistics", "watch"}
@@ -49,7 +49,7 @@ async def test_every_method_stays_behind_the_prefix(near):
         got["watch"] = (await anext(cache.watch("k"))).value
         got["get_entry"] = got["get_entry"].value
         for name in ("set", "replace", "delete", "add"):
-            got[name] = bool(got[name])
+            got[name] = got[name] is not None
         for name in ("delete_many", "add_many", "set_many"):
             got[name] = list(got[name])
         return got, await listed(cache), await listed(cache, match="[k]")
@@ -60,9 +60,11 @@ async def test_every_method_stays_behind_the_prefix(near):
         cluster.client(near=near, prefix=PREFIX) as shop,
     ):
         expected = await results(plain)
+        await plain.set("y", "not the shop's")
         before = [(await plain.get_entry(key)).stamp for key in "kx"]
         assert await results(shop) == expected
         assert [(await plain.get_entry(key)).stamp for key in "kx"] == before
+        assert await plain.pop("y") == "not the shop's"
         assert await listed(plain) == ["k", f"{PREFIX}k", f"{PREFIX}x", "x"]
         await plain.set(PREFIX, "no key of the shop")
         await shop.clear("")

@@ -120,7 +120,7 @@ async def test_a_request_that_fails_says_so():
             cluster.kill("n3")
             await trio.sleep(1)
             ASKED_IN.set(CONTEXT)
-            await cluster.note("alone", cache, "set", "k", 1, timeout=1.0)
+            await cluster.note("alone", cache, "set", "k", 1, None, timeout=1.0)
         (request,) = of_trace(spans)["Set"]
         assert request.error in {"unavailable", "timeout"}
 
