@@ -74,6 +74,7 @@ async def test_status():
             "memory_bytes": 7 + RECORD_OVERHEAD_BYTES,
             "memory_max": 0,
             "tombstone_bytes": 0,
+            "protected_bytes": 0,
             "tombstone_bytes_max": 32 << 20,
             "disk": None,
             "loss": None,
