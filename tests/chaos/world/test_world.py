@@ -378,7 +378,7 @@ def test_a_power_cut_ends_a_node_that_is_still_shutting_down():
         await world.settle(idle_s=0)
         world.check_all()
 
-    run = play(scenario, options={"data_dir": "disk"})
+    run = play(scenario, options={"data_dir": "disk", "fsync_interval_s": 1.0})
     assert run.verdict is Verdict.HELD, run.violations
 
 

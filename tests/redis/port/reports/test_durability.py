@@ -44,6 +44,17 @@ async def test_wait_counts_the_copies_that_each_write_needs(nodes, level, at_res
 
 @pytest.mark.slow
 @virtual()
+async def test_by_default_a_write_is_on_two_disks_before_its_reply():
+    async with redis_cluster(3, data_dir="disk") as cluster:
+        say = await talker(cluster)
+        for node in cluster.names:
+            cluster.break_disk(node, delay_s=0.05, failure=0)
+        await say("SET k", VALUE)
+        assert await disks_with_value(cluster) >= 2
+
+
+@pytest.mark.slow
+@virtual()
 async def test_waitaof_waits_for_the_disks():
     """`WAITAOF local others timeout_ms` answers with the counts of local and of other disks."""
     async with redis_cluster(3, data_dir="disk", fsync_interval_s=4.0) as cluster:
