@@ -79,6 +79,7 @@ async def test_status():
             "disk": None,
             "loss": None,
             "placement": 1,
+            "founds_alone": True,
             "wall_ms": WALL_MS,
             "clock_offset_max_ms": 500,
             "identities": False,
