@@ -177,15 +177,12 @@ def _pops(situation: Situation) -> Iterator[Finding]:
 
 def _transactions(nodes: Sequence[NodeAnswers]) -> Finding:
     """Check for transactions of Redis clients that need one step over several keys."""
-    seen = []
-    for each in nodes:
-        watching = each.metric("resp_transactions_total", scope="watch_across_keys")
-        partial = each.metric("resp_transactions_total", outcome="partial")
-        if watching or partial:
-            seen.append(
-                f"{each.id}: {watching:.0f} used WATCH with several keys, {partial:.0f} were "
-                f"partially executed, since it started {age_text(each.uptime_s)} ago"
-            )
+    seen = [
+        f"{each.id}: {count:.0f} were partially executed since it started "
+        f"{age_text(each.uptime_s)} ago"
+        for each in nodes
+        if (count := each.metric("resp_transactions_total", outcome="partial"))
+    ]
     several = sum(each.metric("resp_transactions_total", scope="several_keys") for each in nodes)
     well = f"{several:.0f} used several keys, one key at a time" if several else "all used one key"
     advice = (

@@ -247,13 +247,7 @@ async def test_doctor_exits_3_when_no_node_answers():
     [
         ("one_key", "done", "ok", "all used one key"),
         ("several_keys", "done", "ok", "7 used several keys"),
-        (
-            "several_keys",
-            "partial",
-            "LOOK",
-            "n2: 0 used WATCH with several keys, 7 were",
-        ),
-        ("watch_across_keys", "done", "LOOK", "n2: 7 used WATCH with several keys, 0 were"),
+        ("several_keys", "partial", "LOOK", "n2: 7 were partially executed"),
     ],
 )
 def test_redis_transactions_that_need_one_step_for_several_keys(scope, outcome, word, seen):
