@@ -24,6 +24,11 @@ PROMPT_S: Final = 0.05
 TICK_S: Final = 1.0
 
 
+def has_closed_promptly(stream: object) -> bool:
+    """Whether a client has closed its side right behind its last bytes. TLS hides that."""
+    return isinstance(stream, TcpStream) and counters_of(stream).closed_after_s < PROMPT_S
+
+
 class Stalls:
     """Detects delayed requests.
 
@@ -62,10 +67,9 @@ class Stalls:
         now = trio.current_time()
         if now < idle_since + DELAY_S:
             return False
-        counters = counters_of(stream)
-        if counters.quiet_s < DELAY_S:
+        if counters_of(stream).quiet_s < DELAY_S:
             return self.is_resuming(now)
-        if may_half_close and isinstance(stream, TcpStream) and counters.closed_after_s < PROMPT_S:
+        if may_half_close and has_closed_promptly(stream):
             # A pooled connection may have carried new requests until the moment of its timeout.
             return idle_since > -inf and self.is_resuming(now - TICK_S)
         return True

@@ -8,9 +8,10 @@ from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 UNREAD_MIN_S: Final = 0.05
 """Shorter waits in a socket are ignored, since the kernel counts them in ticks of up to 10 ms."""
-# `tcpi_state`, `tcpi_last_data_recv`, `tcpi_last_ack_recv` and `tcpi_total_retrans` of Linux's
-# `struct tcp_info`.
-_TCP_INFO: Final = struct.Struct("=B51xII40xI")
+# `tcpi_state`, `tcpi_unacked`, `tcpi_last_data_recv`, `tcpi_last_ack_recv` and `tcpi_total_retrans`
+# of Linux's `struct tcp_info`.
+_TCP_INFO: Final = struct.Struct("=B23xI24xII40xI")
+_CLOSE: Final = 7
 _CLOSE_WAIT: Final = 8
 
 
@@ -21,6 +22,10 @@ class TcpCounters(NamedTuple):
     retransmissions: int = 0
     closed_after_s: float = inf
     """How long after its last data the other end closed its side; infinite if not known to."""
+    unacknowledged: int = 0
+    """The number of sent segments that the other end has not acknowledged."""
+    is_broken: bool = False
+    """Whether the connection is over, as after a reset. Reads do not tell that after an EOF."""
 
 
 @runtime_checkable
@@ -48,8 +53,10 @@ def read_counters(sock: socket.socket) -> TcpCounters:
         return TcpCounters()
     try:
         info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
-        state, quiet_ms, since_ack_ms, retransmissions = _TCP_INFO.unpack(info)
+        state, unacked, quiet_ms, since_ack_ms, retransmissions = _TCP_INFO.unpack(info)
     except (OSError, struct.error):
         return TcpCounters()
     closed_after_ms = quiet_ms - since_ack_ms if state == _CLOSE_WAIT else inf  # a FIN is an ACK
-    return TcpCounters(quiet_ms / 1000, retransmissions, closed_after_ms / 1000)
+    return TcpCounters(
+        quiet_ms / 1000, retransmissions, closed_after_ms / 1000, unacked, state == _CLOSE
+    )

@@ -547,7 +547,7 @@ class RedisActor(Behaviour[ToRedisPort]):
                 parsed = left or Parsed([])
             is_unfinished = bool(parser.unfinished_bytes)
             is_late = pipeline.is_held_up and (parsed.commands or is_unfinished)
-            if is_late and await pipeline.has_left(expects_more=is_unfinished):
+            if is_late and await pipeline.has_closed(expects_more=is_unfinished):
                 self._note_end(client, "given_up", "it has left while this node stalled")
                 await self._note_dropped(connection, pipeline, [*parsed.commands])
                 return GIVEN_UP
@@ -590,6 +590,7 @@ class RedisActor(Behaviour[ToRedisPort]):
             rest.parsed = Parsed([])
         if rest.unsent or pipeline.has_unsent:
             await connection.writer.send(rest.unsent)
+        await connection.writer.end_if_left(is_delayed=rest.is_slow)
         if rest.executed is not None:
             await connection.answer_executed(rest.parsed.commands, rest.executed)
             return Parsed([])

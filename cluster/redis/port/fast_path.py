@@ -99,6 +99,7 @@ class Leftover:
         write: finishes them instead, if they are writes that have failed; returns their answers.
         executed: their finished call to the leader of an ordered database; they only need answers.
         unsent: answers to send; if empty, the stream may still have to send the rest of some.
+        is_slow: whether further commands have waited behind a slow one, which has its answer.
         is_end: whether the client has closed the connection, or the port stops.
     """
 
@@ -107,6 +108,7 @@ class Leftover:
     write: Callable[[], Awaitable[list[bytes]]] | None = None
     executed: OrderedCall | None = None
     unsent: bytes = b""
+    is_slow: bool = False
     is_end: bool = False
 
 
@@ -458,23 +460,22 @@ class LoneCommands:
         """Send answers and log their call; then poll the connection again, or give it back."""
         stream, parsed, served.parsed = served.stream, served.parsed, None
         assert parsed is not None, "its commands were under way"
-        is_sent = stream.send_now(data)
+        is_sent, is_slow = stream.send_now(data), False
         if call is None:
             self._log.end(served.call)
         else:
             took_s = self._log.end_lone(served.call, parsed.commands, call.steps)
-            if (
+            served.pipeline.is_held_up = is_slow = (
                 took_s >= LATE_START_S
                 and served.call.ended >= served.call.read_at + LATE_START_S
                 and served.pipeline.has_more()
-            ):
-                served.pipeline.is_held_up = True  # the task of the connection looks at it
+            )
         if not is_sent:
-            self._give_back(served, Leftover(unsent=data))
+            self._give_back(served, Leftover(unsent=data, is_slow=is_slow))
             return
         self._activity.output_bytes += len(data)
         if stream.has_unsent or not served.pipeline.is_idle or self._is_stopping:
-            self._give_back(served, Leftover())
+            self._give_back(served, Leftover(is_slow=is_slow))
         else:
             self._poller.add(stream)
 

@@ -57,6 +57,7 @@ from cluster.redis.core.ordered.leading.redelivery import PUSHES
 from cluster.redis.core.ordered.leading.tasks import recorded_by
 from cluster.redis.core.ordered.runtime.flows import Absentees
 from cluster.redis.core.ordered.transactions import (
+    POPS,
     TICKETS_OF_A_CONNECTION,
     Ending,
     Transaction,
@@ -83,6 +84,7 @@ from cluster.redis.messages import (
 from cluster.redis.port.batches import LARGE_BYTES
 from cluster.redis.port.command_log import RunningCall, add_steps
 from cluster.redis.port.keyspace import prefix_of
+from cluster.redis.port.pipelines import PipelineStream
 from cluster.redis.port.publisher import Pairs, Publisher
 from cluster.redis.port.records.repeats import (
     AFTER_REFUSAL,
@@ -123,6 +125,14 @@ _RESTARTED: Final = "the actor `ordered` has restarted: it may or may not have t
 _STOPS: Final = Problem(
     "ERR this node is shutting down: the command has popped nothing; connect again"
 )
+_CLOSED: Final = Problem(
+    "ERR this command and those after it were not executed, because a command cannot block once "
+    "the client has closed its side of the connection: keep it open until the reply arrives"
+)
+_LEFT_OUT: Final = Problem(
+    "ERR the command was not executed, because the client closed its side of the connection during "
+    "an outage: send it again"
+)
 _WHOLE_READS: Final = words_with(Trait.SHOWS_MISS)
 _MISSES: Final = (b"$-1", b"_", b":0", b"*0", b"%0", b"~0")
 """Commands whose answers tell whether their keys exist, and how those for absent keys begin."""
@@ -148,7 +158,7 @@ class OrderedCall:
 
     Attributes:
         request: as the client would send it alone. The actor `ordered` gets a copy.
-        is_connected: returns whether the client has not closed its connection.
+        is_connected: returns whether the client still waits for the answer.
         is_allowed: returns whether the client still has the right to a command that blocks.
         on_done: called when the outcome is known. Set it before `OrderedAccess.send`.
         outcome: without an answer if a shared command has to be sent again.
@@ -307,7 +317,10 @@ class OrderedAccess:
             call.steps = steps
             call.blocked_s = ended.blocked_s
             if len(calls) > 1 and (is_done or (has_lost_client and call.is_connected())):
-                call.outcome = TransactionOutcome(Ending.DONE, answers[at : at + 1])
+                own = answers[at : at + 1]
+                if call.is_left_out and own and own[0].startswith(b"-"):
+                    own = [encoded(_LEFT_OUT)]
+                call.outcome = TransactionOutcome(Ending.DONE, own)
             call.on_done()
             call.on_done = _do_nothing  # a cycle would keep its answers until a rare collection
 
@@ -354,7 +367,7 @@ class OrderedCommands:
     Args:
         access: of the node.
         running: has the client, with its database, protocol and identity.
-        is_connected: returns whether the client has not closed its connection.
+        stream: tells whether the client has closed its connection.
         refusal: returns why the client may not execute a command; None if it may.
         repeats: knows what its present pipeline has done.
         has_sentinels: returns whether the client may have come by sentinels.
@@ -369,7 +382,7 @@ class OrderedCommands:
         self,
         access: OrderedAccess,
         running: RunningCall,
-        is_connected: Callable[[], bool],
+        stream: PipelineStream,
         refusal: Callable[[RedisCommand, Words], Problem | None],
         repeats: RepeatGuard,
         has_sentinels: Callable[[], bool],
@@ -380,7 +393,7 @@ class OrderedCommands:
         self._running: Final = running
         self._client: Final = running.client
         self._refusal: Final = refusal
-        self._is_connected: Final = is_connected
+        self._stream: Final = stream
         self._repeats: Final = repeats
         self._has_sentinels: Final = has_sentinels
         self.waiting: list[Words] = []
@@ -440,7 +453,11 @@ class OrderedCommands:
         request = RunTransaction(client.database, transaction)
         if self._is_patient(transaction):
             request.patience_s = FAILOVER_S if self._has_sentinels() else OUTCOME_WAIT_S
-        return OrderedCall(request, self._is_connected)
+        # A half-closed client can leave unnoticed, so a blocked pop would lose its element.
+        return OrderedCall(request, self._stream.is_open if kind in POPS else self._may_read)
+
+    def _may_read(self) -> bool:
+        return self._stream.may_read(is_first_request=self._running.ended == -inf)
 
     def _is_patient(self, transaction: Transaction) -> bool:
         """Whether a write waits for its true answer beyond its deadline."""
@@ -479,7 +496,7 @@ class OrderedCommands:
 
         Raises:
             CommandError: it has failed.
-            trio.ClosedResourceError: the client has left, or should move to another node.
+            trio.ClosedResourceError: the client should move to another node.
         """
         add_steps(*self._note(call))
         outcome, transaction = call.outcome, call.request.transaction
@@ -489,7 +506,7 @@ class OrderedCommands:
             return outcome
         assert outcome is not None, "the call is done"
         self.note_failed_record(recorded_by(transaction))  # it may not have reached the database
-        if outcome.effect is Effect.NONE and not self._is_connected():  # nobody sees the error
+        if outcome.effect is Effect.NONE and not call.is_connected():  # it may miss the error
             self._refusals.note_dropped(self._client, transaction.commands)
         problem = self._failure_of(call.request, outcome)
         first_command = transaction.commands[0] if transaction.commands else [b"exec"]
@@ -504,7 +521,7 @@ class OrderedCommands:
             return self._repeats.refuse(problem) if is_outage else problem
         waited_s = self._access.node.environment.now() - (self._running.started or 0.0)
         must_move = self._has_sentinels() and waited_s >= FAILOVER_S
-        if request.patience_s and (must_move or not self._is_connected()):
+        if request.patience_s and must_move:
             raise trio.ClosedResourceError from error
         self._repeats.note_write()
         return problem
@@ -722,7 +739,10 @@ class OrderedCommands:
                 self._client.is_leaving = True
                 return b""
             return encoded(error.problem)
-        if outcome.ending is Ending.BLOCKED and not may_hang_up and self._is_connected():
+        if outcome.ending is Ending.BLOCKED and not self._stream.is_open():
+            self._client.is_leaving = True
+            return encoded(_CLOSED)
+        if outcome.ending is Ending.BLOCKED and not may_hang_up:
             return encoded(self._refusal(command, words) or _STOPS)
         self._client.is_leaving |= outcome.ending is Ending.BLOCKED
         return b"".join(outcome.answers)

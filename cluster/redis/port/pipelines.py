@@ -27,9 +27,11 @@ from cluster.core.scheduling.fair_queue import (
 )
 from cluster.gateway.scheduling.buffer_limit import Held, KeptBytes, Reservation
 from cluster.gateway.scheduling.turns import ClientTurns
+from cluster.net.tcp.counters import counters_of
 from cluster.redis.core.ordered.transactions import Words
 from cluster.redis.port.parsing import Parsed
 from cluster.redis.port.port import RespStream
+from cluster.services.stalls import has_closed_promptly
 
 PORT: Final = "redis"
 """The name of this port in metrics of turns."""
@@ -47,6 +49,8 @@ LOOK_AGAIN_S: Final = 0.05
 BLOCKED_S: Final = 0.25
 STUCK_S: Final = 3.0
 """After answers have waited this long, their connection may use all room, and then make room."""
+PRESUMED_S: Final = 4.0
+"""How long a prompt close passes for a half-close, if no reply has tested it."""
 
 
 class OverrunError(Exception):
@@ -101,7 +105,7 @@ class PipelineStream:
             be received.
         is_input_ended: whether `end_input` was called.
         is_held_up: whether a command or a stall has taken so long that the client may have timed
-            out. `has_left` clears it.
+            out. `has_closed` clears it.
     """
 
     def __init__(
@@ -132,6 +136,9 @@ class PipelineStream:
         """What `receive_some` raises after the commands that wait."""
         self._was_open = True
         """The last that `is_open` could know before the input ended."""
+        self._has_eof = False
+        self._is_probed = False
+        """Whether a reply has followed the EOF. A client that has left answers it with a reset."""
         self._is_receiving = False
         self._sending_since = inf
 
@@ -142,6 +149,7 @@ class PipelineStream:
 
     def send_now(self, data: bytes) -> bool:
         """Accept all data if some can be sent at once; returns whether it was accepted."""
+        self._is_probed = self._has_eof
         return self.stream.send_now(data)
 
     async def send_all(self, data: bytes) -> None:
@@ -218,6 +226,7 @@ class PipelineStream:
             while self._ahead is None and self._error is None:
                 data = self.stream.receive_now(RECEIVE_BYTES)
                 if not data:
+                    self._has_eof = data is not None
                     return data is None
                 self._chunks.append(data)
                 self._count(len(data) + CHUNK_BYTES)
@@ -229,8 +238,31 @@ class PipelineStream:
         is_receiving = self._ahead is not None and not self._ahead[1].is_set()
         return is_receiving and self._error is None and not self.is_reset
 
-    async def has_left(self, *, expects_more: bool = False) -> bool:
-        """Whether the client has closed the connection.
+    def may_read(self, *, is_first_request: bool) -> bool:
+        """Whether the client is connected, or has only closed its sending side; see `is_open`.
+
+        Until a reply has tested that, only a prompt close tells. A pooled connection may have
+        carried new requests until its timeout, so this counts only behind the first request.
+        """
+        if self.is_open():
+            return True
+        counters = counters_of(self.stream)
+        if self.is_reset or self._error is not None or counters.is_broken:
+            return False
+        is_presumed = is_first_request and counters.quiet_s < PRESUMED_S
+        return self._is_probed or (is_presumed and has_closed_promptly(self.stream))
+
+    async def wait_for_receipt(self) -> None:
+        """Wait until a closed client has acknowledged the replies just sent, or else `is_reset`."""
+        self._is_probed = True
+        while self.may_read(is_first_request=False):
+            await trio.sleep(LOOK_AGAIN_S)  # a proxy acknowledges before it learns of a reset
+            if not counters_of(self.stream).unacknowledged:
+                break
+        self.is_reset = not self.may_read(is_first_request=False)
+
+    async def has_closed(self, *, expects_more: bool = False) -> bool:
+        """Whether the client has closed the connection, or its sending side.
 
         After a delay, the close may lie behind many bytes. So these are received first.
         With `expects_more`, some are known to be missing.
@@ -317,6 +349,7 @@ class PipelineStream:
                         self._chunks.append(data)
                         self._count(len(data) + CHUNK_BYTES)
                     await self._wait_for_room()
+                self._has_eof = True
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
             self._error = self._error or error
         finally:

@@ -124,7 +124,7 @@ class RespConnection:
         self.ordered: Final = OrderedCommands(
             services.ordered,
             self.call,
-            stream.is_open,
+            stream,
             self._refusal,
             self._repeats,
             partial(services.reports.serves_as_master, client.port),

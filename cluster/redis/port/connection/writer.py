@@ -7,6 +7,8 @@ Two tasks may write: the one that executes commands, and the one that sends mess
 A client may send commands and close its connection without reading. Their answers are discarded,
 so that all of these commands are executed. But if one of them fails by an outage or takes long, its
 client may have timed out, and written again on a new connection. Then the later ones are dropped.
+A client that has only closed its sending side is still served. The answers so far tell the two
+apart, since only a client that has left resets the connection on receiving them.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
@@ -83,6 +85,7 @@ class AnswerWriter:
         self._now: Final = now
         self._checked_at = -inf
         """When `_end_if_given_up` was last called."""
+        self._has_closed_in_delay = False
         self.answer_bytes_max: Final = bytes_max(value_max)
         self._buffer: list[bytes] = []
         self._buffer_bytes = 0
@@ -214,18 +217,14 @@ class AnswerWriter:
 
         The waits would add up to the client's timeout, after which it repeats the whole pipeline.
         An error whose code depends on the commands to come has to wait for them.
-        Raises as `_end_if_given_up` does.
+        Raises as `end_if_left` does.
         """
         await self._end_if_given_up()
         if self._call.outcome and (self._repeats.has_written or not has_repeated(self._buffer)):
             await self.flush()
 
     async def _end_if_given_up(self) -> None:
-        """End the connection if its client has left during an outage or a slow command.
-
-        Raises:
-            trio.BrokenResourceError: it has. The answers are sent, since it may still read them.
-        """
+        """Call `end_if_left`, and tell it whether there was an outage or a slow command."""
         call, stream, now = self._call, self._stream, self._now()
         if (
             call.started is not None
@@ -233,10 +232,16 @@ class AnswerWriter:
         ):
             stream.is_held_up = True
         self._checked_at = now
-        if not (stream.is_held_up or call.outcome in _OUTAGES) or call.client.is_leaving:
-            return
-        if await stream.has_left():
+        if not call.client.is_leaving:
+            await self.end_if_left(is_delayed=stream.is_held_up or call.outcome in _OUTAGES)
+
+    async def end_if_left(self, *, is_delayed: bool) -> None:
+        """Raise `trio.BrokenResourceError` if the client has left during any delay."""
+        if is_delayed and await self._stream.has_closed():
+            self._has_closed_in_delay = True
             await self.flush()
+            await self._stream.wait_for_receipt()
+        if self._has_closed_in_delay and self._stream.is_reset:
             raise trio.BrokenResourceError("the client has left while its commands waited")
 
     async def flush_last(self) -> None:

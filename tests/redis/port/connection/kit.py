@@ -40,7 +40,7 @@ class Wire:
             now=trio.current_time,
         )
 
-    async def has_left(self):
+    async def has_closed(self):
         return False
 
     def has_more(self):

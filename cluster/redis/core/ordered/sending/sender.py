@@ -374,7 +374,8 @@ class DatabaseSender:
             self._pops.note_left(pending.transaction.ticket)
             self._end(pending, TransactionOutcome(Ending.BLOCKED))
         else:
-            self._end(pending, TransactionOutcome(Ending.UNAVAILABLE, [b"its client has left"]))
+            why = b"the client closed its side of the connection while the command waited"
+            self._end(pending, TransactionOutcome(Ending.UNAVAILABLE, [why]))
 
     def _next_message(
         self, members: Sequence[PendingTransaction], confirmed: list[int], renewed: list[int]
