@@ -127,7 +127,7 @@ def use_commands():
     command("set greeting hello")
     Path("backup").write_bytes(command("export -"))
     command("del greeting")
-    command("import backup")
+    command("import backup --overwrite")
     assert command("get greeting") == b"hello\n"
     for line in ("--help", "status", "ring", "keys", "top", "story", "clients", "token web"):
         assert command(line, is_terminal=True), line

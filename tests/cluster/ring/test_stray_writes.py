@@ -31,15 +31,16 @@ class Split:
         self.founders = tuple(f"n{number}" for number in range(1, count + 1))
         self.cuts = {}
 
-    async def start(self, name):
+    async def start(self, name, **options):
         is_founder = name in self.founders
         own = {"bootstrap_expect": len(self.founders)} if is_founder else {"data_dir": "disk"}
-        own |= self.options
+        own |= self.options | options
         await self.cluster.start(name, seeds=self.founders, virtual_nodes=256, **own)
 
     async def grow(self):
         for name in self.founders + OTHERS:
-            await self.start(name)
+            # A lone founder accepts joins only with a disk. It loses that when it restarts.
+            await self.start(name, **({"data_dir": "disk"} if self.founders == (name,) else {}))
             if name == self.founders[-1]:
                 await self.cluster.serving()
         await trio.sleep(2)

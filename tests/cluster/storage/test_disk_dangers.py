@@ -73,7 +73,8 @@ async def restart(cluster, *names, **options):
 @virtual(horizon_s=1000)
 async def test_nothing_is_purged_while_an_owner_has_it_in_memory_only(holds):
     with nullcontext() if holds else purge_whatever_disks_have(), use_old_disks(is_on=not holds):
-        async with memory_cluster(3, data_dir="disk") as cluster, cluster.client() as cache:
+        lagging = memory_cluster(3, data_dir="disk", fsync_interval_s=1.0)
+        async with lagging as cluster, cluster.client() as cache:
             await cache.set_many(OLD, consistency=ALL)
             await trio.sleep(SAVED_S)
             cluster.disks["n1"].failure = errno.ENOSPC
