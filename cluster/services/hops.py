@@ -25,7 +25,7 @@ from cluster.core.messages.operations import (
     chain_of,
 )
 from cluster.core.replicator.common.request import PendingRequest
-from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.clock import STAMP_BYTES, step_stamp
 from cluster.services.messages.replicator import Deliver
 from cluster.wire.messages import ToPeer
 
@@ -40,7 +40,7 @@ _BACKGROUND: Final = (Origin.HINT, Origin.REPAIR)
 
 def write_ids(records: Iterable[bytes]) -> Iterable[int]:
     """Return one id per distinct stamp. Each item may be a whole record or just a stamp."""
-    stamps = {record[:STAMP_BYTES]: None for record in records if record}
+    stamps = {step_stamp(record[:STAMP_BYTES]): None for record in records if record}
     return map(xxhash.xxh3_64_intdigest, stamps)
 
 

@@ -30,7 +30,9 @@ LOOKALIKES = {
     # an attribute of FastAPI
     "app.state",
     # IDs of Django checks
-    *("hypercache.W001", "hypercache.W002"),
+    "hypercache.W002",
+    # a Kubernetes object
+    "statefulset/hypercache",
     # functions of Lua scripts
     *("redis.call", "redis.error_reply", "redis.pcall", "redis.setresp", "redis.sha1hex"),
     "redis.status_reply",

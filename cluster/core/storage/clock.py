@@ -221,6 +221,13 @@ def _noted(step: bytes, kind: int) -> Stamp:
     return _STAMP.pack(reading - 1, boot | kind << _KIND_SHIFT)
 
 
+def step_stamp(stamp: Stamp) -> Stamp:
+    """Undo `lock_stamp` or `no_lock_stamp`. Any other stamp is returned unchanged."""
+    if not (is_lock_stamp(stamp) or is_no_lock_stamp(stamp)):
+        return stamp
+    return _STAMP.pack(_STAMP.unpack(stamp)[0] + 1, boot_of(stamp))
+
+
 def is_lock_stamp(stamp: Stamp) -> bool:
     """Whether a stamp comes from `lock_stamp`."""
     return stamp[READING_BYTES] >> _KIND_SHIFT_IN_BYTE == _LOCK

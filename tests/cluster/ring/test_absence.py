@@ -335,7 +335,7 @@ async def test_the_first_node_returns_although_it_has_neither_seed_nor_disk():
         cluster.kill("n1")
         await delete_without(cluster, "n1")
         await ring_becomes(cluster, "n1", at="n2")
-        await start_again(cluster, "n1")
+        await start_again(cluster, "n1", bootstrap_expect=3)
         await ring_becomes(cluster, at="n2")
         await cluster.serving()
         await assert_only_the_kept_keys_are_there(cluster)

@@ -19,9 +19,11 @@ NAMES = ("n1", "n2", "n3")
 SAVED_S = 1.2
 BACK_S = 15
 PURGED_S = 110
+DISK = {"data_dir": "disk", "fsync_interval_s": 1.0}
+"""With an interval, a crashed node doubts its journal, and must pull from the others to vote."""
 
 
-@pytest.fixture(autouse=True)
+@pytest.fixture
 def relays_learn_no_floors(monkeypatch):
     """Otherwise the relay itself refuses an old journal, and the two ends are not tested."""
     monkeypatch.setattr(Announcer, "_with_floors", lambda _self, _node, message: message)
@@ -43,23 +45,29 @@ async def disk_with_purged_keys(cluster):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("has_defaults", [False, True])
 @virtual(horizon_s=1000)
-async def test_no_page_of_an_old_journal_is_taken_from_a_relay_that_has_just_recovered():
+async def test_no_page_of_an_old_journal_is_taken_from_a_relay_that_has_just_recovered(
+    request, has_defaults
+):
     """n2 votes, but has not compared its replicas with those of n3 since it lost its disk."""
-    async with memory_cluster(3, data_dir="disk", boots_max=3) as cluster:
+    disk = {"data_dir": "disk"} if has_defaults else DISK
+    if not has_defaults:
+        request.getfixturevalue("relays_learn_no_floors")
+    async with memory_cluster(3, **disk, boots_max=3) as cluster:
         copy = await disk_with_purged_keys(cluster)
         cluster.kill("n2")
         del cluster.disks["n2"]
-        await cluster.start("n2", seeds=NAMES, data_dir="disk")
+        await cluster.start("n2", seeds=NAMES, **disk)
         await cluster.serving()
         cluster.kill("n1")
         cluster.kill("n3")
         cluster.disks["n3"] = copy
         broken = cluster.network.faults.partition("n1", ["n3"])
         for name in ("n1", "n3"):
-            await cluster.start(name, seeds=NAMES, data_dir="disk")
+            await cluster.start(name, seeds=NAMES, **disk)
         await trio.sleep(BACK_S)
-        assert await counted(cluster, "n2", "transfer_relayed") > 0
+        assert has_defaults or await counted(cluster, "n2", "transfer_relayed") > 0
         for fault in broken:
             fault.stop()
         await trio.sleep(BACK_S)
@@ -69,10 +77,11 @@ async def test_no_page_of_an_old_journal_is_taken_from_a_relay_that_has_just_rec
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("relays_learn_no_floors")
 @virtual(horizon_s=1000)
 async def test_an_old_journal_gets_no_vote_through_a_relay_that_has_lost_its_disk():
     """Only n1 can tell that the journal of n3 is old."""
-    async with memory_cluster(3, data_dir="disk", boots_max=3) as cluster:
+    async with memory_cluster(3, **DISK, boots_max=3) as cluster:
         copy = await disk_with_purged_keys(cluster)
         cluster.kill("n2")
         cluster.kill("n3")
@@ -80,7 +89,7 @@ async def test_an_old_journal_gets_no_vote_through_a_relay_that_has_lost_its_dis
         cluster.disks["n3"] = copy
         broken = cluster.network.faults.partition("n1", ["n3"])
         for name in ("n2", "n3"):
-            await cluster.start(name, seeds=NAMES, data_dir="disk")
+            await cluster.start(name, seeds=NAMES, **DISK)
         await trio.sleep(BACK_S)
         assert await counted(cluster, "n2", "transfer_relayed") > 0
         for fault in broken:
@@ -109,15 +118,16 @@ async def pages_given_to_n1(cluster, boot, *, in_same_ring=True):
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("relays_learn_no_floors")
 @virtual(horizon_s=200)
 async def test_the_source_goes_by_the_fence_the_boot_and_the_ring_of_the_puller():
-    async with memory_cluster(3, data_dir="disk", boots_max=3) as cluster:
+    async with memory_cluster(3, **DISK, boots_max=3) as cluster:
         await trio.sleep(SAVED_S)
         fenced_boot = cluster["n1"].node.boot
         for name in NAMES:
             cluster.kill(name)
         for name in ("n2", "n3"):
-            await cluster.start(name, seeds=NAMES, data_dir="disk")
+            await cluster.start(name, seeds=NAMES, **DISK)
         await cluster.serving("n2", "n3")
         await trio.sleep(SAVED_S)
         assert await pages_given_to_n1(cluster, fenced_boot) == 0
