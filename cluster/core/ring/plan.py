@@ -247,15 +247,23 @@ def _check_founders(ring: RingSpec, target: RingTarget, reports: Reports) -> Non
     """Refuse to give peers to a node that would forget them in a restart, and then serve alone."""
     for node in (each.id for each in target.members if reports[each.id].founds_alone):
         problem = f"{node} has no --data-dir, and would serve alone after a restart"
-        restart = f"restart {node} with --seed and --join, and without --bootstrap-expect 1"
         if node in target.joining:
-            raise ChangeRefusedError(f"the join is refused, because {problem}: {restart}")
+            raise ChangeRefusedError(f"the join is refused, because {problem}: {_rejoin(node)}")
         if len(ring.members) == 1 and target.joining:
-            raise ChangeRefusedError(
-                f"the join is refused, because {problem}: start all N nodes with "
-                f"--bootstrap-expect N; or, to keep its data, run hypercache plan replace {node} "
-                f"--with {min(target.joining)} --commit, and then {restart}"
-            )
+            advice = lone_founder_advice(node, min(target.joining))
+            raise ChangeRefusedError(f"the join is refused, because {problem}: {advice}")
+
+
+def lone_founder_advice(founder: NodeId, other: NodeId) -> str:
+    """Return how to grow a one-node cluster that refuses joins."""
+    return (
+        f"start all N nodes with --bootstrap-expect N; or, to keep the data, run hypercache plan "
+        f"replace {founder} --with {other} --commit, and then {_rejoin(founder)}"
+    )
+
+
+def _rejoin(founder: NodeId) -> str:
+    return f"restart {founder} with --seed and --join, and without --bootstrap-expect 1"
 
 
 def _check_room(changing: RingView, target: RingTarget, reports: Reports) -> None:

@@ -10,6 +10,7 @@ from typing import Final
 
 from cluster.client.control.answers import replicas_per_key
 from cluster.core.reserved_keys import database_label
+from cluster.core.ring.plan import lone_founder_advice
 from cluster.core.ring.waiting import void_text
 from cluster.core.storage.memory.limit import PROTECTED_PERMILLE
 from cluster.core.types import PERMILLE
@@ -379,6 +380,9 @@ def check_ownership(situation: Situation) -> Finding:
         headline = f"Keys have only {replicas} of {wanted}"
         seen = f"no keys are stored on {named(idle, ', ')}, so each key has only {replicas}"
     joining = when_settled(situation, f"run hypercache plan join {' '.join(idle)} --commit")
+    for each in situation.with_ring:
+        if idle and each.status.get("founds_alone") and len(each.ring["nodes"]) == 1:
+            joining = lone_founder_advice(each.id, idle[0])
     if not (lacks_replicas or situation.absent):
         draining = " and ".join(f"hypercache drain {each}" for each in idle)
         joining += f"; or, to finish shrinking the cluster, run {draining}"

@@ -77,7 +77,7 @@ async def a_cut_and_a_crash(night):
 
 async def two_crashes_beside_a_cut(night):
     """Only n3 has the last writes, and two nodes with disks would go on without it."""
-    await night.begin(3, has_disks=True, is_by_hand=False)
+    await night.begin(3, has_disks=True, is_by_hand=False, fsync_interval_s=1.0)
     await trio.sleep(NOTICED_S)
     await night.write()
     night.kill("n1")
@@ -252,3 +252,14 @@ async def test_a_long_absence_makes_a_node_void(any_seed):
         await night.stay_away_for_long("n3")
         members = (await cluster.ask("n1", "ring"))["nodes"]
         assert [each["id"] for each in members if each.get("void")] == ["n3"]
+
+
+@virtual()
+async def test_doctor_does_not_advise_a_join_that_a_lone_founder_refuses():
+    async with empty_cluster() as cluster:
+        await cluster.start("n1", seeds=())
+        await cluster.start("n2", seeds=("n1",))
+        await cluster.serving()
+        advice = (await BadNight(cluster, generator(1)).shell.run("doctor")).out.decode()
+        assert "plan replace n1 --with n2 --commit" in advice
+        assert "plan join" not in advice

@@ -73,13 +73,14 @@ class BadNight:
         """The nodes that run under their own names, and that clients can reach."""
         return [x for x in self.running if x in self.cluster.lives and x not in self.isolated]
 
-    async def begin(self, size, *, has_disks, is_by_hand):
+    async def begin(self, size, *, has_disks, is_by_hand, **more):
         """Start founders; or, by hand, one node without seeds and others that own nothing."""
         names = [f"n{number}" for number in range(1, size + 1)]
         self.note(f"{size} nodes, {has_disks=}, {is_by_hand=}")
         for name in names:
-            options = OPTIONS | {"seeds": () if name == "n1" else ("n1",)}
-            if has_disks and (self.rng.random() < 0.9 or not is_by_hand):
+            options = OPTIONS | more | {"seeds": () if name == "n1" else ("n1",)}
+            is_lone_founder = is_by_hand and name == "n1"  # it accepts joins only with a disk
+            if (has_disks and (self.rng.random() < 0.9 or not is_by_hand)) or is_lone_founder:
                 options["data_dir"] = "disk"
             if not is_by_hand:
                 options |= {"seeds": tuple(names), "bootstrap_expect": size}
