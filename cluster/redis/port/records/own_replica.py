@@ -22,7 +22,7 @@ from typing import Any, Final
 
 import trio
 
-from cluster.core.storage.clock import STAMP_BYTES, is_ballot
+from cluster.core.storage.clock import STAMP_BYTES, is_ballot, lock_stamp, no_lock_stamp
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.record import as_seen
 from cluster.core.telemetry.metrics import Registry
@@ -129,7 +129,7 @@ class LocalReads:
         peek = self.reader.peek
         for key, stamp in zip(keys, outcomes, strict=True):
             record = peek(key)
-            if record is None or record[:STAMP_BYTES] != stamp:
+            if record is None or (record[:STAMP_BYTES] != stamp and not _is_mark(stamp, record)):
                 self._doubt(key)
             elif self._is_used:
                 self._note_chosen(key, record)
@@ -191,3 +191,8 @@ class LocalReads:
                 self._checked.add(key)
             elif not self.reader.may_own(key):
                 del unsure[key]
+
+
+def _is_mark(stamp: Any, record: bytes) -> bool:
+    """Whether a write's stamp is the marked form of a record's ballot; see `storage.protection`."""
+    return is_ballot(record) and stamp in (lock_stamp(record), no_lock_stamp(record))
