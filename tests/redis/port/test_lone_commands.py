@@ -196,7 +196,7 @@ async def test_a_slow_key_holds_up_no_later_writes_and_its_write_is_not_repeated
         await trio.sleep(1.5 * SLOW_S if is_overtaken else STUCK_S + SLOW_S)
         assert await count() - before == 1
         found = await at_once(links, lines_of("SET {} v", slow, quick))
-        assert "may or may not" in found.pop(SLOW_AT)[0].text
+        assert "did not answer" in found.pop(SLOW_AT)[0].text
         assert {answer for answer, _ in found} == {"OK"}
         assert max(took_s for _, took_s in found) < SLOW_S / 4
         assert "may or may not" in (await other.receive()).text
