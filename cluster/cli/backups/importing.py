@@ -30,7 +30,7 @@ from cluster.client.machine.operation import AtomicOperation, BatchOperation, Wr
 from cluster.core.journal.frames import Damage
 from cluster.core.messages.operations import NO_LOCK, PROTECT, AtomicKind
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import STAMP_BYTES, is_ballot
+from cluster.core.storage.clock import STAMP_BYTES, ballot, is_ballot, lock_stamp
 from cluster.core.storage.protection import is_protected
 from cluster.core.types import VALUE_BYTES_MAX, Level
 from cluster.errors import (
@@ -52,9 +52,9 @@ OF_ONE_KEY: Final = (InvalidKey, InvalidValue, LevelConflict, WrongValue)
 """Errors that say nothing about the other keys, as does `ValueTooLarge`."""
 
 
-def record_of(body: bytes, expiry_ms: int) -> bytes:
-    """Return a record to import; its stamp means nothing, since each write gets a new one."""
-    return rec.make(bytes(STAMP_BYTES), body, expiry_ms)
+def record_of(body: bytes, expiry_ms: int, *, protect: bool = False) -> bytes:
+    """Return a record to import; its stamp only carries the mark, as each write gets a new one."""
+    return rec.make(lock_stamp(ballot(1, 0)) if protect else bytes(STAMP_BYTES), body, expiry_ms)
 
 
 @attrs.define

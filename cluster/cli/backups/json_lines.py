@@ -30,6 +30,7 @@ from cluster.core.journal.frames import Stored
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.storage import record as rec
+from cluster.core.storage.protection import is_protected
 from cluster.core.types import VALUE_BYTES_MAX, WALL_MS_MAX, CoreError, check_key
 from cluster.errors import InvalidValue
 from cluster.management.exports.export_file import PART_BYTES, ExportPart
@@ -55,8 +56,9 @@ from cluster.redis.core.ordered.pieces import (
 )
 from cluster.wire.formats.msgpack_format import flaw_of
 
-FIELDS: Final = ("key", "type", "value", "expires_at", "ttl", "database")
-ORDERED_FIELDS: Final = (*FIELDS, "from", "length", "last_id")
+_COMMON_FIELDS: Final = ("key", "type", "value", "expires_at", "ttl", "database")
+FIELDS: Final = (*_COMMON_FIELDS, "protected")
+ORDERED_FIELDS: Final = (*_COMMON_FIELDS, "from", "length", "last_id")
 """Those of a key in an ordered database."""
 ESCAPED_MAX: Final = 8
 """Most characters of a line for each byte that is stored."""
@@ -102,16 +104,18 @@ def line_of(key: bytes, record: bytes) -> bytes:
     """Return the line of a record that has a value."""
     expiry_ms = rec.expiry_of(record)
     body = rec.body_of(record)
-    expiry = {"expires_at": expiry_ms / 1000} if expiry_ms else {}
+    more = {"expires_at": expiry_ms / 1000} if expiry_ms else {}
+    if is_protected(record):
+        more["protected"] = True
     encoding = body[0]
     if encoding in {rec.STR, rec.MSGPACK}:
         with suppress(*_UNFIT):  # it has no readable form
-            line = json_text({"key": key, **_readable(body), **expiry})
+            line = json_text({"key": key, **_readable(body), **more})
             if encoding == rec.STR or _body_in(json.loads(line)) == body:
                 return f"{line}\n".encode()
     payload = body[1:]
     value = {"b64": base64.b64encode(payload).decode()} if encoding == rec.MSGPACK else payload
-    fields = {"key": key, "type": _NAMES.get(encoding, "bytes"), "value": value, **expiry}
+    fields = {"key": key, "type": _NAMES.get(encoding, "bytes"), "value": value, **more}
     return f"{json_text(fields)}\n".encode()
 
 
@@ -306,7 +310,11 @@ def _parsed(line: str | None, wall_ms: Callable[[], int]) -> _RecordLine | _Piec
     if database in DATABASES:
         return _PieceLine(database, _piece_in(key, fields, _expiry_in(fields, wall_ms)))
     key = check_key(name_of(database, key) if database else key)
-    return _RecordLine(key, record_of(_body_in(fields), _expiry_in(fields, wall_ms)))
+    protect = fields.get("protected", False)
+    if type(protect) is not bool:
+        raise ValueError('"protected" must be true or false')
+    record = record_of(_body_in(fields), _expiry_in(fields, wall_ms), protect=protect)
+    return _RecordLine(key, record)
 
 
 def _database_in(given: Any) -> int:

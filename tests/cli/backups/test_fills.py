@@ -60,15 +60,18 @@ async def test_keys_keep_their_kind(tmp_path):
         assert await bodies(cluster, *KEYS, part=is_protected) == [False, True, True]
 
 
+@pytest.mark.parametrize(
+    ("name", "flags"), [("keys", []), ("keys.jsonl", []), ("keys.jsonl", ["--skip-existing"])]
+)
 @virtual()
-async def test_an_import_protects_counters_and_locks_again(tmp_path):
+async def test_an_import_protects_counters_and_locks_again(tmp_path, name, flags):
     async with memory_cluster(1) as cluster, cluster.client() as cache:
         await cache.set("plain", 1)
         await cache.incr("counter", 5)
         await cache.add("token", "mine", ttl=600)
-        assert (await run(cluster, "export", tmp_path / "keys")).code == 0
+        assert (await run(cluster, "export", tmp_path / name)).code == 0
     async with memory_cluster(1) as cluster, cluster.client() as cache:
-        assert (await run(cluster, "import", tmp_path / "keys")).code == 0
+        assert (await run(cluster, "import", tmp_path / name, *flags)).code == 0
         assert await bodies(cluster, *KEYS, part=is_protected) == [False, True, True]
         assert await cache.incr("counter") == 6
 
