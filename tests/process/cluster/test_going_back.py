@@ -148,7 +148,7 @@ async def assert_the_last_release_imports(machines, backup, hyperloglogs):
     ("name", "options"),
     [
         ("backup.hc", ()),
-        pytest.param("backup.jsonl.gz", ("--memory-max", "128MiB"), marks=pytest.mark.nightly),
+        pytest.param("evicting.hc", ("--memory-max", "128MiB"), marks=pytest.mark.nightly),
     ],
 )
 async def test_the_last_release_opens_the_disks_of_crashed_nodes_and_a_backup(
