@@ -7,7 +7,7 @@ kits and the manual come from the release's commit, and only the product is repl
 of private modules that have moved are updated.
 """
 
-# ruff: noqa: T201 - a command that prints its result
+# ruff: noqa: T201 - a command that prints its result, and lists long test names
 
 import argparse
 import os
@@ -60,10 +60,116 @@ TIMEOUT_S = 3600
 HANG_S = 300
 """A test that takes this long ends the run with its traceback."""
 
-EXCEPTIONS = {
-    "5791e9e5": {},
+UNSAFE_IN_0_9 = {
+    "it exports without `--prefix` although its token has `key_prefixes`": (
+        "cli/backups/test_backup.py::test_a_client_exports_and_imports_what_it_may_use",
+    ),
+    "it imports into a cluster with keys without choosing what happens to them": (
+        "cli/backups/test_backup.py::test_a_compressed_file_gives_what_is_readable",
+        "cli/backups/test_backup.py::test_a_damaged_or_truncated_file_gives_what_is_whole",
+        "cli/backups/test_backup.py::test_an_export_that_lacks_a_majority_ends_and_goes_on_later",
+        "cli/backups/test_backup.py::test_ctrl_c_ends_an_import_between_two_portions",
+        "cli/backups/test_backup.py::test_values_of_every_kind_come_back_byte_for_byte",
+    ),
+    "it fakes or imports a private part that has changed": (
+        "cli/backups/test_backup.py::test_expiry_is_exact_unless_nodes_are_older",
+        "cli/backups/test_backup.py::test_keys_that_nodes_refuse_are_named_and_all_others_stored",
+        "cli/commands/test_data.py::test_incr_counts_on_from_what_set_has_written",
+        "cli/commands/test_data.py::test_replace",
+        "cli/commands/test_data.py::test_replace_a_value",
+        "client/methods/test_atomic.py::test_an_update_that_others_always_overtake_ends",
+        "config/test_config.py::test_a_node_that_is_open_to_others_says_so_until_that_is_confirmed",
+        "django/test_django_redis.py::test_a_lost_reply_leaves_no_lock_behind",
+        "released/test_commands.py::tests.released.test_commands",
+    ),
+    "it quotes a message that has been reworded": (
+        "cli/commands/test_clear.py::test_a_prefix_then_a_redis_database_then_all",
+        "cli/commands/test_doctor.py::test_a_node_that_is_open_to_everybody_is_told_of_and_is_no_fault",
+        "cli/commands/test_token.py::test_a_file_may_have_been_saved_by_any_editor",
+        "client/test_limiting.py::test_a_rate_limit_refuses_invalid_arguments",
+        "config/test_config.py::test_a_bad_file_is_refused",
+    ),
+    "it uses `WATCH` across keys on the cache port, which is refused": (
+        "cli/commands/test_doctor.py::test_redis_transactions_that_need_one_step_for_several_keys",
+        "redis/port/test_transactions.py::test_a_transaction_without_memory_changes_nothing",
+        "redis/port/test_transactions.py::test_commands_that_are_too_much_for_a_coordinator_are_still_one_step",
+        "redis/port/test_transactions.py::test_nil_means_that_nothing_was_written",
+    ),
+    "it passes `key` without `name` to `cached`, which is refused": (
+        "cli/commands/test_replicas.py::test_cached_and_serialized_values_are_shown",
+        "client/caching/test_caching.py::test_a_result_in_use_is_renewed_before_it_ends_and_nobody_waits",
+        "client/caching/test_caching.py::test_a_slow_function_is_called_once_if_its_timeout_covers_it",
+        "client/caching/test_caching.py::test_keys_that_are_too_long_are_told_about_once",
+        "client/caching/test_caching.py::test_methods_name_their_objects_themselves",
+        "client/caching/test_caching.py::test_one_caller_takes_over_from_a_call_that_hangs",
+        "client/caching/test_caching.py::test_the_old_result_is_there_at_once_while_a_new_one_is_worked_out",
+        "client/caching/test_traps.py::test_two_functions_with_the_same_custom_key_get_a_warning",
+        "cluster/requests/test_client_prefix.py::test_locks_loads_limits_and_the_near_cache_are_behind_the_prefix",
+    ),
+    "it expects an invalidation that may miss results to succeed": (
+        "client/caching/test_equal_arguments.py::test_all_spellings_are_invalidated_below_a_decorator_that_inserts_an_argument",
+        "client/caching/test_invalidate_all.py::test_a_client_that_may_use_only_its_package_invalidates_its_own_results",
+    ),
+    "it expects methods of different classes to share a key": (
+        "client/caching/test_options.py::test_ignored_parameters_are_left_out",
+        "client/caching/test_traps.py::test_a_subclass_that_shares_an_ignored_self_gets_one_warning",
+    ),
+    "it stores with a `timeout` and no `ttl`, which is refused": (
+        "client/methods/test_loading.py::test_a_timeout_that_covers_one_loader_is_enough_if_nothing_is_stored",
+        "client/methods/test_loading.py::test_waiting_is_bounded",
+        "client/methods/test_loading_anyway.py::test_nodes_that_say_nothing_cost_a_caller_one_timeout_at_most",
+        "client/methods/test_methods.py::test_the_deadline_is_kept_and_told",
+        "client/test_guessed_calls.py::test_a_load_whose_timeout_looks_like_a_ttl_is_reported",
+        "client/test_guessed_calls.py::test_a_timeout_in_place_of_a_ttl_is_reported",
+        "local/test_faults.py::test_the_work_is_done_and_its_answer_is_lost",
+    ),
+    "it tests the truth or the class of the result of `delete`, or lists all methods": (
+        "client/test_guessed_calls.py::test_a_result_of_delete_that_0_8_0_pickled_loads_as_a_stamp",
+        "client/test_guessed_calls.py::test_delete_returns_a_plain_stamp",
+        "client/test_guessed_calls.py::test_results_are_true_if_the_call_succeeded",
+        "cluster/requests/test_client_prefix.py::test_every_method_stays_behind_the_prefix",
+    ),
+    "it uses a pattern in the old syntax, which is refused": (
+        "client/test_guessed_calls.py::test_redis_patterns_are_reported",
+    ),
+    "it relies on a rate limit's key, which now includes the window": (
+        "client/test_guessed_calls.py::test_two_windows_on_one_counter_are_reported",
+        "client/test_limiting.py::test_a_burst_at_two_clients_gets_exactly_the_limit_with_few_requests",
+        "client/test_limiting.py::test_a_burst_of_many_users_is_counted_or_refused",
+        "client/test_limiting.py::test_a_cancelled_hit_does_not_delay_or_double_the_others",
+        "client/test_limiting.py::test_a_hit_waits_out_a_short_overload",
+        "client/test_limiting.py::test_a_huge_cost_does_not_overflow_the_counter",
+        "client/test_limiting.py::test_a_lost_quorum_is_an_outage_and_hits_that_arrive_late_count_once",
+        "client/test_limiting.py::test_an_old_ballot_is_not_taken_for_a_longer_window",
+        "client/test_limiting.py::test_limits_whose_names_begin_alike_count_apart",
+        "client/test_limiting.py::test_refused_users_return_after_a_shortened_window",
+        "client/test_limiting.py::test_repeated_refusals_send_one_request_per_second_and_notice_a_reset",
+    ),
+    "it expects a file that is not UTF-8 to be read": (
+        "config/test_config.py::test_a_comment_may_be_in_any_encoding_and_a_value_may_not",
+    ),
+    "it expects a Django lock to be unrenewed, and `delete_pattern` to delete it": (
+        "django/test_django_redis.py::test_random_calls_have_the_results_of_django_redis",
+    ),
+    "it expects a warning where `clear` now raises an error": (
+        "django/test_django_redis.py::test_the_check_command_warns_about_overlapping_caches",
+    ),
+    "it gives a token to nodes that check none, which is refused": (
+        "management/http/test_batch_endpoints.py::test_a_bad_argument_of_a_list_is_refused",
+        "management/http/test_batch_endpoints.py::test_a_bad_batch_is_refused_as_a_whole",
+        "management/http/test_batch_endpoints.py::test_a_list_has_the_keys_of_the_whole_cluster",
+        "management/http/test_batch_endpoints.py::test_a_list_names_silent_nodes_and_has_no_deleted_key",
+        "management/http/test_batch_endpoints.py::test_an_answer_has_room_for_so_many_bytes_of_values",
+        "management/http/test_batch_endpoints.py::test_few_values_are_read_together_until_they_prove_small",
+        "management/http/test_batch_endpoints.py::test_only_the_first_page_waits_for_an_owner_that_hangs",
+        "management/http/test_batch_endpoints.py::test_rows_from_get_many_can_be_stored_with_set_many",
+    ),
 }
-"""For each release, its tests that have to fail today, and why no correct program notices.
+"""The tests of 0.9.0 that fail, by reason. The changelog has the upgrade step for each."""
+EXCEPTIONS = {
+    "5791e9e5": {name: why for why, names in UNSAFE_IN_0_9.items() for name in names},
+}
+"""For each release, its tests that have to fail today, and why.
 
 A name without `[...]` stands for all parameters. A new release starts without exceptions.
 """
