@@ -13,6 +13,7 @@ UNSUPPORTED = re.compile(
 OTHERS = {
     "test_acl": "access control has a file of its own",
     "test_auth": "this cluster has no identities",
+    "test_idle_re_auth": "sends a password, which nodes without identities refuse",
     "test_client_kill": "clients cannot end the connections of others",
     "test_command_list": "expects all commands of Redis",
     "test_connection_error_raised_when_connection_dies": "ends it by `CLIENT KILL`",
