@@ -47,7 +47,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [tests, released, pages, planted, swarm, table, explore, mutants, redis, suites, applications, oldest, newest]
+        part: [tests, released, pages, planted, swarm, table, explore, mutants, redis, suites, applications, pythons, oldest, newest]
     env: # each part has its own runner, so it can do more than the defaults
       SHARE: 100
       SCRIPT_SEEDS: 5
@@ -64,6 +64,9 @@ jobs:
         with:
           python-version: |
             3.15
+            3.14
+            3.13
+            3.12
             3.11
       - name: Install Redis 7.2
         if: matrix.part == 'redis' || matrix.part == 'applications'

@@ -5,6 +5,7 @@ process        a group of tasks that can be paused and killed
 threads        runs blocking code in threads, one at a time
 patches        redirects randomness and trio's threads while a simulation runs
 in_place       replaces C functions, including stored references to them
+private_names  the private names of other projects, and the check that they exist
 clocks         gives workers, the scenario and fixtures one clock
 signals        gives each process its own signal handlers and alarm
 watchdog       interrupts code that never gives control back

@@ -24,6 +24,7 @@ from chaos.simulated.cluster import WALL_START_MS
 from chaos.simulated.workers.in_place import replace_builtin, replace_in_class
 from chaos.simulated.workers.patches import Patches, current_process, is_application
 from chaos.simulated.workers.points import IN_SLEEP, is_users, point_here
+from chaos.simulated.workers.private_names import check_support, expected_names
 from chaos.simulated.workers.threads import wait_at
 from chaos.simulated.workers.waits import can_wait
 
@@ -98,6 +99,7 @@ def _stored_functions() -> list[BuiltinFunctionType]:
 def simulate_fixture_clock(patches: Patches) -> None:
     """Start the clock of the next run in this thread, unless it has been started."""
     if not _active:
+        check_support()
         _start(patches)
 
 
@@ -111,7 +113,7 @@ def simulate_clock(patches: Patches, now_s: Callable[[], float]) -> None:
 def _start(patches: Patches) -> _Clock:
     _active.append(_active[-1] if _active else _Clock())
     patches.callback(_active.pop)
-    for name in [each for each in vars(uuid) if each.startswith("_last_timestamp")]:
+    for name in expected_names("uuid"):
         patches.set(uuid, name, None)  # or uuid7 would continue from an earlier test's time
     replaced = patches.enter_context(Patches())
 
@@ -123,7 +125,7 @@ def _start(patches: Patches) -> _Clock:
     # time-machine rewrites the same C functions, and would crash the process if it found ours.
     with suppress(ImportError):
         machine = import_module("_time_machine")
-        for name in vars(machine).keys() & {"patch", "unpatch", "patch_if_needed"}:  # by release
+        for name in expected_names("_time_machine"):
             patches.set(machine, name, partial(with_originals, getattr(machine, name)))
     _replace_all(replaced)
     return _active[-1]

@@ -20,6 +20,7 @@ from chaos.simulated.workers.concurrency import join_threads, simulate_threading
 from chaos.simulated.workers.event_loops import simulate_asyncio
 from chaos.simulated.workers.patches import Patches, simulate_runtime
 from chaos.simulated.workers.pools import simulate_pools
+from chaos.simulated.workers.private_names import check_support
 from chaos.simulated.workers.process import Gates, Process, Simulation
 from chaos.simulated.workers.redis.server import RedisServer
 from chaos.simulated.workers.signals import simulate_signals
@@ -133,6 +134,7 @@ class WorkerSupervisor:
 
     def activate(self) -> None:
         """Start redirecting application code to the simulation. This is idempotent."""
+        check_support()
         if not self.is_active:
             self.is_active = True
             scenario = Process(self.simulation, "the scenario")

@@ -1,0 +1,145 @@
+"""The private names of other projects on which the simulator relies.
+
+A patch of a name that has changed would do nothing, and tests would pass without being simulated.
+So `check_support` fails by name first. Code never asks whether such a name exists: where versions
+differ, it asks `expects`, which consults the installed version.
+"""
+
+import re
+import sys
+import sysconfig
+from functools import cache
+from importlib import import_module, metadata
+from types import FunctionType
+from typing import Final, NamedTuple
+
+from chaos.errors import NotPossible
+
+FREE_THREADED: Final = (
+    "simulated tests do not support free-threaded Python: run them on a standard build"
+)
+
+
+class Names(NamedTuple):
+    """A row of the table.
+
+    Attributes:
+        owner: `module` or `module:Class`. The names of a class include those of its instances.
+        names: separated by spaces.
+        since: the first version of the package, or of Python, that has them.
+        before: the first version that no longer has them.
+    """
+
+    owner: str
+    names: str
+    since: tuple[int, ...] = ()
+    before: tuple[int, ...] = (sys.maxsize,)
+
+
+PRIVATE_NAMES: Final = (
+    Names("_signal", "signal getsignal"),
+    Names("_thread:LockType", "acquire_lock release_lock locked_lock"),
+    Names("_thread:RLock", "_is_owned _release_save _acquire_restore"),
+    Names("asyncio:BaseEventLoop", "_check_running _asyncgens"),
+    Names("asyncio:SelectorEventLoop", "_make_self_pipe _close_self_pipe _write_to_self"),
+    Names("asyncio:SelectorEventLoop", "_transports"),
+    Names("asyncio:Handle", "_run"),
+    Names("asyncio:Task", "_log_traceback _log_destroy_pending"),
+    Names("asyncio:Lock", "_loop _waiters _locked"),
+    Names("asyncio:Semaphore", "_waiters _value"),
+    Names("asyncio:Event", "_waiters _value"),
+    Names("asyncio:Barrier", "_state _count"),
+    Names("asyncio:Queue", "_queue _getters _putters _unfinished_tasks"),
+    Names("asyncio:Queue", "_is_shutdown", since=(3, 13)),
+    Names("asyncio.events", "_get_running_loop _set_running_loop"),
+    Names("asyncio.events", "_get_event_loop", before=(3, 12)),
+    Names("asyncio.events:BaseDefaultEventLoopPolicy", "_local _set_called", before=(3, 14)),
+    Names("asyncio.futures", "_chain_future"),
+    Names("asyncio.mixins:_LoopBoundMixin", "_get_loop"),
+    Names("asyncio.selector_events:_SelectorTransport", "_call_connection_lost"),
+    Names("asyncio.tasks", "_GatheringFuture"),
+    Names("concurrent.futures:ProcessPoolExecutor", "_processes"),
+    Names("concurrent.futures:ThreadPoolExecutor", "_counter _work_queue _threads _shutdown"),
+    Names("concurrent.futures:ThreadPoolExecutor", "_idle_semaphore"),
+    Names("concurrent.futures.thread", "_threads_queues"),
+    Names("importlib._bootstrap", "_load_unlocked"),
+    Names("threading", "_counter"),
+    Names("threading:Condition", "_waiters _release_save _acquire_restore"),
+    Names("threading:Semaphore", "_value"),
+    Names("threading:Thread", "_daemonic _target"),
+    Names("uuid", "_last_timestamp"),
+    Names("uuid", "_last_timestamp_v6 _last_timestamp_v7", since=(3, 14)),
+    Names("trio.lowlevel:Task", "_cancel_status"),
+    Names("trio._core._run", "unrolled_run"),
+    Names("trio._core._run:CancelStatus", "effective_deadline"),
+    Names("anyio._backends._asyncio:CancelScope", "_child_scopes", since=(4, 2)),
+    Names("anyio._backends._asyncio", "WorkerThreadPool", since=(4, 17)),
+    Names("django.db.backends.base.base:BaseDatabaseWrapper", "_commit"),
+    Names("_time_machine", "patch_if_needed", before=(2, 18)),
+    Names("_time_machine", "patch unpatch", since=(2, 18)),
+)
+
+
+def check_support() -> None:
+    """Check the interpreter, and the names of the standard library and of imported packages.
+
+    Raises:
+        NotPossible: the interpreter is unsupported, or a name is missing.
+    """
+    if sysconfig.get_config_var("Py_GIL_DISABLED"):
+        raise NotPossible(FREE_THREADED)
+    for row in PRIVATE_NAMES:
+        package = _package_of(row.owner)
+        if package in sys.stdlib_module_names or sys.modules.get(package) is not None:
+            _check(row)
+
+
+def expected_names(owner: str) -> list[str]:
+    """Return the names that the table lists for the installed version of an owner.
+
+    Raises:
+        NotPossible: one of them is missing.
+    """
+    rows = [row for row in PRIVATE_NAMES if row.owner == owner]
+    assert rows, f"{owner} is not in the table"
+    return [name for row in rows for name in _check(row)]
+
+
+def expects(owner: str, name: str) -> bool:
+    """Whether the table lists a name for the installed version; see `expected_names`."""
+    is_listed = any(row.owner == owner and name in row.names.split() for row in PRIVATE_NAMES)
+    assert is_listed, f"{owner} {name} is not in the table"
+    return name in expected_names(owner)
+
+
+@cache
+def _check(row: Names) -> list[str]:
+    """Return the names of a row if it applies."""
+    package, (module, _, kind) = _package_of(row.owner), row.owner.partition(":")
+    project = "Python" if package in sys.stdlib_module_names else package.lstrip("_")
+    version = sys.version.split()[0] if project == "Python" else metadata.version(project)
+    if not row.since <= tuple(map(int, re.findall(r"\d+", version))) < row.before:
+        return []
+    try:
+        owner = getattr(import_module(module), kind) if kind else import_module(module)
+        missing = [name for name in row.names.split() if not _has(owner, name)]
+    except (ImportError, AttributeError):
+        missing = row.names.split()
+    if missing:
+        raise NotPossible(
+            f"the simulator does not support {project} {version}: it relies on "
+            f"{row.owner.replace(':', '.')}.{missing[0]}, which is missing. Upgrade HyperCache, or "
+            f"use another version of {project}"
+        )
+    return row.names.split()
+
+
+def _package_of(owner: str) -> str:
+    return owner.partition(":")[0].partition(".")[0]
+
+
+def _has(owner: object, name: str) -> bool:
+    """Whether an attribute exists, or a method of the class uses it."""
+    members = (each for base in getattr(owner, "__mro__", ()) for each in vars(base).values())
+    methods = (each for each in members if isinstance(each, FunctionType))
+    return hasattr(owner, name) or any(name in each.__code__.co_names for each in methods)
