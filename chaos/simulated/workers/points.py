@@ -1,15 +1,19 @@
 """Fault points: the places where application code waits, and where a random fault can strike."""
 
+import asyncio
 import linecache
 import os
 import sys
+import threading
 import traceback
+import zlib
 from collections.abc import Iterable
 from pathlib import Path
 from types import FrameType
 from typing import Final
 
 import attrs
+import trio
 
 from chaos.simulated.workers.origins import logical_stack
 
@@ -17,6 +21,8 @@ BEFORE_REQUEST: Final = "before a cache request"
 AFTER_REQUEST: Final = "after a cache request"
 BEFORE_QUERY: Final = "before a database query"
 AFTER_QUERY: Final = "after a database query"
+BEFORE_CALL: Final = "before a call"
+AFTER_CALL: Final = "after a call"
 IN_SLEEP: Final = "in a sleep"
 
 SUBJECTS_MAX: Final = 100
@@ -31,8 +37,10 @@ PLUMBING: Final = (
     "django.core.cache.",
     "django.db.",
     "django.utils.",
+    "sqlalchemy.",
 )
 """Modules that only pass on the calls of a library, and so are not shown as its line."""
+CLIENTS: Final = ("redis.", "valkey.")
 
 
 @attrs.frozen
@@ -56,6 +64,8 @@ class Point:
         call: the request or query, with its keys and values.
         subjects: its keys or tables.
         result: its outcome, once it has ended.
+        caller: identifies the thread or task that makes the call.
+        path: a checksum of all library lines that lead from the application to the call.
     """
 
     moment: str
@@ -74,6 +84,8 @@ class Point:
     call: str = attrs.field(default="", eq=False)
     subjects: tuple[str, ...] = attrs.field(default=(), eq=False)
     result: str = attrs.field(default="", eq=False)
+    caller: int = attrs.field(default=0, eq=False)
+    path: int = attrs.field(default=0, eq=False)
 
 
 def is_users(frame: FrameType) -> bool:
@@ -102,16 +114,30 @@ def point_in(moment: str, stack: Iterable[tuple[FrameType, int]]) -> Point:
     for frame, line in stack:
         if frame.f_code.co_qualname in ROOTS:
             break
-        if is_users(frame) and not _module(frame).startswith("redis."):  # it counts as the client
-            if "-packages" not in frame.f_code.co_filename:
+        if is_users(frame) and not _module(frame).startswith(CLIENTS):
+            is_installed = "-packages" in frame.f_code.co_filename
+            if not (is_installed or _module(frame).startswith(PLUMBING)):  # it may generate code
                 own = frame, line
                 break
             libraries.append((frame, line))
     if own is None and not libraries:
-        return Point(moment, NO_PLACE, "")
+        return Point(moment, NO_PLACE, "", caller=_caller())
     inner = next((each for each in libraries if not _module(each[0]).startswith(PLUMBING)), None)
     library, source = _located(*inner) if inner else ("", "")
-    return Point(moment, *_located(*own or libraries[0]), library=library, library_source=source)
+    path = zlib.crc32(str([line for _, line in libraries]).encode())
+    return Point(
+        moment, *_located(*own or libraries[0]), library=library, library_source=source,
+        caller=_caller(), path=path,
+    )  # fmt: skip
+
+
+def _caller() -> int:
+    task: object = None
+    if loop := asyncio._get_running_loop():  # noqa: SLF001 - documented
+        task = asyncio.current_task(loop)
+    elif trio.lowlevel.in_trio_task():
+        task = trio.lowlevel.current_task()
+    return hash((threading.current_thread(), task))
 
 
 def _located(frame: FrameType, line: int) -> tuple[str, str]:
