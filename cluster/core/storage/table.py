@@ -176,6 +176,7 @@ class RecordTable:
     __slots__ = (
         "_bookmarks",
         "_bytes",
+        "_length",
         "_marker_bytes",
         "_partitions",
         "_rest_until_ms",
@@ -229,6 +230,7 @@ class RecordTable:
         self._sweep_at = [_NEVER] * partitions
         self._rest_until_ms = 0
         self._sweep_next = 0
+        self._length = 0
         self._bytes = 0
         self._marker_bytes = 0
         self._spared = [0] * (partitions + 1)
@@ -256,7 +258,7 @@ class RecordTable:
 
     def __len__(self) -> int:
         """Return the number of stored keys, including tombstones and expiry markers."""
-        return sum(map(len, self._partitions))
+        return self._length
 
     @property
     def partitions(self) -> int:
@@ -381,6 +383,7 @@ class RecordTable:
                     if may_be_purged and purged.has(partition, hashed >> leaf_shift, record):
                         continue
                     self._count_in(partition, key, record)
+                self._length += 1
                 added_bytes += RECORD_OVERHEAD_BYTES + len(key) + len(record)
                 if key >= PREFIX:
                     self.reserved += _is_reserved_value(key, record)
@@ -491,6 +494,7 @@ class RecordTable:
         """
         assert not self._partitions[partition], "nothing is merged"
         self._partitions[partition] = records
+        self._length += len(records)
         self.reserved += _reserved_values(records)
         held = [*records.values()]
         size = sum(map(len, records)) + sum(map(len, held))
@@ -512,6 +516,7 @@ class RecordTable:
         """Remove an existing key's record, without leaving a tombstone."""
         hashed = hash_of(key)
         held = self._partitions[hashed >> self._shift].pop(key)
+        self._length -= 1
         self.removals[hashed >> self._shift] += 1
         self._bookmarks.pop(key, None)
         self._bytes -= _size_of(key, held)
@@ -529,6 +534,7 @@ class RecordTable:
         """
         records = self._partitions[partition]
         self._partitions[partition] = {}
+        self._length -= len(records)
         self.dropped.add(records)
         self._spared[_DROPPED] += self._spared[partition]
         self._spared[partition] = 0
