@@ -16,6 +16,7 @@ from cluster.config.redis_ports import PortKind
 from cluster.core.membership.tickets import LastTickets
 from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.ring_automation.absence import AbsenceWatch
+from cluster.core.ring_keeper.founding import FIRST_STARTUP_WAIT_S
 from cluster.core.types import Level
 from cluster.environment import Environment
 from cluster.gateway.access.client_slots import ClientSlots
@@ -299,5 +300,6 @@ def _front_door(
             has_saved_ring=wiring.has_saved_ring,
             on_bound=gateway.on_bound,
             clients_max=gateway.budget.clients,
+            ring_within_s=FIRST_STARTUP_WAIT_S if wiring.config.founding.may_have_had_peers else 0,
         ),
     )

@@ -30,6 +30,7 @@ from cluster.config.redis_ports import RedisOptions
 from cluster.config.repair import RepairOptions
 from cluster.config.requests import FRAME_VALUES_MIN, RequestOptions
 from cluster.config.watching import WatchingOptions
+from cluster.core.ring_keeper.founding import FoundingOptions
 from cluster.core.storage.memory.sizing import MIB, left_for_hints, memory_max_within
 from cluster.core.types import NODE_ID_CHARS_MAX
 from cluster.errors import ConfigError
@@ -83,6 +84,16 @@ class Config(
     JoiningOptions,
 ):
     """All options of a node. Built by `load`, or directly with keyword arguments in tests."""
+
+    @property
+    def founding(self) -> FoundingOptions:
+        """The options that decide whether this node founds a cluster."""
+        return FoundingOptions(
+            bootstrap_expect=self.bootstrap_expect,
+            has_seeds=self.has_seeds,
+            has_fixed_port=bool(port_of(self.advertise or self.bind)),
+            has_disk=self.data_dir is not None,
+        )
 
     def validate(self) -> None:
         """Check the relations between options.

@@ -5,10 +5,9 @@ from typing import ClassVar
 import attrs
 
 from cluster.core.ring.ring_spec import MEMBERS_MAX
-from cluster.core.ring_keeper.founding import FoundingOptions
 from cluster.parsing.option_table import count, option, switch
 from cluster.parsing.plugin_classes import class_with_options
-from cluster.parsing.values import OFF, completed, either, host_fixed_port, host_port, name, port_of
+from cluster.parsing.values import OFF, completed, either, host_fixed_port, host_port, name
 
 
 @attrs.frozen(kw_only=True, slots=False)
@@ -120,12 +119,3 @@ class JoiningOptions:
     def has_seeds(self) -> bool:
         """Whether this node looks for other nodes."""
         return bool(self.seeds or self.seed_source)
-
-    @property
-    def founding(self) -> FoundingOptions:
-        """The options that decide whether this node founds a cluster."""
-        return FoundingOptions(
-            bootstrap_expect=self.bootstrap_expect,
-            has_seeds=self.has_seeds,
-            has_fixed_port=bool(port_of(self.advertise or self.bind)),
-        )

@@ -20,7 +20,7 @@ from cluster.core.ring_keeper.effects import (
     SaveVote,
     SendToPeer,
 )
-from cluster.core.ring_keeper.founding import STARTUP_WAIT_S, FoundingOptions, plan_start
+from cluster.core.ring_keeper.founding import FoundingOptions, plan_start
 from cluster.core.ring_keeper.ring_agreement import PeerVote, RingPeer
 from cluster.core.ring_keeper.ring_consensus import RingConsensus
 from cluster.core.ring_keeper.ring_machine import RingMachine
@@ -92,7 +92,7 @@ class KeeperHost:
             partitions=PARTITIONS,
             replication_factor=3,
         )
-        self.wake_at = self._wait_ends_at = network.now + STARTUP_WAIT_S
+        self.wake_at = self._wait_ends_at = network.now + plan.wait_s
         self.core.start(address_of(name))
 
     @property

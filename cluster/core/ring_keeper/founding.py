@@ -20,6 +20,10 @@ STARTUP_WAIT_S: Final = 3.0
 """How long a starting node waits for others to send it the latest ring. The wait matters if there
 is no node to ask, or the nodes asked lack that ring. It is `peers.link.REDIAL_MAX_S` plus 2 s."""
 
+FIRST_STARTUP_WAIT_S: Final = 1.5
+"""How long a first node with an empty disk waits for others to send it the latest ring. Its clients
+are blocked meanwhile, and most time out after 2 s."""
+
 
 @attrs.frozen(kw_only=True)
 class FoundingOptions:
@@ -29,11 +33,13 @@ class FoundingOptions:
         bootstrap_expect: the value of `--bootstrap-expect`; None if it is not set.
         has_seeds: whether the node is configured with addresses of other nodes.
         has_fixed_port: whether the node listens on the same port in every boot.
+        has_disk: whether the node saves its ring.
     """
 
     bootstrap_expect: int | None
     has_seeds: bool
     has_fixed_port: bool
+    has_disk: bool
 
     @property
     def founders(self) -> int:
@@ -44,11 +50,17 @@ class FoundingOptions:
 
     @property
     def founds_alone(self) -> bool:
-        """Whether each boot without a saved ring creates a one-node cluster at the same address.
+        """Whether each boot creates a one-node cluster at the same address.
 
-        Such a node cannot know that it had peers, so it may only have peers if it has a disk.
+        Such a node cannot know that it had peers, so it refuses joins.
         """
-        return self.founders == 1 and self.has_fixed_port
+        return self.founders == 1 and self.has_fixed_port and not self.has_disk
+
+    @property
+    def may_have_had_peers(self) -> bool:
+        """Whether this is a first node that accepts joins, and would forget them with its disk."""
+        is_first = self.bootstrap_expect is None and not self.has_seeds
+        return is_first and self.has_fixed_port and self.has_disk
 
 
 @attrs.frozen(kw_only=True)
@@ -57,13 +69,21 @@ class StartPlan:
 
     Attributes:
         founders: how many members, including this node, must meet to bootstrap a cluster.
+        founds_after_wait: whether to bootstrap a one-node cluster if no node with a ring connects
+            within `wait_s`.
         saved_ring: the latest ring on the node's disk, if any.
         saved_founding: the boot of each founder of that ring; empty if unknown.
     """
 
     founders: int = NO_FOUNDERS
+    founds_after_wait: bool = False
     saved_ring: RingSpec | None = None
     saved_founding: tuple[tuple[NodeId, BootId], ...] = ()
+
+    @property
+    def wait_s(self) -> float:
+        """How long to wait for other nodes to send their ring."""
+        return FIRST_STARTUP_WAIT_S if self.founds_after_wait else STARTUP_WAIT_S
 
 
 def plan_start(
@@ -84,4 +104,6 @@ def plan_start(
     if saved:
         latest = max(saved, key=lambda ring: ring.epoch)
         return StartPlan(saved_ring=latest, saved_founding=tuple(founding))
+    if options.may_have_had_peers:
+        return StartPlan(founds_after_wait=True)
     return StartPlan(founders=options.founders)

@@ -110,7 +110,7 @@ class RingMachine:
     def start(self, address: str) -> None:
         """Adopt the saved ring or bootstrap a one-node cluster, if the plan says so.
 
-        Call this before passing in any ring or member. After `STARTUP_WAIT_S`, call
+        Call this before passing in any ring or member. After `StartPlan.wait_s`, call
         `end_startup_wait`.
         """
         self.is_started = True
@@ -123,8 +123,10 @@ class RingMachine:
         self._apply(self.tracker.start(), self._own)
 
     def end_startup_wait(self) -> None:
-        """Note that other nodes have had time to send their ring."""
+        """End the startup wait. If the plan says so and no ring is known, bootstrap a cluster."""
         self._has_waited = True
+        if self.plan.founds_after_wait:
+            self._apply(self.tracker.bootstrap_alone(), self._own)
         self.agreement.on_startup_wait_over()
 
     def why_no_ring(self) -> str:

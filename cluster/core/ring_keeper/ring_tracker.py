@@ -4,7 +4,8 @@
 all. Every such node sorts the same members into the same view, so no vote is needed. The members
 must all know each other and no other node. Because the set of nodes that a node knows only grows,
 no node ends up in two first rings, even if there are more nodes than expected. All other nodes
-adopt the view of a ring member. A node that expects no members never bootstraps.
+adopt the view of a ring member. A node that expects no members never bootstraps, except for the
+first node of a cluster if no former peer connects to it in time (`bootstrap_alone`).
 
 **Later rings.** A view is replaced only by a later ring from the same bootstrap, so its epoch never
 decreases. A separately bootstrapped ring is a conflict, whatever its epoch. It is reported and
@@ -184,6 +185,12 @@ class RingTracker:
     def start(self) -> RingOutput:
         """Bootstrap a one-node cluster if `bootstrap_expect` is 1 and no ring is known."""
         return RingOutput(changed=self._bootstrap_if_complete())
+
+    def bootstrap_alone(self) -> RingOutput:
+        """Bootstrap a cluster of one node, unless a ring is known already."""
+        if self.view is not None or any(self._has_ring.values()):
+            return RingOutput()
+        return RingOutput(changed=self._begin((self._own,)))
 
     @property
     def obstacle(self) -> str:

@@ -111,6 +111,9 @@ CLIENTS_MAX: Final = 10_000
 PENDING_HANDSHAKES_MAX: Final = 256
 """Maximum number of open connections that have not authenticated yet."""
 
+RING_LATE_S: Final = 0.25
+"""Extra time that clients wait for a node's first ring, beyond `ring_within_s`."""
+
 CONNECTION_BITS: Final = 40
 """Width of a connection number. The higher bits hold the front door's incarnation."""
 
@@ -184,6 +187,8 @@ class FrontDoorOptions:
         has_saved_ring: whether the node started with a ring loaded from disk.
         clients_max: maximum number of connected clients. Further ones are refused in the handshake,
             so that peers can always connect.
+        ring_within_s: the expected time until a starting node has a ring. Clients that connect
+            earlier wait for it. If 0, they are accepted at once and told that there is no ring.
         probe_timeout_s: the failure detector's timeout, which operators raise on slow networks.
     """
 
@@ -198,6 +203,7 @@ class FrontDoorOptions:
     tickets: LastTickets = attrs.field(factory=LastTickets)
     has_saved_ring: bool = False
     clients_max: int = CLIENTS_MAX
+    ring_within_s: float = 0.0
     probe_timeout_s: float = 0.0
 
 
@@ -244,6 +250,8 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         self._addresses: Final = ClientAddresses()
         self._bound: Final = trio.Event()
         self._failure: OSError | None = None
+        self._has_ring: Final = trio.Event()
+        self._ring_by = -math.inf
         """The deadline for clients that wait for the first ring."""
         self._peer_sessions: dict[int, PeerConnection] = {}
         self._peer_hellos: Final[dict[int, Hello]] = {}
@@ -282,6 +290,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         match message:
             case RingChanged():
                 self._ring.use(message.view)
+                self._has_ring.set()
             case PeerUp():
                 self._peers.add(message)
                 self._options.gate.has_peers = True
@@ -300,7 +309,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             case BootsKnown():
                 self._on_journals_known(message)
             case _Listening():
-                self._on_listening(message.address)
+                self._on_listening(ctx, message.address)
             case Republish():
                 self._tell_again(message.to)
             case _ListeningEnded():
@@ -340,8 +349,10 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
                 ctx.ref.tell_control(_Listening(address))
             self._bound.set()
 
-    def _on_listening(self, address: str) -> None:
+    def _on_listening(self, ctx: _Context, address: str) -> None:
         self._local = self._options.local(address)
+        if self._options.ring_within_s:
+            self._ring_by = ctx.now() + self._options.ring_within_s + RING_LATE_S
         bound = Bound(self._local.address)
         self._node.refs.ring_keeper.tell_control(bound)
         self._node.refs.peers.tell_control(bound)
@@ -414,11 +425,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         try:
             with pending.scope:
                 return await accept_handshake(
-                    connection,
-                    judged,
-                    self._options.limits,
-                    admit=admitted,
-                    doubt=self._refuse_duplicate_id,
+                    connection, judged, self._options.limits, admit=admitted, doubt=self._check
                 )
         except ConnectionLost:
             self._metrics.silent.value += 1
@@ -495,6 +502,14 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
                 return up
         return None
 
+    async def _check(self, hello: Hello) -> Reject | None:
+        """Delay a client until this node has a ring, and refuse a node whose id is taken."""
+        if hello.role != ROLE_CLIENT:
+            return await self._refuse_duplicate_id(hello)
+        with trio.move_on_at(self._ring_by):
+            await self._has_ring.wait()
+        return None
+
     async def _refuse_duplicate_id(self, hello: Hello) -> Reject | None:
         """Refuse a node if its id is taken, or if it is a stranger and one of its peers' ids is.
 
@@ -502,8 +517,6 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         """
         own, node = self._local, self._node
         assert own is not None, "`_answer` has accepted the node"
-        if hello.role == ROLE_CLIENT:
-            return None
         taken: dict[str, str] = {}  # the addresses of the nodes that have these ids here
 
         async def check_id(node_id: str, boot: int) -> None:

@@ -557,7 +557,7 @@ class ControlApi(ControlAccess):
             "memory_max": total_of(self.registry, "memory_limit_bytes"),
             "tombstone_bytes_max": self._config.tombstone_max_bytes,
             "placement": PLACEMENT_VERSION,
-            "founds_alone": self._config.data_dir is None and self._config.founding.founds_alone,
+            "founds_alone": self._config.founding.founds_alone,
             "wall_ms": self._node.environment.machine_ms(),
             "uptime_s": round(self._node.environment.now() - self._started_at, 3),
             "clock_offset_max_ms": self._config.clock_offset_max_ms,

@@ -29,7 +29,7 @@ from cluster.core.ring_keeper.effects import (
     SaveVote,
     SendToPeer,
 )
-from cluster.core.ring_keeper.founding import NO_FOUNDERS, STARTUP_WAIT_S
+from cluster.core.ring_keeper.founding import NO_FOUNDERS
 from cluster.core.ring_keeper.ring_agreement import PeerVote, RingPeer
 from cluster.core.ring_keeper.ring_machine import RingMachine
 from cluster.core.types import CoreError
@@ -205,7 +205,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._core.start(address)
         self._carry_out_effects(ctx)
         self._waiting_timer.restart(ctx, WAITING_S)
-        self._startup_timer.restart(ctx, STARTUP_WAIT_S)
+        self._startup_timer.restart(ctx, self._core.plan.wait_s)
         # `receive` has dropped all messages about rings and members so far, so ask again.
         self._request_state(ctx)
 

@@ -293,6 +293,24 @@ async def test_a_first_node_with_a_disk_accepts_joins_and_never_serves_alone():
                 await one.get("key")
 
 
+@pytest.mark.slow
+@virtual()
+async def test_a_first_node_on_a_new_disk_finds_its_peers_before_it_serves():
+    async with empty_cluster() as cluster:
+        await cluster.start("n1", data_dir="disk")
+        for name in ("n2", "n3"):
+            await cluster.start(name, seeds=("n1",), join=True)
+        await trio.sleep(20)
+        async with cluster.client("n2") as cache:
+            await cache.set("key", "value", consistency=ALL)
+        cluster.kill("n1")
+        del cluster.disks["n1"]
+        await trio.sleep(5)
+        await cluster.start("n1", data_dir="disk")
+        async with cluster.only("n1") as one:
+            assert await one.get("key", timeout=5) == "value"
+
+
 @virtual()
 async def test_a_single_node_serves_at_once():
     async with empty_cluster() as cluster:

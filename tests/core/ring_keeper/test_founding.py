@@ -13,6 +13,10 @@ OPTIONS = st.builds(
     bootstrap_expect=st.none() | st.integers(0, 5),
     has_seeds=st.booleans(),
     has_fixed_port=st.booleans(),
+    has_disk=st.booleans(),
+)
+FIRST_WITH_DISK = FoundingOptions(
+    bootstrap_expect=None, has_seeds=False, has_fixed_port=True, has_disk=True
 )
 RINGS = st.integers(1, 4).map(lambda epoch: attrs.evolve(founded("abc"), epoch=epoch))
 
@@ -29,4 +33,6 @@ def test_a_node_with_saved_rings_goes_on_with_the_latest_and_never_founds(option
 def test_a_node_founds_unasked_only_without_seeds(options):
     unasked = NO_FOUNDERS if options.has_seeds else 1
     expected = unasked if options.bootstrap_expect is None else options.bootstrap_expect
-    assert plan_start(options).founders == expected
+    plan = plan_start(options)
+    assert (1 if plan.founds_after_wait else plan.founders) == expected
+    assert plan.founds_after_wait == (options == FIRST_WITH_DISK)

@@ -52,7 +52,10 @@ class Keepers(WorldPart):
         expect = None if founders == "first" else int(founders)
         for name in NAMES:
             self._options[name] = FoundingOptions(
-                bootstrap_expect=expect, has_seeds=name != "k1", has_fixed_port=True
+                bootstrap_expect=expect,
+                has_seeds=name != "k1",
+                has_fixed_port=True,
+                has_disk=storage == "disks",
             )
             self._boot(name, KeeperDisk() if storage == "disks" else None)
 
