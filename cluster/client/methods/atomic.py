@@ -30,7 +30,7 @@ from cluster.client.values import (
     pairs_of_batch,
     ttl_to_ms,
 )
-from cluster.core.messages.operations import NO_LOCK, AtomicKind
+from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.record import body_of, has_value, stamp_of
 from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue
 
@@ -212,7 +212,7 @@ class AtomicCache(DataCache):
                     condition = has_stamp(stamp_of(record))
                 else:
                     old = None
-                    kind, condition = AtomicKind.ADD, NO_LOCK
+                    kind, condition = AtomicKind.ADD, b""
                 with FreshReads():
                     value = function(old)
                 if inspect.iscoroutine(value):

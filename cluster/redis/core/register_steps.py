@@ -32,6 +32,8 @@ _UNWRITTEN: Final = bytes(STAMP_BYTES - 1) + b"\1"
 _INCREMENTS: Final = frozenset(
     b"incr incrby incrbyfloat decr decrby hincrby hincrbyfloat zincrby".split()
 )
+_INCREMENT_OPTIONS: Final = {b"zadd": b"incr", b"bitfield": b"incrby"}
+"""Commands that increment only with an option."""
 
 
 def _why_invalid(body: bytes) -> str:
@@ -84,9 +86,14 @@ def _execute(
 def increments(calls: Sequence[Call], answers: Sequence[Answer]) -> bool:
     """Whether one of the calls has incremented a number, also in a hash or sorted set."""
     return any(
-        call[0] in _INCREMENTS and not isinstance(answer, Problem)
+        _is_increment(call) and not isinstance(answer, Problem)
         for call, answer in zip(calls, answers, strict=True)
     )
+
+
+def _is_increment(call: Call) -> bool:
+    option = _INCREMENT_OPTIONS.get(call[0])
+    return call[0] in _INCREMENTS if option is None else option in map(bytes.lower, call[2:])
 
 
 def takes_lock(calls: Sequence[Call], version: bytes | None) -> bool:

@@ -47,7 +47,10 @@ async def test_new_counters_and_locks_are_refused_and_everything_else_works():
     async with redis_cluster(1, **SMALL) as cluster, cluster.client() as cache:
         say = await talker(cluster)
         assert await say("SET held token NX") == "OK"
+        assert await cache.update("balance", lambda _: 10) == 10
         counters = await fill(cache)
+        with pytest.raises(StoreFull):
+            await cache.update("new", lambda _: 10)
         with pytest.raises(StoreFull, match=r"never evicted.*--memory-max"):
             await cache.add("lock", "token")
         with pytest.raises(StoreFull):
@@ -63,6 +66,7 @@ async def test_new_counters_and_locks_are_refused_and_everything_else_works():
                 await trio.sleep(0.1)
         assert sum(await metric(cluster, "evicted_total")) > 20
         assert await cache.incr_many(counters) == dict.fromkeys(counters, 2)
+        assert await cache.update("balance", lambda old: old + 1) == 11
         lines = "INCR counter:0", "SET held other NX", "EXPIRE held 9", "DEL held"
         assert [await say(line) for line in lines] == [3, None, 1, 1]
         await cache.delete_many(counters)

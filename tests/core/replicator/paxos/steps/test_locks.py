@@ -98,6 +98,10 @@ def test_a_lock_is_protected_with_or_without_an_expiry():
         (command("incrbyfloat 0.5"), True),
         (command("hincrby field 1"), True),
         (command("zincrby 1 member"), True),
+        (command("zadd INCR 1 member"), True),
+        (command("zadd 1 member"), False),
+        (command("bitfield incrby u8 0 1"), True),
+        (command("bitfield set u8 0 1"), False),
         (command("hset field token", "expire 5"), False),
     ],
 )
