@@ -93,7 +93,7 @@ def increments(calls: Sequence[Call], answers: Sequence[Answer]) -> bool:
 
 def _is_increment(call: Call) -> bool:
     option = _INCREMENT_OPTIONS.get(call[0])
-    return call[0] in _INCREMENTS if option is None else option in map(bytes.lower, call[2:])
+    return call[0] in _INCREMENTS if option is None else option in map(bytes.lower, call[1:])
 
 
 def takes_lock(calls: Sequence[Call], version: bytes | None) -> bool:
