@@ -1,7 +1,8 @@
 """Decides which operations take the direct path.
 
 An operation that the direct path hands over to a coordinator costs more than one that goes there at
-once. So each hand-over starts a *rest*: a number of operations that skip the direct path.
+once. So repeated hand-overs start a *rest*: a number of operations that skip the direct path. A
+single one does not, because it is usually about its key, such as one that was atomically deleted.
 """
 
 from typing import Final
@@ -52,7 +53,7 @@ class PathChoice:
         self._always: Final = always
         self._rest = 0
         """Number of operations left in the current rest."""
-        self._next_rest = REST_FIRST
+        self._next_rest = 0
 
     def choose_direct(self, in_flight: int) -> bool:
         """Decide whether the next operation tries the direct path. Each call shortens a rest."""
@@ -63,16 +64,14 @@ class PathChoice:
             return False
         return in_flight < DIRECT_IN_FLIGHT_MAX or nodes_per_owner(self._router.ring) > 1
 
-    def note_hand_over(self) -> None:
-        """Begin a rest, and double the next one."""
-        assert REST_FIRST <= self._next_rest <= REST_MAX, "rests double and halve between these"
-        self._rest = self._next_rest
-        self._next_rest = min(2 * self._next_rest, REST_MAX)
+    def note_hand_over(self, *, is_overload: bool = False) -> None:
+        """Begin a rest, and double the next one. With overloaded owners, no rest is skipped."""
+        self._rest = self._next_rest or (REST_FIRST if is_overload else 0)
+        self._next_rest = min(2 * self._rest or REST_FIRST, REST_MAX)
 
     def note_success(self) -> None:
-        """Halve the next rest."""
-        if self._next_rest > REST_FIRST:
-            self._next_rest //= 2
+        """Halve the next rest, or skip it if it is the shortest."""
+        self._next_rest = self._next_rest // 2 if self._next_rest > REST_FIRST else 0
 
 
 def suits_direct_path(operation: BatchOperation, request_bytes_max: int) -> bool:

@@ -92,7 +92,7 @@ class DirectOutcomes:
         """Hand over keys that a busy owner refused, after a pause and within the retry budget."""
         for operation, indices in pieces:
             if not operation.done:
-                self._count_hand_over()
+                self._count_hand_over(is_overload=True)
                 self._operations.take_over_later(operation, indices, overload, now)
 
     def _is_any_stale(self, piece: Piece, records: Iterable[bytes | None]) -> bool:
@@ -101,6 +101,6 @@ class DirectOutcomes:
         marks = map(operation.marks.__getitem__, indices)
         return any(map(self._session.is_stale, marks, records))
 
-    def _count_hand_over(self) -> None:
+    def _count_hand_over(self, *, is_overload: bool = False) -> None:
         self.handed_over += 1
-        self._choice.note_hand_over()
+        self._choice.note_hand_over(is_overload=is_overload)

@@ -61,11 +61,18 @@ def test_a_shared_round_has_the_earliest_deadline_of_writes_and_the_latest_of_re
 def test_rests_double_up_to_a_limit_and_halve_after_a_success():
     choice = PathChoice(Router(), always=False)
     rests = [rest_after_hand_over(choice) for _ in range(10)]
-    assert rests[:2] == [REST_FIRST, 2 * REST_FIRST]
+    assert rests[:3] == [0, REST_FIRST, 2 * REST_FIRST]
     assert rests[-2:] == [REST_MAX, REST_MAX]
     choice.note_success()
     assert rest_after_hand_over(choice) == REST_MAX // 2
     assert rest_after_hand_over(PathChoice(Router(), always=True)) == 0
+
+
+def test_single_hand_overs_between_successes_start_no_rest():
+    choice = PathChoice(Router(), always=False)
+    for _ in range(5):
+        assert rest_after_hand_over(choice) == 0
+        choice.note_success()
 
 
 def test_large_writes_and_writes_at_one_go_to_a_coordinator():
