@@ -1,10 +1,16 @@
-// Asks this node. The token of the user stays in this tab.
+// Sends requests to this node. The user's token stays in this tab.
+//
+// A request belongs to the token that it was sent with. Once that token is replaced or rejected, the
+// request is aborted and its promise never settles, so no page can show its answer to the next user.
 
 const TOKEN = "hypercache-token";
 const TIMEOUT_MS = 30000;
 const OVERVIEW_TIMEOUT_MS = 10000; // until then, the page shows old figures as current
 
-/** The node refused a request: `status` is that of HTTP, 0 if there was no answer. */
+let session = new AbortController();
+let onTokenChange = null;
+
+/** A request failed: `status` is that of HTTP, 0 if there was no answer. */
 export class Refused extends Error {
   constructor(status, message) {
     super(message);
@@ -16,53 +22,65 @@ export function token() {
   return sessionStorage.getItem(TOKEN) ?? "";
 }
 
-export function keepToken(value) {
+/** Replaces the token. `rejection` says why the user has to sign in. */
+export function keepToken(value, rejection = "") {
   if (value) sessionStorage.setItem(TOKEN, value);
   else sessionStorage.removeItem(TOKEN);
+  session.abort();
+  session = new AbortController();
+  onTokenChange(rejection);
+}
+
+/** Calls `listener` with the `rejection` whenever the token is replaced. */
+export function watchToken(listener) {
+  onTokenChange = listener;
 }
 
 /** GET a path; `query` has its parameters. */
 export function get(path, query = {}) {
   const given = Object.entries(query).filter(([, value]) => value !== undefined && value !== "");
   const search = new URLSearchParams(given).toString();
-  return ask(search ? `${path}?${search}` : path, {});
+  return bodyOf(send(search ? `${path}?${search}` : path, TIMEOUT_MS));
 }
 
 /** The state of the cluster. The first answer is asked for while the other files still load. */
 export function overview() {
-  const answer = early ?? askOverview();
+  const sent = early ?? askOverview();
   early = null;
-  return answer;
+  return bodyOf(sent);
 }
 
 function askOverview() {
-  return ask("/cluster/overview", { signal: AbortSignal.timeout(OVERVIEW_TIMEOUT_MS) });
+  return send("/cluster/overview", OVERVIEW_TIMEOUT_MS);
 }
 
 /** POST an object to a path. */
 export function post(path, body) {
-  return ask(path, { method: "POST", body: JSON.stringify(body) });
+  return bodyOf(send(path, TIMEOUT_MS, { method: "POST", body: JSON.stringify(body) }));
 }
 
-async function ask(address, options) {
+/** Resolves to the status and body of the answer, and the signal of the session that asked. */
+async function send(address, timeoutMs, options = {}) {
+  const asker = session.signal;
+  const signal = AbortSignal.any([asker, AbortSignal.timeout(timeoutMs)]);
   const headers = { accept: "application/json" };
   if (token()) headers.authorization = `Bearer ${token()}`;
-  let response;
   try {
-    response = await fetch(address, {
-      signal: AbortSignal.timeout(TIMEOUT_MS),
-      ...options,
-      headers,
-      cache: "no-store",
-      credentials: "same-origin",
-    });
+    const response = await fetch(address, { ...options, signal, headers, cache: "no-store", credentials: "same-origin" });
+    const { ok, status } = response;
+    const body = ok && status !== 204 ? await response.json() : await response.json().catch(() => null);
+    return { asker, ok, status, body };
   } catch {
-    throw new Refused(0, "This node does not answer.");
+    return { asker, ok: false, status: 0, body: { message: "This node does not answer." } };
   }
-  const body = await response.json().catch(() => null);
-  if (response.ok) return body;
-  throw new Refused(response.status, body?.message ?? `The node answered ${response.status}.`);
+}
+
+async function bodyOf(sent) {
+  const { asker, ok, status, body } = await sent;
+  if (status === 401 && !asker.aborted) keepToken("", token() ? `The node rejected this token: ${body?.message ?? "it is invalid"}` : "This cluster requires a token.");
+  if (asker.aborted) return new Promise(() => {});
+  if (ok) return body;
+  throw new Refused(status, body?.message ?? `The node answered ${status}.`);
 }
 
 let early = askOverview();
-early.catch(() => {}); // whoever takes it hears of the error

@@ -1,8 +1,8 @@
 // Shows the page that the address names, and renews the data of the cluster.
 
-import { keepToken, overview, Refused, token } from "./api.js";
+import { keepToken, overview, Refused, token, watchToken } from "./api.js";
 import { fill } from "./dom.js";
-import { clock } from "./format.js";
+import { clock, visible } from "./format.js";
 import { OverviewPage } from "./overview.js";
 import { showSummary } from "./summary.js";
 
@@ -14,6 +14,7 @@ const main = document.getElementById("main");
 const trouble = document.getElementById("trouble");
 const fresh = document.getElementById("fresh");
 const signIn = document.getElementById("sign-in");
+const tokenInput = document.getElementById("token");
 const identity = document.getElementById("identity");
 
 let page = null;
@@ -23,6 +24,8 @@ let title = "";
 let stale = ""; // why `latest` is out of date
 let timer = 0;
 let isComplete = false;
+let shownToken = token();
+let visit = history.state?.visit ?? Math.random(); // marks the history entries of the present token
 
 /** Adds the pages that the first view does not need. */
 export function addPages(more) {
@@ -33,6 +36,7 @@ export function addPages(more) {
 
 /** Shows the page of the present address. */
 function route() {
+  if ((history.state?.visit ?? visit) !== visit) history.replaceState(null, "", "#/"); // it may name another user's key
   const [name, ...rest] = location.hash.replace(/^#\/?/, "").split("/").map(decoded);
   if (shown === location.hash || !(pages.has(name) || isComplete)) return;
   shown = location.hash;
@@ -65,6 +69,7 @@ function summarize() {
 
 function show() {
   if (!page) return; // its file still loads
+  if (token()) history.replaceState({ visit }, "");
   page.update(latest);
   if (page.root.parentElement === main) return;
   const hadFocus = main.contains(document.activeElement);
@@ -86,18 +91,13 @@ async function renew() {
     show();
   } catch (error) {
     if (!(error instanceof Refused)) throw error;
-    stale = { 0: "No connection", 401: "Not signed in" }[error.status] ?? "No current data";
-    if (error.status === 401) {
-      ask(error.message);
-      return;
-    }
+    stale = error.status ? "No current data" : "No connection";
     fill(trouble, troubleText(error));
     trouble.hidden = false;
   } finally {
     summarize();
-    fill(identity, token() ? "Sign out …" : "Sign in");
     clearTimeout(timer); // another call may have set it meanwhile
-    if (!signIn.open) timer = setTimeout(renew, document.hidden ? Math.max(waitMs, BACKGROUND_MS) : waitMs);
+    timer = setTimeout(renew, document.hidden ? Math.max(waitMs, BACKGROUND_MS) : waitMs);
   }
 }
 
@@ -107,24 +107,50 @@ function troubleText(error) {
   return `${what} The figures below are from ${clock(latest.at_ms)}. Retrying …`;
 }
 
+/** Discards everything that was loaded with the previous token. */
+function startOver(rejection) {
+  clearTimeout(timer);
+  page?.close?.();
+  page = shown = latest = null;
+  shownToken = token();
+  visit = Math.random();
+  stale = rejection ? "Not signed in" : "";
+  trouble.hidden = true;
+  for (const each of [main, trouble, fresh, document.getElementById("cluster")]) each.replaceChildren();
+  for (const each of document.querySelectorAll("dialog:not(#sign-in)")) each.remove();
+  fill(identity, token() ? "Sign out …" : "Sign in");
+  route();
+  if (rejection) ask(rejection);
+  else renew();
+}
+
 function ask(reason) {
   identity.hidden = false;
-  const refused = reason && `The node rejected this token: ${reason}`;
-  fill(document.getElementById("sign-in-reason"), token() ? refused : "This cluster requires a token.");
+  fill(document.getElementById("sign-in-reason"), reason);
   document.getElementById("forget").hidden = !token();
-  signIn.returnValue = "";
   if (!signIn.open) signIn.showModal();
 }
 
+signIn.addEventListener("submit", (event) => {
+  event.preventDefault();
+  const typed = tokenInput.value.trim();
+  const [odd] = typed.match(/[^ -~]/u) ?? []; // a browser cannot send it in a header
+  if (odd) {
+    ask(`This token is invalid: it contains the character ${visible(odd)}. Paste it again, without quotes or formatting.`);
+    return;
+  }
+  signIn.close();
+  keepToken(typed);
+});
 signIn.addEventListener("close", () => {
-  const input = document.getElementById("token");
-  if (signIn.returnValue === "use") keepToken(input.value.trim());
-  input.value = "";
-  renew();
+  tokenInput.value = "";
+});
+signIn.addEventListener("cancel", () => {
+  if (!latest) renew(); // the cluster may allow anonymous access
 });
 document.getElementById("forget").addEventListener("click", () => {
+  signIn.close();
   keepToken("");
-  signIn.close("");
 });
 document.querySelector(".skip").addEventListener("click", (event) => {
   event.preventDefault(); // the address names the page
@@ -132,9 +158,14 @@ document.querySelector(".skip").addEventListener("click", (event) => {
 });
 identity.addEventListener("click", () => ask(""));
 identity.hidden = !token();
+if (token()) fill(identity, "Sign out …");
+watchToken(startOver);
+window.addEventListener("pageshow", () => {
+  if (token() !== shownToken) keepToken(token()); // the browser has restored this page from its cache
+});
 window.addEventListener("hashchange", route);
 document.addEventListener("visibilitychange", () => {
-  if (!document.hidden) renew();
+  if (!document.hidden && !signIn.open) renew();
 });
 
 route();

@@ -1,6 +1,6 @@
 // The keys of the cluster: a search, the tree of the keys that it finds, and one key with its value.
 
-import { get, token } from "./api.js";
+import { get } from "./api.js";
 import { element, fill } from "./dom.js";
 import { counted, databaseText, keyBase64, keyFrom, number } from "./format.js";
 import { KeyTree } from "./keys-tree.js";
@@ -12,19 +12,20 @@ const KEYS_MAX = 600000;
 const REDRAW_MS = 1500;
 const NO_NAME = "-"; // Redis allows an empty key
 
-let browser = null;
+const browsers = new WeakMap(); // by root element, so that a browser is dropped with its page
 
 /** The address is #/keys/KEY/DATABASE OF THE KEY/SEARCH/SEARCHED DATABASE, with the key in base64. */
 export class KeysPage {
   constructor(key = "", database = "", search = "", searched = "") {
-    if (!browser?.root.isConnected) browser = new KeyBrowser(); // else the list stays as it is
+    this.browser = browsers.get(document.querySelector("main > .keys")) ?? new KeyBrowser(); // choosing a key keeps the list
+    browsers.set(this.browser.root, this.browser);
     const chosen = key ? { key: key === NO_NAME ? "" : keyFrom(key), database: Number(database) || 0 } : null;
     this.place = { chosen, search, searched };
-    this.root = browser.root;
+    this.root = this.browser.root;
   }
 
   update(overview) {
-    browser.show(this.place, overview);
+    this.browser.show(this.place, overview);
   }
 }
 
@@ -57,8 +58,7 @@ class KeyBrowser {
   }
 
   show(place, overview) {
-    const before = token() === this.token ? this.place : null;
-    this.token = token();
+    const before = this.place;
     this.place = place;
     this.silent = overview.nodes.filter((each) => each.copies && each.error).map((each) => each.id);
     this.view.silent = this.silent;

@@ -21,6 +21,7 @@ export class Loader {
       this.isForbidden = error.status === 403;
       fill(this.told, error.status === 403 ? `Permission denied: ${error.message}` : error.message);
       this.told.hidden = false;
+      if (this.isForbidden) this.content.hidden = true;
     }
   }
 }

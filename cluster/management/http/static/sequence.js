@@ -30,10 +30,11 @@ export class SequencePage {
     this.loader = new Loader(content, () => this.load(chain, key));
     const back = chain ? element("a", { href: "#/requests" }, "← Requests") : element("a", { href: `#/keys/${encodeURIComponent(key)}` }, "← Keys");
     this.root = element("div", {}, element("p", {}, back), element("div", { class: "page-head" }, this.title), this.loader.root);
-    this.loader.load();
   }
 
-  update() {}
+  update() {
+    this.loading ??= this.loader.load();
+  }
 
   async load(chain, key) {
     const body = await get("/actors/sequence", chain ? { chain } : { key_b64: key });
