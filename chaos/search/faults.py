@@ -23,6 +23,7 @@ import trio
 
 from chaos.errors import NotPossible, ScenarioError
 from chaos.runner.drawn_faults import DRAWS, Scene
+from chaos.search import redis_faults
 from chaos.search.ttls import Ttls
 from chaos.simulated.fast_forward import fast_forward
 from chaos.simulated.workers.descriptions import key_text
@@ -41,6 +42,7 @@ from chaos.world.base import UP
 from cluster.environment import random_stream
 
 KINDS: Final = ("pause", "crash", "isolate", "lose_replies", "network", "nodes")
+REDIS_KINDS: Final = (*redis_faults.DEFAULT_KINDS, *redis_faults.OPTIONAL_KINDS)
 WORKER_KINDS: Final = ("pause", "crash")
 """The kinds that affect a worker even if it does not use the cache."""
 THEMES: Final[tuple[tuple[str, tuple[str, ...]], ...]] = (
@@ -124,6 +126,7 @@ class RandomFaults:
         """For each injected fault: the client, the point, and the number of visits until then."""
         self._unentered: Final[list[Point]] = []
         self._left = 0
+        self._began_s = 0.0
         self._ending = trio.Event()
         self._repairs: Final[list[trio.Event]] = []
         self._has_hit_clients = self._has_hit_nodes = False
@@ -136,7 +139,7 @@ class RandomFaults:
         __tracebackhide__ = True
         if max_ttl is not None and not (type(max_ttl) in (int, float) and max_ttl >= 0):
             raise ScenarioError(f"random_faults: max_ttl must be 0 or more, not {max_ttl!r:.80}")
-        chosen = _chosen([*kinds], [*without])
+        chosen = _chosen([*kinds], [*without], has_redis=bool(self._world.redis_servers))
         self._unentered.append(here := point_here(""))
         return self._block(chosen, max_ttl, here)
 
@@ -168,7 +171,7 @@ class RandomFaults:
         simulation.on_point = partial(self._visit, kinds)
         self.is_used, self._may_extend, self.ttls.max_s = True, True, max_ttl_s
         simulation.start_delay_s = self._start_delay_s
-        self._left, self._ending = FAULTS_MAX, trio.Event()
+        self._left, self._ending, self._began_s = FAULTS_MAX, trio.Event(), self._world.now_s()
         try:
             yield
         finally:
@@ -256,6 +259,8 @@ class RandomFaults:
         return random_stream(self._world.seed, f"start/{worker}").uniform(0, LATE_S_MAX) * is_late
 
     def _is_possible(self, kind: str, client: str, point: Point) -> bool:
+        if redis_faults.is_possible(self._world, kind):
+            return True
         if kind in CLUSTER_KINDS:
             return len(self._world.nodes) > 1
         if kind == "lose_replies":
@@ -278,6 +283,11 @@ class RandomFaults:
             world.event("fault", text, client)
             return text
         self._has_hit_clients = True
+        if redis_faults.is_possible(world, kind):
+            handle = redis_faults.inject(world, kind, rng, self._began_s)
+            self._run(self._stop_after, seconds, handle.stop)
+            lasting = f" for {seconds:g} s" if handle.is_active else ""
+            return f"{handle.text}{lasting} when {client} was"
         if kind in CLUSTER_KINDS:
             self._has_hit_nodes = True
             return f"{self._inject_in_cluster(kind, scene)} when {client} was"
@@ -375,10 +385,14 @@ def _with_result(
     return fault
 
 
-def _chosen(kinds: list[str], without: list[str]) -> list[str]:
+def _chosen(kinds: list[str], without: list[str], *, has_redis: bool) -> list[str]:
+    known = (*KINDS, *REDIS_KINDS)
     for kind in (*kinds, *without):
-        if str(kind) not in KINDS:
-            raise ScenarioError(f"unknown fault kind {kind!r}; choose from {', '.join(KINDS)}")
-    if chosen := [kind for kind in KINDS if kind in (kinds or KINDS) and kind not in without]:
+        if str(kind) not in known:
+            raise ScenarioError(f"unknown fault kind {kind!r}; choose from {', '.join(known)}")
+    if not has_redis and any(kind in REDIS_KINDS for kind in kinds):
+        raise ScenarioError(f"random_faults: {redis_faults.NEEDS_SERVER}")
+    wanted = kinds or (*KINDS, *(redis_faults.DEFAULT_KINDS if has_redis else ()))
+    if chosen := [kind for kind in known if kind in wanted and kind not in without]:
         return chosen
     raise ScenarioError("random_faults: `without` leaves no fault kind")

@@ -25,6 +25,7 @@ from actors.testing import VirtualClock
 from actors.tracing import Record
 from chaos.clients.redis.link import RedisLink
 from chaos.clients.redis.stream import MemoryPort
+from chaos.world.names import needs_nodes
 from cluster.assembly.node import Node
 from cluster.client import Cache, connect
 from cluster.client.drivers.limits import FRAME_BYTES_MAX
@@ -223,6 +224,8 @@ class SimulatedCluster:
         """Takes the spans of nodes that are started from then on; None: they emit none."""
         self.skipped_s = 0.0
         """The virtual time that fast-forwarding has skipped."""
+        self.busy_until_s = 0.0
+        """When the last segment that workers and Redis have sent on a healthy path arrives."""
         self._carried = hashlib.blake2b()
         self._heartbeats: int | None = None  # None until asked for: decoding is slow
         self._nursery = nursery
@@ -535,7 +538,8 @@ class SimulatedCluster:
         self, host: str, *names: str, on_call: Callable[[Call], None] | None = None, **options: Any
     ) -> AbstractAsyncContextManager[Cache]:
         """Connect a client on a host of its own, with these nodes, or all, as seeds."""
-        seeds = [self._address_of(name) for name in names or self.lives]
+        if not (seeds := [self._address_of(name) for name in names or self.lives]):
+            raise needs_nodes("a HyperCache client")
         # Buggify sites would overrule the choice of a path.
         environment = self._environment(host, host, has_sites=options.get("direct") is None)
         environment.on_call = on_call

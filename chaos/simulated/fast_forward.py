@@ -44,7 +44,7 @@ async def fast_forward(world: "SimulatedWorld", seconds: float) -> None:
             now_s = world.now_s()
             far_s = now_s + threshold_s
             kept = {at_s for at_s in _deadlines_s() if at_s in kept or at_s > far_s}
-            expiries = (at_s for at_s in expiries_s(world.cluster) if at_s > far_s)
+            expiries = (at_s for at_s in _expiries_s(world) if at_s > far_s)
             skip_s = min([end_s, *kept, *expiries]) - LEAD_S - now_s
             if skip_s > 0:
                 _skip(world, skip_s)
@@ -60,6 +60,13 @@ async def _wait_until_idle(world: "SimulatedWorld") -> None:
             return
         world.cluster.clock.extend_horizon(IDLE_POLL_S)
         await trio.sleep(IDLE_POLL_S)
+
+
+def _expiries_s(world: "SimulatedWorld") -> Iterator[float]:
+    yield from expiries_s(world.cluster)
+    for server in world.redis_servers.values():
+        for database in server.databases.values():
+            yield from (world.now_s() + ms / 1000 for ms in database.ttls_ms().values())
 
 
 def _deadlines_s() -> Iterator[float]:

@@ -182,6 +182,8 @@ def expiries_s(cluster: SimulatedCluster) -> Iterator[float]:
 def is_idle(cluster: SimulatedCluster) -> bool:
     """Whether no frame is under way, and no node is working on a request."""
     network = cluster.network
+    if cluster.busy_until_s >= cluster.clock.current_time():
+        return False
     return network.frames_sent == network.frames_carried + network.frames_lost and not any(
         replicator._coordinator.pending  # noqa: SLF001 - see the module
         for life in cluster.lives.values()

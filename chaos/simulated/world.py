@@ -180,7 +180,8 @@ class SimulatedWorld(World):
         self.supervisor: Final = WorkerSupervisor(Simulation(self, cluster, nursery))
         self.open_random_faults: Callable[..., AbstractAsyncContextManager[None]] | None = None
         """Implements `random_faults`. It is provided by `chaos.search`, which shrinks them."""
-        self.spawn(self._watch)
+        if self.nodes:  # otherwise nothing ticks, and the clock itself detects a stuck run
+            self.spawn(self._watch)
 
     # ------------------------------------------------------------------ the application
 
@@ -189,7 +190,7 @@ class SimulatedWorld(World):
         return self.supervisor.start(function, *arguments)
 
     def allow_real(self, *services: str) -> None:
-        """Declare real services that workers use on purpose, so that they cause no warning.
+        """Declare real services that the test and its workers use on purpose. Others fail the test.
 
         Args:
             services: each is a `host:port`, the path of a Unix socket, the name of a program,
@@ -217,7 +218,7 @@ class SimulatedWorld(World):
 
     def pause(self, node: str) -> FaultHandle:
         """Pause a node or worker. Of a scenario's own client, only the traffic is held."""
-        if node not in self.clients:
+        if node not in self.clients and node not in self.redis_servers:
             return super().pause(node)
         worker = self.supervisor.workers.get(node)
         end = self._hold_frames(node).stop if worker is None else worker.process.pause()
@@ -225,20 +226,29 @@ class SimulatedWorld(World):
 
     def resume(self, node: str) -> None:
         """End every pause of a node, worker or client."""
-        if node not in self.clients:
+        if node in self.redis_servers:
+            self._end_pauses_of(node)
+        elif node not in self.clients:
             super().resume(node)
         else:
             self._end_faults_of(node)
 
     def isolate(self, node: str) -> FaultHandle:
         """Cut a node, worker or client off from all others."""
+        if node in self.redis_servers:
+            return self.partition(node, "c*")
         return self.partition(node, "n*") if node in self.clients else super().isolate(node)
 
     async def crash(self, node: str) -> None:
         """Kill a node or worker. A scenario's own client loses its connections for good."""
-        if node not in self.clients:
+        if node in self.redis_servers:
+            self._redis(node).crash()
+            self.event("fault", f"crash {node}", node)
+            self._end_faults_of(node)
+        elif node in self.clients:
+            self.kill_client(node)
+        else:
             return await super().crash(node)
-        self.kill_client(node)
         return await trio.lowlevel.checkpoint()
 
     def kill_client(self, name: str) -> None:
@@ -252,6 +262,12 @@ class SimulatedWorld(World):
 
     async def restart(self, node: str) -> None:
         """Restart a node or worker."""
+        if node in self.redis_servers:
+            if self.redis_servers[node].is_up:
+                raise NotPossible(f"{node} is running, so it cannot be restarted")
+            self.redis_servers[node].is_up = True
+            self.event("fault", f"restart {node}, empty", node)
+            return await trio.lowlevel.checkpoint()
         if node not in self.clients:
             return await super().restart(node)
         worker = self.supervisor.workers.get(node)
@@ -760,8 +776,8 @@ def checked_options(nodes: int, options: Mapping[str, Any]) -> dict[str, Any]:
         ScenarioError: the number of nodes or the name of an option is invalid.
         ConfigError: an option has a value that a node would refuse.
     """
-    if not 1 <= nodes <= NODES_MAX:
-        raise ScenarioError(f"a simulated cluster has 1 to {NODES_MAX} nodes, not {nodes}")
+    if not 0 <= nodes <= NODES_MAX:
+        raise ScenarioError(f"a simulated cluster has 0 to {NODES_MAX} nodes, not {nodes}")
     known = {each.field: each for each in options_of(Config)}
     unknown = sorted(set(options) - set(known))
     if unknown:

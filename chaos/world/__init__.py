@@ -30,6 +30,7 @@ from chaos.world.changes import Changes
 from chaos.world.faults import FaultHandle
 from chaos.world.gauges import BASELINE, INSIDE_ONLY, LIMITS
 from chaos.world.open_loads import OpenLoads
+from chaos.world.redis import RedisFaults
 from chaos.world.settling import NOT_LOOKED_AT, Settling
 from chaos.world.workers import Application, Worker
 from cluster.environment import random_stream
@@ -52,11 +53,12 @@ _SYNONYMS: Final = {
     "stop": "stop_node or crash",
     "freeze": "pause",
     "disconnect": "isolate",
+    "failover": "fail_over",
     "time": "now_s",
 }
 
 
-class World(Application, OpenLoads, Changes, Settling):
+class World(Application, RedisFaults, OpenLoads, Changes, Settling):
     """The running cluster that is passed to a scenario.
 
     Attributes:
@@ -155,6 +157,7 @@ class World(Application, OpenLoads, Changes, Settling):
 
         Unsynced writes are lost or torn.
         """
+        self._need_nodes("power_cut")
         await self.confirmed()
         named = [self.node(node) for node in nodes or self.nodes]
         self.event("node", f"power cut of {', '.join(nodes) or 'all nodes'}", *nodes)
@@ -198,6 +201,7 @@ class World(Application, OpenLoads, Changes, Settling):
         Args:
             node: its name; by default, `n` and the next free number.
         """
+        self._need_nodes("add_node")
         if node in self.states:
             raise NotPossible(f"node {node} already exists")
         if not node:
@@ -236,6 +240,7 @@ class World(Application, OpenLoads, Changes, Settling):
             plan = WorkloadPlan(**options)
         except TypeError as error:
             raise ScenarioError(f"workload: {error}") from None
+        self._need_nodes("workload")
         if plan.redis and not self.has_redis:
             raise ScenarioError("workload: Redis clients need simulated nodes with the option resp")
         clients = [self.new_client() for _ in range(plan.clients)]

@@ -26,7 +26,7 @@ from chaos.history.memory_samples import MemorySample
 from chaos.history.operations import History
 from chaos.history.result import RunEvent
 from chaos.history.violation import NO_CRASH, Violation
-from chaos.world.names import Names, Selection, select
+from chaos.world.names import Names, NoNodes, Selection, needs_nodes, select
 from chaos.world.traces import RunTraces
 from cluster.client import Cache, Near
 from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT
@@ -132,6 +132,8 @@ class WorldBase(abc.ABC):
         self.states: Final[dict[str, str]] = {}
         """Each node's state: `up`, `paused`, `crashed`, `stopped`, `failed` or `starting`."""
         self.clients: Final[list[str]] = []
+        self.redis_servers: Final[dict[str, Any]] = {}
+        """The in-memory Redis servers by name, which a test with `redis` has instead of nodes."""
         self._own_clients: Final[set[str]] = set()
         """Clients that the scenario calls directly, as opposed to those of a background load."""
         self.planned: Final[list[Planned]] = []
@@ -165,7 +167,7 @@ class WorldBase(abc.ABC):
     @property
     def nodes(self) -> tuple[str, ...]:
         """All nodes so far, in the order of joining."""
-        return tuple(self.states)
+        return tuple(self.states) or NoNodes()
 
     @property
     def sessions(self) -> dict[str, int]:
@@ -182,6 +184,7 @@ class WorldBase(abc.ABC):
         Raises:
             Unavailable: none is up.
         """
+        self._need_nodes("this call")
         up = self.up()
         if not up:
             raise Unavailable("no node is up")
@@ -192,8 +195,8 @@ class WorldBase(abc.ABC):
         return [name for name, state in self.states.items() if state in (UP, PAUSED, STARTING)]
 
     def everyone(self) -> list[str]:
-        """Return the names of all nodes and clients."""
-        return [*self.states, *self.clients]
+        """Return the names of all nodes, Redis servers and clients."""
+        return [*self.states, *self.redis_servers, *self.clients]
 
     def select(self, names: Names) -> Selection:
         """Validate names and patterns, and return them as a `Selection`.
@@ -201,7 +204,21 @@ class WorldBase(abc.ABC):
         Raises:
             UnknownName: a name or pattern matches nothing.
         """
-        return select(names, self.everyone())
+        patterns = select(names, self.everyone(), self._unknown_node).patterns
+        if not self.redis_servers:
+            return Selection(patterns)
+        # Without nodes, `n*` still stands for whatever serves the clients.
+        return Selection(tuple("redis*" if each == "n*" else each for each in patterns))
+
+    def _unknown_node(self, name: str) -> None:
+        if not self.states and name.startswith("n"):
+            servers = ", ".join(map(repr, self.redis_servers))
+            other = f". To keep the in-memory Redis, name {servers} instead" if servers else ""
+            raise NotPossible(f"{needs_nodes(f'the name {name!r:.80}')}{other}")
+
+    def _need_nodes(self, what: str) -> None:
+        if not self.states:
+            raise needs_nodes(what)
 
     def node(self, name: str, *states: str) -> str:
         """Return `name` after checking that the node exists and is in one of `states`, if given.
@@ -213,7 +230,11 @@ class WorldBase(abc.ABC):
         if name not in self.states:
             if type(name) is not str:
                 raise UnknownName(f"expected a name such as 'n1' or worker.name, not {name!r:.80}")
-            raise UnknownName(f"unknown node {name!r:.80}; choose from {', '.join(self.states)}")
+            self._unknown_node(name)
+            if name in self.redis_servers:
+                raise needs_nodes(f"this fault of {name}")
+            known = ", ".join(self.states or self.everyone())
+            raise UnknownName(f"unknown node {name!r:.80}; choose from {known}")
         if states and self.states[name] not in states:
             raise NotPossible(f"node {name} is {self.states[name]}, not {' or '.join(states)}")
         return name

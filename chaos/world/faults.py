@@ -157,7 +157,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
     # ------------------------------------------------------------------ nodes
 
     def pause(self, node: str) -> FaultHandle:
-        """Stop a node or worker until it is resumed; frames sent to it wait."""
+        """Stop a node, Redis server or worker until it is resumed; frames sent to it wait."""
         self.node(node, UP, PAUSED)
         if self.states[node] == UP:
             self._pause(node)
@@ -166,7 +166,9 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
 
     def resume(self, node: str) -> None:
         """End every pause of this node or worker."""
-        self.node(node)
+        self._end_pauses_of(self.node(node))
+
+    def _end_pauses_of(self, node: str) -> None:
         for handle in [each for each in self._handles if each.text == f"pause {node}"]:
             handle.stop()
 
@@ -191,6 +193,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
             raise NotPossible(
                 f"limit_cpu: expected a fraction above 0 and at most 1, not {share!r}"
             )
+        self._need_nodes("limit_cpu")
         chosen = self.select(nodes)
         if not chosen.among(self.nodes):
             raise NotPossible(f"limit_cpu: only nodes can be limited, and {chosen} is not a node")
@@ -291,6 +294,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
 
     def move_clocks(self, ms: int) -> None:
         """Permanently shift all nodes' wall clocks."""
+        self._need_nodes("move_clocks")
         if ms:
             for node in self.nodes:
                 self.jump(node, ms)
@@ -333,6 +337,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
         Otherwise simulated work takes no time, so messages rarely share a frame.
         """
         _positive("busy_nodes", ms)
+        self._need_nodes("busy_nodes")
         rng = random_stream(self.seed, f"busy/{ms}")
         stops = [self._busy(node, rng.uniform(ms / 4, ms)) for node in self.nodes]
         return self._together(f"nodes are busy for up to {ms:g} ms", stops)
@@ -340,6 +345,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
     def clocks_apart(self, ms: int) -> FaultHandle:
         """Move the wall clock of each node by up to `ms`, ahead or back."""
         _positive("clocks_apart", ms)
+        self._need_nodes("clocks_apart")
         rng = random_stream(self.seed, f"clocks/{ms}")
         stops = [self.jump(node, round(rng.uniform(-ms, ms))).stop for node in self.nodes]
         return self._together(f"clocks are wrong by up to {ms:g} ms", stops)

@@ -4,13 +4,13 @@ A pattern also covers nodes and clients that join later: `n*` matches every node
 and `*` both. Any other pattern must match an existing name.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from fnmatch import fnmatchcase
 from typing import Any, Final, TypeAlias
 
 import attrs
 
-from chaos.errors import UnknownName
+from chaos.errors import NotPossible, UnknownName
 
 Names: TypeAlias = str | Iterable[str]
 """A name, a pattern, or several of them."""
@@ -48,12 +48,15 @@ class Selection:
         return ",".join(self.patterns)
 
 
-def select(names: Names, known: Sequence[str]) -> Selection:
+def select(
+    names: Names, known: Sequence[str], on_unknown: Callable[[str], None] = lambda _: None
+) -> Selection:
     """Validate names and patterns, and return them as a `Selection`.
 
     Args:
         names: the names as the scenario gave them.
         known: all nodes and clients.
+        on_unknown: may raise a better error for a name that matches nothing.
 
     Raises:
         UnknownName: a name or pattern matches nothing, or `names` is empty.
@@ -63,9 +66,29 @@ def select(names: Names, known: Sequence[str]) -> Selection:
         raise UnknownName("no name given: name a node, a client or a pattern like n*")
     for pattern in patterns:
         if pattern not in _OPEN_PATTERNS and not any(fnmatchcase(each, pattern) for each in known):
+            on_unknown(pattern)
             there = ", ".join(known)
             raise UnknownName(f"unknown node or client {pattern!r}; choose from {there}")
     return Selection(patterns)
+
+
+def needs_nodes(what: str) -> NotPossible:
+    """Return the error for something that only a test with a cluster can do."""
+    return NotPossible(
+        f"{what} needs a cluster, and this test has no nodes: pass `nodes=3` to `chaos.test`, or "
+        "set `NODES = 3` in a scenario file"
+    )
+
+
+class NoNodes(tuple[str, ...]):
+    """An empty tuple that explains why it has no first node."""
+
+    __slots__ = ()
+
+    def __getitem__(self, index: Any) -> Any:
+        if isinstance(index, slice):
+            return self
+        raise needs_nodes(f"world.nodes[{index}]")
 
 
 def _patterns(names: Any) -> tuple[str, ...]:

@@ -108,6 +108,8 @@ class Settling(Transacting):
         if not timeout > 0:
             raise ScenarioError(f"settle: the timeout must be above 0 seconds, not {timeout!r:.80}")
         await self.confirmed()
+        if not self.nodes:
+            return
         number = self.event("phase", SETTLE, lasting=True)
         first_new = len(self.violations)
         own_keys = [] if self.history.keys() else self.traces.newest_keys(OWN_KEYS_MAX)

@@ -259,6 +259,12 @@ class Channels:
                     count += 1
         return count
 
+    def count_receivers(self, channel: bytes) -> int:
+        """Return how many times a message would be heard, without delivering one."""
+        listeners = () if is_shard(channel) else self._with_patterns
+        patterns = (matches for each in listeners for matches in each.patterns.values())
+        return len(self._by_name.get(channel, ())) + sum(bool(each(channel)) for each in patterns)
+
     def number_of(self, origin: str) -> int:
         """The highest known number of the messages of a boot; 0 if there was none."""
         return self._numbers.get(origin, 0)

@@ -8,7 +8,7 @@ A subscriber gets every event in order, or loses its connection:
 * A database that does not follow the setting is told to. If that fails, they are cut off, too.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
 from math import inf
 from typing import Final
@@ -144,9 +144,15 @@ class KeyspaceEvents:
         for start in range(0, len(committed.events), DELIVERED_AT_ONCE):
             if start:
                 await trio.lowlevel.checkpoint()
-            for port in dict.fromkeys(self.subscribers.values()):
-                for event in committed.events[start : start + DELIVERED_AT_ONCE]:
-                    self._deliver(database, event, port)
+            self.deliver(database, committed.events[start : start + DELIVERED_AT_ONCE])
+
+    def deliver(self, database: int, events: Sequence[KeyEvent] | None) -> None:
+        """Tell the subscribers about events. None means that some were dropped."""
+        if events is None:
+            self._cut_off_all("missed")
+        for port in dict.fromkeys(self.subscribers.values()):
+            for event in events or ():
+                self._deliver(database, event, port)
 
     def _deliver(self, database: int, event: KeyEvent, port: PortKind) -> None:
         """Tell the subscribers at one port, with the number that the database has there."""

@@ -35,6 +35,7 @@ from chaos.simulated.workers.threads import (
     on_loop,
     wait_at,
 )
+from chaos.world.names import needs_nodes
 from cluster.client import Cache, blocking, caching
 from cluster.client import trio as trio_client
 from cluster.client.adapters.location import Location
@@ -157,6 +158,8 @@ def _route(
     if process.environment is None:
         raise _only_in_workers(process)
     world: Any = process.simulation.world
+    if not world.nodes:
+        raise process.simulation.refuse(needs_nodes("a HyperCache client"))
 
     def record(call: Call) -> None:
         if process.is_alive:

@@ -22,6 +22,7 @@ from chaos.simulated.workers.patches import Patches, simulate_runtime
 from chaos.simulated.workers.pools import simulate_pools
 from chaos.simulated.workers.private_names import check_support
 from chaos.simulated.workers.process import Gates, Process, Simulation
+from chaos.simulated.workers.redis.addresses import Addresses
 from chaos.simulated.workers.redis.server import RedisServer
 from chaos.simulated.workers.signals import simulate_signals
 from chaos.simulated.workers.threads import WorkerThread
@@ -155,14 +156,14 @@ class WorkerSupervisor:
             self._has_django = True
             simulate_django(self.patches)
 
-    def simulate_redis(self) -> None:
-        """Send redis-py's connections to the ordered port, which the nodes must have open."""
+    def simulate_redis(self, addresses: Addresses = True) -> None:
+        """Send Redis connections to in-memory servers, or to the ordered port of the nodes."""
         if find_spec("redis") is None:
             raise ScenarioError("redis=True needs redis-py: pip install redis")
         from chaos.simulated.workers.redis.redis_py import simulate_redis_py  # noqa: PLC0415 - optional
 
         self.activate()
-        self.redis = RedisServer(self.simulation, self.patches)
+        self.redis = RedisServer(self.simulation, self.patches, addresses)
         simulate_redis_py(self.patches, self.redis)
 
     def start(self, function: Any, *arguments: Any) -> SimulatedWorker:

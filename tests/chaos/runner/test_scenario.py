@@ -170,7 +170,7 @@ def test_an_error_in_a_task_beside_the_scenario_is_told_too():
 @pytest.mark.parametrize(
     ("options", "words"),
     [
-        ({"nodes": 0}, "1 to 50 nodes"),
+        ({"nodes": -1}, "0 to 50 nodes"),
         ({"options": {"colour": "red"}}, "no option colour"),
         ({"options": {"replication_factor": "abc"}}, "replication_factor: 'abc' is not a whole"),
         ({"options": {"replication_factor": 99}}, "replication_factor: '99' is out of range"),

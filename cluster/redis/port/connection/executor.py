@@ -77,6 +77,7 @@ class RespConnection:
         client: its protocol, database and identity.
         stream: takes the answers.
         start: runs `subscriptions.pass_on` in a new task; called at most once.
+        repeats: decides which errors may make the client repeat a pipeline.
 
     Attributes:
         call: the commands that are not answered yet.
@@ -94,12 +95,13 @@ class RespConnection:
         client: RespClient,
         stream: PipelineStream,
         start: Callable[[], object],
+        repeats: RepeatGuard | None = None,
     ) -> None:
         kept = services.access_control.kept
         parser = RequestParser(services.value_max, services.request_max, kept.budget)
         self._services: Final = services
         self._client: Final = client
-        self._repeats: Final = RepeatGuard()
+        self._repeats: Final = repeats or RepeatGuard()
         self.call: Final = RunningCall(client, stream.stream)
         self.parser: Final = parser
         self.reader: Final = Reader(self.own_since)

@@ -87,6 +87,7 @@ class Reports:
         master: tuple[str, Mapping[PortKind, str]] = ("", {}),
         *,
         spreads: bool = False,
+        refusals: RefusalLog | None = None,
     ) -> None:
         self._store: Final = store
         self._node_id: Final = log.node.node_id
@@ -100,7 +101,7 @@ class Reports:
         self.connections: Final[dict[int, RespStream | None]] = {}
         self.clients: Final[dict[int, tuple[RespClient, RespStream]]] = {}
         self.activity: Final = Activity(log.node)
-        self.refusals: Final = RefusalLog(log.node)
+        self.refusals: Final = refusals or RefusalLog(log.node)
 
     def command(self, arguments: Sequence[bytes]) -> Answer:
         """COMMAND [COUNT | LIST | INFO [name ...] | DOCS [name ...] | GETKEYS command]."""

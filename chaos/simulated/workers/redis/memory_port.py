@@ -1,0 +1,241 @@
+"""Builds a node's Redis port for an in-memory server, and replaces its few uses of a cluster."""
+
+import math
+from collections.abc import Callable, Sequence
+from itertools import count
+from types import SimpleNamespace
+from typing import Any, Final
+
+import trio
+
+from actors.tracing import TraceLog
+from chaos.simulated.workers.redis.memory_state import VALUE_MAX, MemoryState
+from chaos.simulated.workers.redis.refusals import Refusal
+from cluster.config.redis_ports import PortKind
+from cluster.core.telemetry.metrics import Registry
+from cluster.gateway.access.access_control import AccessControl
+from cluster.gateway.access.identity_file import Identities
+from cluster.redis.core.commands.answers import OK, Answer, Problem, encoded
+from cluster.redis.core.commands.cell import CommandError
+from cluster.redis.core.commands.table import RedisCommand, Trait
+from cluster.redis.core.event_setting import is_on
+from cluster.redis.core.ordered.events.survey import EventSurvey
+from cluster.redis.core.ordered.transactions import LOAD_EVENT_SETTING, Ending, TransactionOutcome
+from cluster.redis.core.refused_commands import RefusedCommand
+from cluster.redis.messages import (
+    EndedTransaction,
+    ListDatabases,
+    ReadEventSetting,
+    RunTransaction,
+    StoreEventSetting,
+    SurveyEvents,
+)
+from cluster.redis.port.command_log import CommandLog
+from cluster.redis.port.connection.executor import RespConnection
+from cluster.redis.port.handlers import Services
+from cluster.redis.port.ordered import OrderedAccess, OrderedCall
+from cluster.redis.port.publisher import Publisher
+from cluster.redis.port.records.repeats import RepeatGuard
+from cluster.redis.port.reports.durability import Durability
+from cluster.redis.port.reports.refusals import RefusalLog
+from cluster.redis.port.reports.server import Reports
+from cluster.redis.port.scripts import Scripts
+from cluster.services.node_context import NodeContext
+
+SETTINGS: Final = {"appendonly": "no", "maxclients": "10000", "proto-max-bulk-len": str(VALUE_MAX)}
+SENTINEL: Final = "mymaster", {PortKind.ORDERED: "127.0.0.1:6379"}
+COPIES: Final = 2
+"""The primary and its replica."""
+_IN_INFO: Final = {
+    Refusal.READONLY: (b"\nrole:master", b"\nrole:slave"),
+    Refusal.LOADING: (b"\nloading:0", b"\nloading:1"),
+}
+
+
+def build_services(server: MemoryState) -> Services:
+    """Return what the connections of a server share."""
+    environment = server.environment
+    store: Any = _Store(server)
+    refs: Any = SimpleNamespace(
+        ordered=_Requests(server), front_door=SimpleNamespace(tell=lambda _: True), journal=None
+    )
+    node = NodeContext(
+        node_id=server.name, boot=1, environment=environment, registry=Registry(), refs=refs,
+        new_id=count(1).__next__, trace=TraceLog(server.name, prefix=1),
+        log=lambda *_, **__: True, happened=lambda *_: None,
+    )  # fmt: skip
+    publisher = _Publisher(node, server.channels, store)
+    scripts = Scripts(store, server.rng, server.script_limits)
+    log, refusals = CommandLog(node), _Refusals(node, server.note_refusal)
+    return Services(
+        store=store,
+        keyspace=store,
+        access_control=AccessControl(
+            server.name, Identities(), environment, node.registry, threads=False
+        ),
+        reports=Reports(store, log, environment.now, SETTINGS, SENTINEL, refusals=refusals),
+        scripts=scripts,
+        publisher=publisher,
+        ordered=_Access(server, node, scripts, publisher),
+        value_max=VALUE_MAX,
+        request_max=2 * VALUE_MAX,
+        wall_ms=environment.wall_ms,
+    )
+
+
+class MemoryConnection(RespConnection):
+    """The port's connection, which also follows the state of its server."""
+
+    def __init__(self, server: MemoryState, *arguments: Any) -> None:
+        super().__init__(*arguments, repeats=_PlainErrors())  # type: ignore[misc]  # they end before it
+        self._server: Final = server
+        self._wrote_at_s = -math.inf
+
+    def _refusal(self, command: RedisCommand, words: Sequence[bytes]) -> Problem | None:
+        if command.is_write:
+            self._wrote_at_s = self._server.environment.now()
+        is_queued = self._transaction.is_open and Trait.UNQUEUED not in command.traits
+        return super()._refusal(command, words) or self._server.refusal_of(
+            command, words, is_queued=is_queued
+        )
+
+    async def _handle(self, name: str, arguments: Sequence[bytes], services: Services) -> Answer:
+        if name in ("wait", "waitaof"):
+            return await self._wait(name, arguments, services)
+        if name == "role" and Refusal.READONLY in self._server.refusals:
+            return [b"slave", b"127.0.0.1", 6379, b"connected", 0]
+        answer = await super()._handle(name, arguments, services)
+        if name == "info" and isinstance(answer, bytes):
+            for refusal in self._server.refusals:
+                answer = answer.replace(*_IN_INFO.get(refusal, (b"", b"")))
+        return answer
+
+    async def _wait(self, name: str, arguments: Sequence[bytes], services: Services) -> Answer:
+        durability = _Durability(
+            services.ordered.node, services.store, services.reports.refusals, self._client,
+            may_block=services.may_block,
+        )  # fmt: skip
+        try:
+            if name == "waitaof":
+                return await durability.wait_for_disks(arguments)
+            answer = await durability.wait(arguments)
+        except CommandError as error:
+            return error.problem
+        if int(arguments[0]) > 0 and services.may_block:
+            for database in self._server.databases.values():
+                database.replicate(self._wrote_at_s)
+        return answer
+
+
+class _PlainErrors(RepeatGuard):
+    """Unlike a node, Redis sends LOADING even if the client may then repeat a write."""
+
+    def may_be_repeated(self, **_: bool) -> bool:
+        return True
+
+
+class _Durability(Durability):
+    async def _members_and_copies(self) -> tuple[list[str], int]:
+        return [], COPIES
+
+    async def _count_disks(self, *_: Any, **__: Any) -> int:
+        return 0
+
+
+class _Publisher(Publisher):
+    """A single server is its own majority."""
+
+    _needed = 0
+
+
+class _Refusals(RefusalLog):
+    def __init__(self, node: NodeContext, note: Callable[[RefusedCommand, str], None]) -> None:
+        super().__init__(node)
+        self._note: Final = note
+
+    def _record(self, refusal: RefusedCommand, error: str, *_: Any, **__: Any) -> None:
+        self._note(refusal, error)
+
+
+class _Access(OrderedAccess):
+    """Runs transactions in the connection's own task."""
+
+    def __init__(
+        self, server: MemoryState, node: NodeContext, scripts: Scripts, publisher: Publisher
+    ) -> None:
+        super().__init__(node, scripts, publisher, redeliver="none")
+        self._server: Final = server
+
+    async def run(self, call: OrderedCall) -> None:
+        began_s = trio.current_time()
+        outcome = await self._server.database(call.request.database).run(call)
+        now_s = trio.current_time()
+        ended = EndedTransaction(0, outcome, outcome.ending.word, now_s - began_s)
+        self._end_calls([call], ended, began_s, now_s)
+
+
+class _Requests:
+    """Answers the port's other requests to the actor `ordered`."""
+
+    def __init__(self, server: MemoryState) -> None:
+        self._server: Final = server
+
+    async def ask(self, request: object, **_: object) -> object:
+        server = self._server
+        match request:
+            case ListDatabases():
+                return [*server.databases]
+            case ReadEventSetting():
+                return server.event_setting
+            case SurveyEvents():
+                return EventSurvey(is_on(server.event_setting), {}, ())
+            case StoreEventSetting():
+                server.event_setting = request.setting
+                return None
+            case RunTransaction() if request.transaction.commands == LOAD_EVENT_SETTING:
+                server.database(request.database).events.follow(server.event_setting)
+                return TransactionOutcome(Ending.DONE, [encoded(OK)])
+            case RunTransaction():
+                return server.database(request.database).execute(request.transaction)
+        raise NotImplementedError(type(request).__name__)
+
+
+class _Store:
+    """Stands for the cluster, where a node shares its scripts and asks for its status."""
+
+    timeout_s: Final = 1.0
+    local: Final = SimpleNamespace(own=SimpleNamespace(expect=lambda: None))
+
+    def __init__(self, server: MemoryState) -> None:
+        self._server: Final = server
+
+    async def read(self, keys: Sequence[bytes]) -> list[None]:
+        return [None] * len(keys)
+
+    def begin_write(self, values: Sequence[bytes], _ttl_ms: int) -> Sequence[bytes]:
+        return values
+
+    finish = read
+
+    async def flush_scripts(self) -> None:
+        """Do nothing: only the port's own cache has scripts."""
+
+    async def ask(self, topic: str, *_: object, **__: object) -> dict[str, Any]:
+        databases = self._server.databases
+        if topic == "databases":
+            return {"databases": [_totals(n, databases[n].ttls_ms()) for n in sorted(databases)]}
+        used = sum(each.rows.tail_bytes for each in databases.values())
+        limit = max(used - 1, 1) if Refusal.OOM in self._server.refusals else 0
+        ring = {"members": 1, "partitions": 1, "partitions_without_quorum": 0}
+        return {"ready": True, "memory_bytes": used, "memory_max": limit, **ring}
+
+
+def _totals(number: int, ttls_ms: dict[bytes, int]) -> dict[str, int]:
+    left_ms = [each for each in ttls_ms.values() if each >= 0]
+    mean_ms = sum(left_ms) // max(len(left_ms), 1)
+    return {
+        "database": number,
+        "keys": len(ttls_ms),
+        "expires": len(left_ms),
+        "avg_ttl_ms": mean_ms,
+    }
