@@ -54,6 +54,7 @@ from chaos.world.base import (
 from chaos.world.faults import MS, FaultHandle, NetworkFault
 from chaos.world.gauges import FRAMES, work_of
 from chaos.world.names import EVERYONE, Selection
+from chaos.world.workers import Errors
 from cluster.client import Cache
 from cluster.client.entry import Stamp
 from cluster.config import Config
@@ -185,9 +186,11 @@ class SimulatedWorld(World):
 
     # ------------------------------------------------------------------ the application
 
-    def start_worker(self, function: Callable[..., Any], *arguments: Any) -> Worker:
+    def start_worker(
+        self, function: Callable[..., Any], *arguments: Any, restart_on: Errors = ()
+    ) -> Worker:
         """See `World.start_worker`."""
-        return self.supervisor.start(function, *arguments)
+        return self.supervisor.start(function, *arguments, restart_on=restart_on)
 
     def allow_real(self, *services: str) -> None:
         """Declare real services that the test and its workers use on purpose. Others fail the test.

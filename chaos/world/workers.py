@@ -7,6 +7,8 @@ from typing import Any
 
 from chaos.errors import NotPossible, ScenarioError
 
+Errors = type[BaseException] | tuple[type[BaseException], ...]
+
 
 class Worker(abc.ABC):
     """A simulated application process, created by `World.start_worker`.
@@ -25,33 +27,53 @@ class Worker(abc.ABC):
         restarted function.
         """
 
+    @abc.abstractmethod
+    def send_signal(self, number: int) -> None:
+        """Send a signal, such as `signal.SIGTERM`, unless the worker has ended.
+
+        Its handler runs in the worker's main thread. Without one, a fatal signal crashes the
+        worker. After a signal, `SystemExit` and `KeyboardInterrupt` do not fail the run.
+        """
+
 
 class Application:
     """Runs the application under test."""
 
-    def start_worker(self, function: Callable[..., Any], *arguments: Any) -> Worker:
+    def start_worker(
+        self, function: Callable[..., Any], *arguments: Any, restart_on: Errors = ()
+    ) -> Worker:
         """Start a blocking or trio function as a simulated process with its own clients.
 
         A blocking one can start threads and call `asyncio.run`. An uncaught exception fails the
         run, unless `Worker.wait` is waiting to raise it. The scenario must not end while a worker
         is running.
+
+        Args:
+            function: the worker's main function.
+            arguments: passed to it.
+            restart_on: uncaught exceptions that crash the worker instead of failing the run. As
+                under a process supervisor, it restarts after a second, at most 50 times.
         """
-        del function, arguments
+        del function, arguments, restart_on
         raise NotPossible("workers run only in the simulation, not with --processes")
 
-    async def run_worker(self, function: Callable[..., Any], *arguments: Any) -> Any:
+    async def run_worker(
+        self, function: Callable[..., Any], *arguments: Any, restart_on: Errors = ()
+    ) -> Any:
         """Run a function in a new worker, and return its result."""
         __tracebackhide__ = True
-        return await self.start_worker(function, *arguments).wait()
+        return await self.start_worker(function, *arguments, restart_on=restart_on).wait()
 
     async def run_workers(
-        self, function: Callable[..., Any], *arguments: Any, count: int = 2
+        self, function: Callable[..., Any], *arguments: Any, count: int = 2, restart_on: Errors = ()
     ) -> list[Any]:
         """Run a function in `count` concurrent workers, and return their results."""
         __tracebackhide__ = True
         if type(count) is not int or count < 1:
             raise ScenarioError(f"run_workers: count must be 1 or more, not {count!r:.80}")
-        workers = [self.start_worker(function, *arguments) for _ in range(count)]
+        workers = [
+            self.start_worker(function, *arguments, restart_on=restart_on) for _ in range(count)
+        ]
         return [await worker.wait() for worker in workers]
 
     def allow_real(self, *services: str) -> None:

@@ -8,6 +8,7 @@ in_place       replaces C functions, including stored references to them
 private_names  the private names of other projects, and the check that they exist
 clocks         gives workers, the scenario and fixtures one clock
 signals        gives each process its own signal handlers and alarm
+exits          runs or drops the exit handlers and finalizers of a process
 watchdog       interrupts code that never gives control back
 
 Fault points and reports:
@@ -30,7 +31,7 @@ event_loops    gives workers simulated asyncio loops, and refuses others
 loop           the simulated loop: task order, unretrieved exceptions, cleanup
 loop_selector  waits in virtual time, and polls real sockets
 loop_bridge    lets asyncio code wait for trio functions
-asyncio_locks  gives each worker its own state of asyncio's locks and queues
+asyncio_locks  gives each worker its own state of the locks of asyncio, trio and anyio
 
 Clients and databases:
 clients        gives each process its own clients, on the simulated network

@@ -1,57 +1,103 @@
-"""Gives each worker its own state of asyncio's locks, semaphores, events and queues.
+"""Gives each worker its own state of the locks and semaphores of asyncio, trio and anyio.
 
 Workers share module-level objects. A shared `asyncio.Lock` would exclude other workers, which hides
-the bugs of real processes, and it would stay bound to the event loop of an earlier seed.
+the bugs of real processes, and it would stay bound to the event loop of an earlier seed. asyncio's
+events and queues are separate too.
 """
 
+import pkgutil
+import sys
 from asyncio import mixins
 from collections import deque
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-from chaos.simulated.workers.patches import Patches, current_process
+from trio.lowlevel import ParkingLot
 
-_STATE: Final = (
-    *("_loop", "_waiters", "_locked", "_value", "_state", "_count"),
-    *("_queue", "_getters", "_putters", "_unfinished_tasks", "_is_shutdown"),
+from chaos.simulated.workers.patches import Patches, caller_frame, current_process
+from chaos.simulated.workers.private_names import expected_names
+from chaos.simulated.workers.process import Process
+
+_ASYNCIO: Final = ("Lock", "Semaphore", "Event", "Barrier", "Queue")
+_TRIO: Final = ("Lock", "StrictFIFOLock", "Semaphore", "CapacityLimiter", "Condition")
+_ANYIO: Final = (
+    *("anyio:Lock", "anyio:Semaphore", "anyio:Condition"),
+    *(
+        f"anyio._core._synchronization:{kind}Adapter"
+        for kind in ("Lock", "Semaphore", "CapacityLimiter")
+    ),
+    *(f"anyio._backends._asyncio:{kind}" for kind in ("Lock", "Semaphore", "CapacityLimiter")),
 )
+_IS_SHARED: Final = "_chaos_is_shared"
 
 
 def separate_asyncio_locks(patches: Patches) -> None:
-    """Store the attributes of asyncio's synchronization primitives by process."""
-    for name in _STATE:
+    """Store the attributes of the synchronization primitives by process."""
+    for name in {name for kind in _ASYNCIO for name in expected_names(f"asyncio:{kind}")}:
         patches.set(mixins._LoopBoundMixin, name, _PerProcess(name))  # noqa: SLF001 - their base class
+    for owner in (*(f"trio:{kind}" for kind in _TRIO), *(_ANYIO if "anyio" in sys.modules else ())):
+        for name in expected_names(owner):
+            kind = pkgutil.resolve_name(owner)
+            patches.set(kind, name, _PerProcess(name, vars(kind).get(name)))
+    for kind in _TRIO:
+        patches.redirect(pkgutil.resolve_name(f"trio:{kind}"), "__init__", _create)
+
+
+def _create(_: Process, create: Any, new: object, /, *args: Any, **kwargs: Any) -> None:
+    """Exempt our own primitives: those of the simulated network connect processes."""
+    if caller_frame().f_globals.get("__name__", "").startswith(("actors.", "chaos.", "cluster.")):
+        vars(new)[_IS_SHARED] = True
+    create(new, *args, **kwargs)
 
 
 class _PerProcess:
     """An attribute that starts with the object's own value in each worker, as after a fork."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, slot: Any = None) -> None:
         self._name: Final = name
+        self._slot: Final = slot
 
     def __get__(self, owner: object, _class: type) -> Any:
         if owner is None:
             return self
-        state, name = _state_of(owner), self._name
-        if name not in state and name != "_loop":
-            if name not in vars(owner):
-                raise AttributeError(name)
-            state[name] = _copy(vars(owner)[name])
-        return state.get(name)
+        if (state := self._state_of(owner)) is None:
+            return self._load(owner)
+        if self._name not in state:
+            state[self._name] = None if self._name == "_loop" else _copy(self._load(owner))
+        return state[self._name]
 
     def __set__(self, owner: object, value: object) -> None:
-        if self._name not in {"_loop", *vars(owner)}:  # other workers start with this value too
-            vars(owner)[self._name] = _copy(value)
-        _state_of(owner)[self._name] = value
+        if (state := self._state_of(owner)) is None:
+            self._store(owner, value)
+            return
+        state[self._name] = value
+        try:
+            self._load(owner)
+        except AttributeError:  # the constructor's value, with which other workers start too
+            self._store(owner, _copy(value))
 
+    def _load(self, owner: object) -> object:
+        if self._slot is not None:
+            return self._slot.__get__(owner)
+        if self._name not in vars(owner) and self._name != "_loop":
+            raise AttributeError(self._name)
+        return vars(owner).get(self._name)
 
-def _state_of(owner: object) -> dict[str, Any]:
-    process = current_process()
-    if process is None or process.environment is None:
-        return vars(owner)
-    states = process.local(_PerProcess, WeakKeyDictionary[object, dict[str, Any]])
-    return states.setdefault(owner, {})
+    def _store(self, owner: object, value: object) -> None:
+        if self._slot is not None:
+            self._slot.__set__(owner, value)
+        else:
+            vars(owner)[self._name] = value
+
+    def _state_of(self, owner: object) -> dict[str, Any] | None:
+        process = current_process()
+        if process is None or process.environment is None or hasattr(owner, _IS_SHARED):
+            return None
+        states = process.local(_PerProcess, WeakKeyDictionary[object, dict[str, Any]])
+        return states.setdefault(owner, {})
 
 
 def _copy(value: object) -> object:
-    return value.copy() if isinstance(value, deque | list) else value
+    if isinstance(value, ParkingLot):
+        return ParkingLot()
+    return value.copy() if isinstance(value, deque | list | set | dict) else value

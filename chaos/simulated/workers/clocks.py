@@ -5,6 +5,10 @@ Invariant: the clock depends only on what the simulated code does, and never goe
 It follows virtual time. The scenario and fixtures can also block, which virtual time cannot follow:
 `time.sleep(2)` there puts the clock two seconds ahead of the nodes. Other threads, such as those of
 local nodes, keep the real time.
+
+Each read by a worker's own code takes `TICK_S`, so timestamps are distinct. The clock then leads
+virtual time a little, and the worker's next sleep is that much longer. So it does not drift, and
+one more read, such as that of a library's first use, does not shift all later timestamps.
 """
 
 import datetime as dt
@@ -23,7 +27,7 @@ from typing import Any, Final
 from chaos.simulated.cluster import WALL_START_MS
 from chaos.simulated.workers.in_place import replace_builtin, replace_in_class
 from chaos.simulated.workers.patches import Patches, current_process, is_application
-from chaos.simulated.workers.points import IN_SLEEP, is_users, point_here
+from chaos.simulated.workers.points import IN_SLEEP, is_importing, is_users, point_here
 from chaos.simulated.workers.private_names import check_support, expected_names
 from chaos.simulated.workers.threads import wait_at
 from chaos.simulated.workers.waits import can_wait
@@ -31,6 +35,8 @@ from chaos.simulated.workers.waits import can_wait
 NS_PER_S: Final = 10**9
 UPTIME_S: Final = 100_000.0
 """The start of the monotonic clock. Programs commonly take 0 for a time long ago."""
+TICK_S: Final = 2e-6
+"""Enough for distinct microseconds, despite the rounding of floats."""
 FREE_READS: Final = 10_000
 READ_S: Final = 1e-5
 """What each further read at one instant takes outside workers, so that a busy wait ends."""
@@ -156,8 +162,11 @@ class _Reader:
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         __tracebackhide__ = True
-        if (clock := _clock_of(sys._getframe().f_back)) is None:  # noqa: SLF001 - documented
+        caller = sys._getframe().f_back  # noqa: SLF001 - documented
+        if caller is None or (clock := _clock_of(caller)) is None:
             return self._original(*args, **kwargs)
+        if self._simulated is not _sleep and is_users(caller):  # a log level must not affect it
+            _tick()
         return self._simulated(clock, self._original, *args, **kwargs)
 
 
@@ -178,9 +187,15 @@ class _ClassReader:
         return _Reader(partial(self._simulated, owner), self._original.__get__(None, owner))
 
 
-def _clock_of(caller: FrameType | None) -> _Clock | None:
-    clock = next(iter(_active), None)
-    if clock is None or caller is None:
+def _tick() -> None:
+    process = current_process()
+    if process is not None and process.environment is not None and not is_importing():
+        simulation = process.simulation
+        simulation.read_s = max(simulation.world.now_s(), simulation.read_s + TICK_S)
+
+
+def _clock_of(caller: FrameType) -> _Clock | None:
+    if (clock := next(iter(_active), None)) is None:
         return None
     package = caller.f_globals.get("__name__", "").partition(".")[0]
     if package in REAL_TIME_USERS or (package in WAITERS and not can_wait()):

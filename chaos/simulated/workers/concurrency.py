@@ -10,13 +10,13 @@ import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
-from contextvars import Context
 from functools import partial
 from typing import Any, Final
 
 import trio
 
 from chaos.simulated.workers.boundary import record_real_thread
+from chaos.simulated.workers.exits import exit_handlers
 from chaos.simulated.workers.green_threads import detect_green_threads
 from chaos.simulated.workers.locks import simulate_locks
 from chaos.simulated.workers.patches import Patches
@@ -52,6 +52,7 @@ def simulate_threading(patches: Patches) -> None:
         (threading.Thread, "join", _join),
         (threading.Thread, "is_alive", _is_alive),
         (threading, "enumerate", _enumerate),
+        (threading, "main_thread", _main_thread),
         (threading, "active_count", lambda *_: len(threading.enumerate())),
         (threading, "excepthook", _excepthook),
         (threading, "_counter", partial(_count, "threads", 1)),
@@ -65,24 +66,27 @@ def simulate_threading(patches: Patches) -> None:
         patches.set(kind, "__hash__", lambda each: vars(each).get(_NUMBER, object.__hash__(each)))
 
 
-async def join_threads(process: Process) -> None:
-    """Do what Python does at exit: finish the work of pools, and wait for non-daemon threads."""
-
-    def pending() -> list[WorkerThread]:
-        pooled = pools.threads()
-        own = [each for each in process.threads if each.real is not each]
-        return [each for each in own if not each.real.daemon or each.real in pooled]
-
-    def finish() -> None:
-        pools.shut_down()
-        while threads := pending():
-            _wait_for(process, threads[0], math.inf)
-
-    pools = process.local(Pools, Pools)
+def shut_down(process: Process) -> None:
+    """Do what Python does at exit: wait for pools and non-daemon threads, and run exit handlers."""
+    __tracebackhide__ = True
+    process.main.has_ended = True
     wake(process.main)  # a thread may be joining it
-    if pending():
-        process.main = WorkerThread(process, finish, Context())
-        await process.main.serve()
+    process.local(Pools, Pools).shut_down()
+    while threads := threads_to_join(process):
+        _wait_for(process, threads[0], math.inf)
+    exit_handlers(process).run()
+
+
+def threads_to_join(process: Process) -> list[WorkerThread]:
+    """Return the threads for which a process waits before it exits."""
+    pooled = process.local(Pools, Pools).threads()
+    own = [each for each in process.threads if each.real is not each]
+    return [each for each in own if not each.real.daemon or each.real in pooled]
+
+
+def _main_thread(process: Process, real: Callable[[], threading.Thread]) -> Any:
+    """Return the worker's first thread. An async worker runs in the real main thread."""
+    return process.main if process.main in process.threads else real()
 
 
 def _count(what: str, first: int, process: Process, count: Callable[[], int]) -> int:
@@ -164,6 +168,8 @@ async def _serve(thread: WorkerThread) -> None:
         await thread.serve()
     except BaseException as error:
         await trio.lowlevel.checkpoint_if_cancelled()  # errors while unwinding do not count
+        if thread.process.restarts_after(error):
+            return
         error.add_note(f"raised in {thread.describe()}")
         raise
     del _started[id(thread.real)]
@@ -171,7 +177,7 @@ async def _serve(thread: WorkerThread) -> None:
 
 
 def _is_alive(process: Process, is_alive: Callable[..., bool], real: threading.Thread) -> bool:
-    if (thread := _started.get(id(real))) is None:
+    if (thread := real if isinstance(real, WorkerThread) else _started.get(id(real))) is None:
         return unsimulated(is_alive, real)
     is_visible = thread.process is process or process.environment is None
     return is_visible and thread.process.is_alive and not thread.has_ended

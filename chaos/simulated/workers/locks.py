@@ -240,7 +240,14 @@ def _notify(process: Process, notify: Callable[..., None], condition: Any, n: in
     waiters = [*condition._waiters]  # noqa: SLF001 - no public way to tell
     if any(each not in _holders and each.locked() for each in waiters):
         record_real_thread(process)
+    condition._waiters.clear()  # noqa: SLF001 - as above
+    condition._waiters.extend(sorted(waiters, key=partial(_rank, process)))  # noqa: SLF001
     notify(condition, n)
+
+
+def _rank(process: Process, waiter: Any) -> int:
+    """Wake the caller's own threads first, and last those whose kill has released their waiter."""
+    return 0 if process in _holders.get(waiter, ()) else 1 if _LOCK["locked"](waiter) else 2
 
 
 def _get_value(semaphore: object) -> int:

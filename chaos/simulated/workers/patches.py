@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from contextvars import copy_context
 from functools import partial, update_wrapper
-from types import BuiltinFunctionType, ModuleType
+from types import BuiltinFunctionType, FrameType, ModuleType
 from typing import Any, Final
 
 import outcome
@@ -45,6 +45,14 @@ def current_process() -> Process | None:
 def is_application() -> bool:
     """Whether the caller is a worker or a simulated thread, rather than a node or the scenario."""
     return current_worker_thread() is not None or OWNER.get() is not None
+
+
+def caller_frame() -> FrameType:
+    """In a replacement, return the frame that has called the redirected function."""
+    frame = sys._getframe(2)  # noqa: SLF001 - documented
+    while frame.f_globals is globals() and frame.f_back is not None:
+        frame = frame.f_back
+    return frame
 
 
 class _Redirected:
@@ -127,9 +135,12 @@ def simulate_runtime(patches: Patches, scenario: Process) -> None:
 
 
 def _trio_sleep(process: Process, original: Callable[[float], Any], seconds: float) -> Any:
-    if OWNER.get() is not None and (point := point_here(IN_SLEEP)).place != NO_PLACE:
+    if OWNER.get() is None:
+        return original(seconds)
+    if (point := point_here(IN_SLEEP)).place != NO_PLACE:
         process.reach(point)
-    return original(seconds)
+    lead_s = process.simulation.seen_s() - process.simulation.world.now_s()
+    return original(seconds + lead_s if seconds > 0 else seconds)
 
 
 def _urandom(process: Process, original: Callable[[int], bytes], size: int) -> bytes:

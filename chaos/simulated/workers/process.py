@@ -53,6 +53,8 @@ class Simulation:
         on_point: may inject a fault at a point, and returns whether it did.
         start_delay_s: varies the order in which workers start.
         near_memories: the shared near caches, as if all workers were on one host.
+        read_s: the virtual time that the latest read of a worker's clock has returned.
+        after_run: closed when the event loop has ended, while the patches still apply.
     """
 
     world: World
@@ -68,6 +70,20 @@ class Simulation:
     start_delay_s: Callable[[str], float] | None = None
     near_memories: dict[Hashable, PlainMemory] = attrs.field(factory=dict)
     refusal: Exception | None = None
+    read_s: float = -math.inf
+    after_run: ExitStack = attrs.field(factory=ExitStack)
+    _locals: dict[Hashable, Any] = attrs.field(factory=dict)
+
+    def local(self, key: Hashable, create: Callable[[], T]) -> T:
+        """Return this run's own instance of something, creating it on first use."""
+        if key not in self._locals:
+            self._locals[key] = create()
+        found: T = self._locals[key]
+        return found
+
+    def seen_s(self) -> float:
+        """Return the time as workers see it, from which their waits count; see `clocks`."""
+        return max(self.world.now_s(), self.read_s)
 
     def refuse(self, error: Exception) -> Exception:
         """Return an error to raise. It fails the run even if the application catches it."""
@@ -97,6 +113,9 @@ class Process:
         threads: the `WorkerThread`s that have been started and have not ended.
         main: the thread that runs the worker's function, and later waits for the other threads.
         last_stacks: where its threads were waiting when the run ended.
+        restarts_after: crashes the process if the test has declared that an uncaught error does
+            so, and returns whether it has.
+        held: the tasks that are paused on their own, once per pause.
     """
 
     def __init__(
@@ -112,6 +131,10 @@ class Process:
         self.threads: Final[list[Any]] = []
         self.main: Any = None
         self.last_stacks: Final[list[str]] = []
+        self.restarts_after: Callable[[BaseException], bool] = lambda _: False
+        self.has_reached_point = False
+        self.ended: Final = trio.Event()
+        self.held: Final[list[trio.lowlevel.Task]] = []
         self.is_alive = True
         self.is_stopped = False
         self.parked: Final[list[trio.lowlevel.Task]] = []
@@ -125,40 +148,57 @@ class Process:
         found: T = self._locals[key]
         return found
 
-    def spawn(self, function: Callable[[], Awaitable[object]]) -> None:
+    def spawn(
+        self, function: Callable[[], Awaitable[object]], context: Context | None = None
+    ) -> None:
         """Start a task in this process, without the caller's context variables."""
-        context = Context()
+        context = Context() if context is None else context
         context.run(OWNER.set, self)
         context.run(lambda: self.simulation.nursery.start_soon(function, name=self.name))
 
     def reach(self, point: Point) -> bool:
         """Like `Simulation.reach`, but only for a living worker."""
         is_target = self.is_alive and self.environment is not None
+        self.has_reached_point = True
         return is_target and self.simulation.reach(self.name, point)
 
     def cannot(self, what: str) -> Exception:
         """Refuse something that is not simulated; see `Simulation.refuse`."""
         return self.simulation.refuse(NotPossible(f"a simulated worker cannot {what}"))
 
-    def pause(self) -> Callable[[], None]:
-        """Stop all tasks until the returned function is called. Pauses can overlap."""
+    def pause(self, task: trio.lowlevel.Task | None = None) -> Callable[[], None]:
+        """Stop one task, or all, until the returned function is called. Pauses can overlap."""
 
         def resume() -> None:
-            self._pauses -= 1
             self.simulation.pauses -= 1
+            if task is None:
+                self._pauses -= 1
+            elif task in self.held:
+                self.held.remove(task)
             if self.is_alive and not self._pauses:
-                self.release()
+                self._unpark()
 
-        self._pauses += 1
         self.simulation.pauses += 1
-        self.is_stopped = True
+        if task is None:
+            self._pauses += 1
+            self.is_stopped = True
+        else:
+            self.held.append(task)
         return resume
 
     def release(self) -> None:
-        """Let the tasks run again, after a pause or to cancel them at the end of the run."""
+        """Let all tasks run again, to cancel them at the end of the run."""
+        self.held.clear()
+        self._unpark()
+
+    def _unpark(self) -> None:
         self.is_stopped = False
         while self.parked:
             trio.lowlevel.reschedule(self.parked.pop())
+
+    def must_stop(self) -> bool:
+        """Whether the current task, which belongs to this process, is paused or killed."""
+        return self.is_stopped or (bool(self.held) and trio.lowlevel.current_task() in self.held)
 
     def kill(self) -> None:
         """End the process without running any more of its code. This is idempotent."""
@@ -166,6 +206,7 @@ class Process:
             self.is_alive, self.is_stopped = False, True
             if self.environment is not None:
                 self.simulation.cluster.network.kill(self.name)
+            self.ended.set()
             self.at_exit.close()
 
 
@@ -206,7 +247,7 @@ class _Gate:
         process = self._process
         if self._postponed:
             wake_up = self._postponed.pop()
-        if process.is_stopped:
+        if process.must_stop():
             self._postponed.append(wake_up)
             process.parked.append(trio.lowlevel.current_task())
             wait = trio.lowlevel.wait_task_rescheduled(lambda _: trio.lowlevel.Abort.FAILED)  # noqa: ASYNC105 - started below

@@ -2,177 +2,230 @@
 
 Task queues such as RQ install handlers when they start, and enforce job timeouts with `alarm`. As
 in Python, a handler runs in the main thread. It interrupts a wait, which then continues unless the
-handler raises. Only the worker itself can send signals. Without a handler, a fatal one crashes it.
+handler raises. Without a handler, a fatal signal crashes the worker. As after a fork, a worker
+starts with the handlers that the application has already installed.
+
+An async worker has no thread of its own. Its handlers run in a task, and their exception cancels
+the worker's coroutine and is raised in its place.
 """
 
 import inspect
 import math
 import os
 import signal
+import sys
+import threading
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from importlib import import_module
 from typing import Any, Final
 
-import outcome
 import trio
 
-from chaos.simulated.workers.boundary import record
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.threads import answer, current_worker_thread, on_loop, unsimulated
+from chaos.simulated.workers.threads import block_on, current_worker_thread, on_loop, unsimulated
 
-HARMLESS: Final = ("SIGCHLD", "SIGCONT", "SIGINFO", "SIGURG", "SIGWINCH")
-"""The signals that a process ignores by default."""
-_REAL_HANDLER: Final = "a handler for {} from outside the worker", "Set the handler in the worker"
+HARMLESS: Final = ("SIGCHLD", "SIGCONT", "SIGINFO", "SIGPIPE", "SIGURG", "SIGWINCH", "SIGXFSZ")
+"""The signals that Python ignores by default."""
+TEST_RUNNERS: Final = ("_pytest", "pytest", "actors.", "chaos.", "cluster.", "trio.")
+"""Begins the names of the modules whose handlers workers do not inherit."""
 
 
 def simulate_signals(patches: Patches) -> None:
-    """Redirect the functions that set handlers and alarms, where the platform has them."""
-    builtins = import_module("_signal")
-    for name, simulated in (
-        ("signal", _set_handler), ("getsignal", _get_handler), ("alarm", _alarm),
-        ("setitimer", _set_timer),
-    ):  # fmt: skip
-        if hasattr(builtins, name):
-            patches.redirect_builtin(builtins, name, partial(_in_workers, simulated))
-    patches.redirect(os, "kill", partial(_in_workers, _kill))
-    patches.redirect(signal, "raise_signal", partial(_in_workers, _raise))
+    """Redirect the functions that handle and send signals."""
+    for name, simulated in (("signal", _set_handler), ("getsignal", _get_handler)):
+        patches.redirect(import_module("_signal"), name, partial(_in_workers, simulated))
+    table: list[tuple[object, str, Callable[..., Any]]] = [
+        (os, "kill", _kill),
+        (os, "_exit", _exit),
+        (signal, "raise_signal", _raise),
+        (signal, "set_wakeup_fd", _set_wakeup_fd),
+    ]
+    if sys.platform != "win32":
+        table += [(signal, "alarm", _alarm), (signal, "setitimer", _set_timer)]
+        table += [(signal, "pause", _pause), (signal, "pthread_kill", _kill_thread)]
+    for owner, name, simulated in table:
+        patches.redirect_builtin(owner, name, partial(_in_workers, simulated))
 
 
-def has_alarm(process: Process) -> bool:
-    """Whether an alarm will interrupt the process."""
-    return _signals_of(process).alarm_s < math.inf
+def signals_of(process: Process) -> "Signals":
+    """Return the signal state of a process."""
+    return process.local(Signals, partial(Signals, process))
 
 
-def _signals_of(process: Process) -> "_Signals":
-    return process.local(_Signals, partial(_Signals, process))
+class Signals:
+    """The handlers and the alarm of one process.
 
-
-class _Signals:
-    """The handlers and the alarm of one process."""
+    Attributes:
+        alarm_s: the virtual time of the next SIGALRM.
+        was_signalled: whether a handler has been called for a signal other than the alarm.
+        handled: is set and replaced whenever a handler has returned.
+    """
 
     def __init__(self, process: Process) -> None:
-        self.handlers: Final[dict[int, Any]] = {}
-        self.pending: Final[list[int]] = []
-        self.alarm_s, self.interval_s = math.inf, 0.0
-        self.wait = trio.CancelScope()
         self.process: Final = process
+        self.handlers: Final[dict[int, Any]] = {}
+        self.alarm_s, self.interval_s = math.inf, 0.0
+        self.wakeup_fd = -1
+        self.was_signalled = False
+        self.handled = trio.Event()
+        self._timer, self._coroutine = trio.CancelScope(), trio.CancelScope()
+        self._error: BaseException | None = None
 
-    def listen(self) -> None:
-        """Let signals interrupt the waits of the main thread."""
-        thread = self.process.main
-        vars(thread).setdefault("ask", partial(self.ask, thread.ask))
+    def handler(self, number: int) -> Any:
+        """Return a function, `SIG_DFL` or `SIG_IGN`."""
+        if number not in self.handlers:
+            default = signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL
+            self.handlers[number] = _inherited(number) or default
+        return self.handlers[number]
 
-    def ask(self, ask: Callable[..., Any], request: Callable[[], Any]) -> Any:
-        """Replace `WorkerThread.ask` of the main thread."""
-        __tracebackhide__ = True
-        results, done, scope = list[Any](), trio.Event(), trio.CancelScope()
-
-        async def finish(awaitable: Awaitable[object]) -> None:
-            with scope:
-                results.append(await answer(lambda: awaitable))
-                done.set()
-
-        def begin() -> None:
-            if inspect.isawaitable(value := request()):
-                self.process.spawn(partial(finish, value))
+    def send(self, number: int) -> None:
+        """Deliver a signal. Call this in the event loop's thread."""
+        process, handler = self.process, self.handler(number)
+        if callable(handler) and process.main is not None:
+            self.was_signalled |= signal.Signals(number).name != "SIGALRM"
+            if process.main in process.threads:
+                process.main.interrupt(partial(self._handle, handler, number))
             else:
-                results.append(outcome.Value(value))
+                process.spawn(partial(self._handle_in_task, handler, number))
+        elif handler != signal.SIG_IGN and signal.Signals(number).name not in HARMLESS:
+            world: Any = process.simulation.world
+            world.kill_client(process.name)
 
-        async def wait() -> None:
-            with trio.CancelScope(
-                deadline=-math.inf if self.pending else self.alarm_s
-            ) as self.wait:
-                await done.wait()
-            if (now_s := trio.current_time()) >= self.alarm_s:
-                self.alarm_s = now_s + (self.interval_s or math.inf)
-                self.pending.append(signal.SIGALRM)
+    def set_timer(self, seconds: float, interval_s: float) -> tuple[float, float]:
+        """Like `setitimer`. Call this in the event loop's thread."""
+        now_s = self.process.simulation.seen_s()
+        left_s = max(self.alarm_s - now_s, 0.0) if self.alarm_s < math.inf else 0.0
+        previous = left_s, self.interval_s
+        self.alarm_s, self.interval_s = now_s + (seconds or math.inf), interval_s
+        self._timer.cancel()
+        if seconds:
+            self._timer = trio.CancelScope()
+            self.process.spawn(partial(self._ring, self._timer))
+        return previous
 
-        ask(begin)
-        while not results:
-            ask(wait)
-            try:
-                self.deliver()
-            except BaseException:
-                ask(scope.cancel)
-                raise
-        return results[0].unwrap()
-
-    def deliver(self) -> None:
-        """Call the handlers of the pending signals."""
+    async def interruptible(self, coroutine: Awaitable[Any]) -> Any:
+        """Run the coroutine of an async worker, until it returns or a handler raises."""
         __tracebackhide__ = True
-        while self.pending:
-            number = self.pending.pop(0)
-            if callable(handler := self.handlers.get(number)):
-                handler(number, inspect.currentframe())
-            elif handler is None and _has_real_handler(number):
-                record(self.process, _REAL_HANDLER, signal.Signals(number).name)
-            elif handler != signal.SIG_IGN and _is_fatal(number):
-                world: Any = self.process.simulation.world
-                world.kill_client(self.process.name)
+        with self._coroutine:
+            return await coroutine
+        assert self._error is not None, "only a handler cancels it"
+        raise self._error
+
+    async def _ring(self, timer: trio.CancelScope) -> None:
+        with timer:
+            await trio.sleep_until(self.alarm_s)
+        if not timer.cancel_called:
+            self.set_timer(self.interval_s, self.interval_s)
+            self.send(signal.SIGALRM)
+
+    def _handle(self, handler: Callable[..., object], number: int) -> None:
+        __tracebackhide__ = True
+        if self.wakeup_fd >= 0:
+            with suppress(BlockingIOError):  # the reader has enough to wake up
+                os.write(self.wakeup_fd, bytes([number]))
+        handler(number, inspect.currentframe())
+        handled, self.handled = self.handled, trio.Event()
+        on_loop(handled.set)
+
+    async def _handle_in_task(self, handler: Callable[..., object], number: int) -> None:
+        try:
+            self._handle(handler, number)
+        except (Exception, SystemExit, KeyboardInterrupt) as error:  # noqa: BLE001 - see `interruptible`
+            self._error = error
+            self._coroutine.cancel()
 
 
-def _has_real_handler(number: int) -> bool:
-    return unsimulated(signal.getsignal, number) != signal.SIG_DFL
+def _inherited(number: int) -> Any:
+    """Return the application's handler in the real process, if there is one."""
+    handler = unsimulated(signal.getsignal, number)
+    if isinstance(handler, partial) and str(handler.func.__module__).startswith("actors."):
+        [handler] = handler.args  # see `postponed_signals`
+    is_inherited = callable(handler) and not str(handler.__module__).startswith(TEST_RUNNERS)
+    return handler if is_inherited else None
 
 
-def _is_fatal(number: int) -> bool:
-    return number not in (0, *(getattr(signal, name, 0) for name in HARMLESS))
-
-
-def _in_workers(simulated: Any, process: Process, original: Any, *arguments: Any) -> Any:
+def _in_workers(simulated: Any, process: Process, original: Any, *args: Any, **kwargs: Any) -> Any:
     __tracebackhide__ = True
-    if current_worker_thread() is None:
-        return original(*arguments)
-    return simulated(_signals_of(process), original, *arguments)
+    if process.environment is None:
+        return original(*args, **kwargs)
+    return simulated(signals_of(process), original, *args, **kwargs)
 
 
-def _set_handler(signals: _Signals, original: Any, number: int, handler: object) -> object:
-    if current_worker_thread() is not signals.process.main:
-        return original(number, handler)  # raises ValueError
-    signals.listen()
-    previous, signals.handlers[number] = _get_handler(signals, None, number), handler
+def _check_main_thread(signals: Signals) -> None:
+    __tracebackhide__ = True
+    if current_worker_thread() not in (None, signals.process.main):
+        raise ValueError("signal only works in main thread of the main interpreter")
+
+
+def _set_handler(signals: Signals, original: Any, number: int, handler: Any) -> object:
+    __tracebackhide__ = True
+    _check_main_thread(signals)
+    if not callable(handler) and handler not in (signal.SIG_DFL, signal.SIG_IGN):
+        raise TypeError("signal handler must be signal.SIG_IGN, signal.SIG_DFL, or a callable")
+    if signal.Signals(number).name in ("SIGKILL", "SIGSTOP"):
+        return original(number, handler)  # raises
+    previous, signals.handlers[number] = signals.handler(number), handler
     return previous
 
 
-def _get_handler(signals: _Signals, _: object, number: int) -> object:
-    default = signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL
-    return signals.handlers.get(number, default)
+def _get_handler(signals: Signals, _: object, number: int) -> object:
+    return signals.handler(number)
+
+
+def _set_wakeup_fd(signals: Signals, _: object, fd: int, **_options: object) -> int:
+    _check_main_thread(signals)
+    previous, signals.wakeup_fd = signals.wakeup_fd, fd
+    return previous
 
 
 def _set_timer(
-    signals: _Signals, _: object, which: int, seconds: float, interval_s: float = 0.0
-) -> tuple[float, float]:
+    signals: Signals, _: object, which: int, seconds: float, interval_s: float = 0.0
+) -> Any:
     if which != signal.ITIMER_REAL:
         raise signals.process.cannot("set a CPU timer")
-    signals.listen()
-    now_s = on_loop(trio.current_time)
-    before = max(signals.alarm_s - now_s, 0.0) if signals.alarm_s < math.inf else 0.0
-    previous = before, signals.interval_s
-    signals.alarm_s, signals.interval_s = now_s + (seconds or math.inf), interval_s
-    on_loop(signals.wait.cancel)
-    return previous
+    return on_loop(partial(signals.set_timer, seconds, interval_s))
 
 
-def _alarm(signals: _Signals, _: object, seconds: int) -> int:
-    return math.ceil(_set_timer(signals, None, signal.ITIMER_REAL, seconds)[0])
+def _alarm(signals: Signals, _: object, seconds: int) -> int:
+    left_s: float = _set_timer(signals, None, signal.ITIMER_REAL, seconds)[0]
+    return math.ceil(round(left_s, 6))
 
 
-def _raise(signals: _Signals, original: Callable[[int], None], number: int) -> None:
+def _pause(signals: Signals, _: object) -> None:
+    block_on(signals.process, signals.handled.wait)
+
+
+def _raise(signals: Signals, _: object, number: int) -> None:
     __tracebackhide__ = True
-    _kill(signals, lambda *_: original(number), os.getpid(), number)
+    if number and current_worker_thread() is None and callable(signals.handler(number)):
+        signals.was_signalled = True
+        signals.handler(number)(number, inspect.currentframe())
+    elif number:
+        on_loop(partial(signals.send, number))
 
 
-def _kill(signals: _Signals, kill: Callable[[int, int], None], pid: int, number: int) -> None:
+def _kill(signals: Signals, kill: Callable[[int, int], None], pid: int, number: int) -> None:
     __tracebackhide__ = True
-    is_simulated = number in signals.handlers or (
-        _is_fatal(number) and not _has_real_handler(number)
-    )
-    if pid != os.getpid() or not is_simulated:
+    if pid in (0, os.getpid()):
+        _raise(signals, None, number)
+    else:
         kill(pid, number)
-        return
-    signals.pending.append(number)
-    on_loop(signals.wait.cancel)
-    if current_worker_thread() is signals.process.main or number not in signals.handlers:
-        signals.deliver()
+
+
+def _kill_thread(signals: Signals, kill: Callable[..., None], ident: int, number: int) -> None:
+    __tracebackhide__ = True
+    if any(each.ident == ident for each in (threading.main_thread(), *threading.enumerate())):
+        _raise(signals, None, number)
+    else:
+        kill(ident, number)
+
+
+def _exit(signals: Signals, _: object, status: int) -> None:
+    """End the worker instead of pytest."""
+    del status
+    world: Any = signals.process.simulation.world
+    world.kill_client(signals.process.name)
+    raise SystemExit  # an async worker cannot be stopped before it waits

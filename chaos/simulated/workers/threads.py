@@ -6,6 +6,9 @@ Each thread has a trio task, which blocks the event loop while the thread runs. 
 calls `time.sleep(1)`, it passes that request to the task and blocks. The task sleeps in virtual
 time, and then passes control back. Unlike greenlets, threads keep `threading.local` state apart,
 such as Django's database connections.
+
+A signal handler borrows the blocked thread. A second task serves the handler's requests, while the
+first continues with the interrupted request, and replies only when the handler has returned.
 """
 
 import _thread
@@ -21,6 +24,7 @@ from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Any, Final, TypeVar
 
+import attrs
 import outcome
 import trio
 
@@ -52,6 +56,24 @@ class RunOver(BaseException):
     """Unwinds the threads that remain after a run."""
 
 
+@attrs.define(eq=False)
+class _Level:
+    """The requests of a thread's function, or of a signal handler that has interrupted it.
+
+    Attributes:
+        scope: that of the request in progress.
+        error: what a handler has raised, which replaces the reply to that request.
+    """
+
+    scope: trio.CancelScope = attrs.field(factory=trio.CancelScope)
+    error: outcome.Error | None = None
+    done: trio.Event = attrs.field(factory=trio.Event)
+
+
+_INTERRUPT: Final = object()
+"""The reply that makes a thread call its signal handlers. It then sends their outcome."""
+
+
 class WorkerThread(threading.Thread):
     """A thread of a simulated process.
 
@@ -60,6 +82,8 @@ class WorkerThread(threading.Thread):
         rlocks: those that it holds. They are really held only while it runs; see `locks`.
         is_unwinding: whether it has got `RunOver`.
         deferred: what its task calls when the thread next passes control.
+        levels: that of the function, and one for each interruption in progress.
+        has_ended: whether it counts as ended. A main thread does so before its process exits.
     """
 
     start = threading.Thread.start  # the originals, which are not simulated
@@ -75,7 +99,9 @@ class WorkerThread(threading.Thread):
         self.deferred: Final[list[Callable[[], object]]] = []
         self.has_ended = self.is_unwinding = False
         self._function: Final = function if context is None else partial(context.run, function)
-        self._requests: Final = SimpleQueue[Callable[[], Any] | None]()
+        self.levels: Final = [_Level()]
+        self._handlers: list[Callable[[], None]] = []
+        self._requests: Final = SimpleQueue[Any]()
         self._replies: Final[SimpleQueue[outcome.Outcome[Any]]] = SimpleQueue()
         self._result: outcome.Outcome[Any] = outcome.Value(None)
 
@@ -112,12 +138,24 @@ class WorkerThread(threading.Thread):
     def ask(self, request: Callable[[], Any]) -> Any:
         """From this thread, have its task call a function and await the result if necessary."""
         __tracebackhide__ = True
+        reply = self._exchange(request)
+        while isinstance(reply, outcome.Value) and reply.value is _INTERRUPT:
+            reply = self._exchange(outcome.capture(self._call_handlers))
+        return reply.unwrap()
+
+    def _exchange(self, request: object) -> "outcome.Outcome[Any]":
         states = self._release_rlocks()
         _put(self._requests, request)
         reply = _get(self._replies)
         for lock, state in states:
             _acquire_restore(lock, state)
-        return reply.unwrap()
+        return reply
+
+    def _call_handlers(self) -> None:
+        __tracebackhide__ = True
+        handlers, self._handlers = self._handlers, []
+        for handler in handlers:
+            handler()
 
     def _release_rlocks(self) -> list[tuple[Any, Any]]:
         return [(lock, _release_save(lock)) for lock in self.rlocks if lock._is_owned()]  # noqa: SLF001 - as in `Condition`
@@ -127,21 +165,45 @@ class WorkerThread(threading.Thread):
         __tracebackhide__ = True
         if self.real.ident is None:
             self.launch()
-        request: Callable[[], Any] | None = lambda: None  # its reply starts the thread  # noqa: E731
-        while request is not None:
+        await self._serve(self.levels[0], None)
+        return self._result.unwrap()
+
+    def interrupt(self, handler: Callable[[], None]) -> None:
+        """From the event loop, make the thread call a signal handler before it continues."""
+        self._handlers.append(handler)
+        if len(self._handlers) == 1:
+            self.levels.append(_Level())
+            self.process.spawn(partial(self._serve_handlers, *self.levels[-2:]))
+
+    async def _serve_handlers(self, interrupted: _Level, level: _Level) -> None:
+        if isinstance(result := await self._serve(level, _INTERRUPT), outcome.Error):
+            interrupted.error = result
+            interrupted.scope.cancel()
+        self.levels.pop().done.set()
+
+    async def _serve(self, level: _Level, first_reply: object) -> object:
+        """Serve requests until the thread ends, or sends the outcome of its handlers."""
+        __tracebackhide__ = True
+        request: Any = lambda: first_reply  # noqa: E731
+        while callable(request):
             try:
-                reply = await answer(request)
-                if self.process.is_stopped:  # the request has paused or killed it; see `process`
+                with trio.CancelScope() as level.scope:
+                    reply = await answer(request)
+                # The request may have paused, killed or signalled the process; see `process`.
+                while self.process.must_stop() or self.levels[-1] is not level:
                     await trio.lowlevel.checkpoint()
+                    if self.levels[-1] is not level:
+                        await self.levels[-1].done.wait()
                 await trio.lowlevel.checkpoint_if_cancelled()
             except BaseException:
                 self._unwind()
                 raise
-            _put(self._replies, reply)
+            _put(self._replies, level.error or reply)
+            level.error = None
             request = self._next_request()
-        return self._result.unwrap()
+        return request
 
-    def _next_request(self) -> Callable[[], Any] | None:
+    def _next_request(self) -> Any:
         try:
             if (request := self._poll()) is None:
                 self._join()
@@ -171,13 +233,15 @@ class WorkerThread(threading.Thread):
         interrupt(self.real, RunOver)
         unsimulated(WorkerThread.join, self.real, ABANDON_S)
 
-    def _poll(self) -> Callable[[], Any] | None:
+    def _poll(self) -> Any:
         """Wait in slices, between which the watchdog's exception can arrive."""
         while True:
             with suppress(Empty):
                 return _get(self._requests, timeout=TICK_S)
 
     def _unwind(self) -> None:
+        if self.is_unwinding:  # by the task of another level
+            return
         self.is_unwinding = True
         if stack := self.stack():
             title = "" if self.real is self else f"  in thread {self.real.name}:\n"

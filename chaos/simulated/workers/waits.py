@@ -23,7 +23,7 @@ from chaos.simulated.workers.boundary import THREADS, record_real_thread
 from chaos.simulated.workers.patches import current_process
 from chaos.simulated.workers.points import IN_SLEEP, NO_PLACE, is_importing, is_users, point_here
 from chaos.simulated.workers.process import OWNER, Process
-from chaos.simulated.workers.signals import has_alarm
+from chaos.simulated.workers.signals import signals_of
 from chaos.simulated.workers.threads import (
     STEP_S,
     WorkerThread,
@@ -44,11 +44,12 @@ _OURS: Final = ("actors.", "chaos.", "cluster.", "execnet.")
 
 @attrs.define(eq=False)
 class _Wait:
-    """One call of `wait_until`."""
+    """One call of `wait_until`, at a depth of the thread's signal handlers."""
 
     resource: object
     holder: Callable[[], WorkerThread | None]
     end_s: float
+    depth: int
     woken: trio.Event = attrs.field(factory=trio.Event)
     token: trio.lowlevel.TrioToken | None = None
     is_woken: bool = False
@@ -92,7 +93,8 @@ def wait_until(
         block_on(process, trio.lowlevel.checkpoint)  # raises
     assert thread is not None, "only threads can block"
     now_s = process.simulation.world.now_s
-    wait = _waits[thread] = _Wait(resource, holder, now_s() + max(timeout_s, STEP_S))
+    end_s, interrupted = process.simulation.seen_s() + max(timeout_s, STEP_S), _waits.get(thread)
+    wait = _waits[thread] = _Wait(resource, holder, end_s, len(thread.levels))
     try:
         if timeout_s < math.inf and (point := point_here(IN_SLEEP)).place != NO_PLACE:
             visit(process, point)
@@ -101,6 +103,9 @@ def wait_until(
             wait.woken, wait.is_woken = trio.Event(), False
     finally:
         _waits.pop(thread, None)
+        if interrupted is not None:  # by the caller, a signal handler
+            _waits[thread] = interrupted
+            wake(interrupted.resource)
     if wait.has_real_waker:
         record_real_thread(process)
     return has_succeeded
@@ -175,8 +180,9 @@ async def _detect_deadlocks(process: Process) -> None:
 
 def _is_stuck(thread: WorkerThread) -> bool:
     wait = _waits.get(thread)
-    is_endless = wait is not None and wait.end_s == math.inf and not wait.is_woken
-    return is_endless and not has_alarm(thread.process)
+    if wait is None or wait.is_woken or wait.depth != len(thread.levels):
+        return False
+    return wait.end_s == signals_of(thread.process).alarm_s == math.inf
 
 
 def _cycle_in(process: Process) -> list[WorkerThread]:

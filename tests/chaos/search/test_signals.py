@@ -1,11 +1,14 @@
 """Each worker has its own signal handlers, and its alarm follows virtual time."""
 
+import asyncio
 import os
 import signal
+import sys
 import threading
 import time
 
 import pytest
+import trio
 
 from tests.chaos.kit.applications import holds
 
@@ -92,13 +95,132 @@ def test_a_fatal_signal_without_a_handler_kills_only_the_worker(send, result):
     holds(scenario)
 
 
-def test_an_alarm_for_a_handler_from_outside_the_worker_causes_a_warning():
+def test_a_worker_inherits_the_handlers_of_the_application():
     async def scenario(world):
         await world.run_worker(lambda: (signal.alarm(1), time.sleep(2)))
 
-    before = signal.signal(signal.SIGALRM, print)
+    threads = []
+    before = signal.signal(signal.SIGALRM, lambda *_: threads.append(threading.current_thread()))
     try:
-        [escape] = holds(scenario).tally.escapes
+        holds(scenario)
     finally:
         signal.signal(signal.SIGALRM, before)
-    assert "SIGALRM" in escape.what
+    assert [each.name for each in threads] == ["c1"]
+
+
+def interrupted():
+    try:
+        time.sleep(60)
+    except KeyboardInterrupt:
+        return "stopped"
+
+
+def interrupting_itself():
+    threading.Timer(1, os.kill, (os.getpid(), signal.SIGINT)).start()
+    return interrupted()
+
+
+def draining():
+    stop = threading.Event()
+    signal.signal(signal.SIGTERM, lambda *_: (threading.Event().wait(20), stop.set()))
+    stop.wait()
+    return threading.current_thread() is threading.main_thread() and "stopped"
+
+
+def exiting():
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    time.sleep(60)
+    return "survived"
+
+
+def pausing():
+    signal.signal(signal.SIGTERM, lambda *_: None)
+    signal.pause()
+    return "stopped"
+
+
+def on_asyncio():
+    async def main():
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
+        await stop.wait()
+        return "stopped"
+
+    stop = asyncio.Event()
+    return asyncio.run(main())
+
+
+async def on_trio():
+    with trio.open_signal_receiver(signal.SIGTERM) as signals:
+        await anext(signals)
+    return "stopped"
+
+
+@pytest.mark.parametrize(
+    ("work", "number", "result"),
+    [
+        (interrupted, signal.SIGINT, "stopped"),
+        (interrupted, signal.SIGTERM, None),
+        (interrupting_itself, signal.SIGWINCH, "stopped"),
+        (draining, signal.SIGTERM, "stopped"),
+        (exiting, signal.SIGTERM, None),
+        (exiting, signal.SIGINT, None),
+        (pausing, signal.SIGTERM, "stopped"),
+        (on_asyncio, signal.SIGTERM, "stopped"),
+        (on_asyncio, signal.SIGINT, None),
+        (on_trio, signal.SIGTERM, "stopped"),
+        (on_trio, signal.SIGINT, None),
+        (lambda: (time.sleep(1), os._exit(1), "survived"), signal.SIGWINCH, None),
+    ],
+)
+def test_a_test_signals_a_worker(work, number, result):
+    async def scenario(world):
+        await world.run_worker(time.sleep, 0)
+        worker = world.start_worker(work)
+        await world.sleep(0.5)
+        worker.send_signal(number)
+        assert await worker.wait() == result
+        assert world.now_s() < 30
+
+    holds(scenario)
+
+
+def test_handlers_nest_and_a_paused_worker_handles_its_signals_later():
+    def work():
+        def handle(number, _):
+            log.append(number)
+            time.sleep(2)
+            log.append(-number)
+
+        signal.signal(signal.SIGHUP, handle)
+        signal.signal(signal.SIGTERM, handle)
+        time.sleep(1)
+        log.append("end")
+
+    async def scenario(world):
+        worker = world.start_worker(work)
+        await world.sleep(0.5)
+        world.pause(worker.name)
+        worker.send_signal(signal.SIGHUP)
+        await world.sleep(3)
+        assert log == []
+        world.resume(worker.name)
+        await world.sleep(1)
+        worker.send_signal(signal.SIGTERM)
+        await worker.wait()
+
+    log = []
+    holds(scenario)
+    assert log == [1, 15, -15, -1, "end"]
+
+
+def test_a_worker_can_be_killed_in_a_handler():
+    async def scenario(world):
+        worker = world.start_worker(draining)
+        await world.sleep(1)
+        worker.send_signal(signal.SIGTERM)
+        await worker.exited(grace_s=5)
+        assert await worker.wait() is None
+
+    before = set(threading.enumerate())
+    holds(scenario)
+    assert set(threading.enumerate()) <= before

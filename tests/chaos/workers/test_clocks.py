@@ -54,7 +54,7 @@ class Stored:
 
 
 def all_at(seconds):
-    return pytest.approx([seconds] * 8, abs=1e-5)
+    return pytest.approx([seconds] * 8, abs=1e-4)
 
 
 def in_another_thread(function):

@@ -4,11 +4,13 @@ import signal
 import sys
 import threading
 import time
+from functools import partial
 
 import pytest
 import trio
 
 from actors.testing import _signals, run_virtual
+from chaos.simulated.workers.threads import unsimulated
 from cluster.client import blocking
 from tests.chaos.kit.applications import attempt, holds
 
@@ -27,7 +29,7 @@ def expire():
         raise Expired
 
     threads, before = set(threading.enumerate()), signal.signal(signal.SIGUSR1, handler)
-    yield lambda: signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+    yield partial(unsimulated, signal.pthread_kill, threading.main_thread().ident, signal.SIGUSR1)
     assert signal.signal(signal.SIGUSR1, before) is handler
     for thread in set(threading.enumerate()) - threads:
         thread.join(10)

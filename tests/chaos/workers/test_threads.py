@@ -146,7 +146,7 @@ def test_an_older_lock_excludes_threads_but_not_workers(kind):
         return time.monotonic() - began
 
     async def scenario(world):
-        assert await world.run_workers(work) == pytest.approx([2, 2])
+        assert await world.run_workers(work) == pytest.approx([2, 2], abs=1e-4)
         assert world.supervisor.simulation.escapes == []
 
     holds(scenario)
@@ -234,7 +234,7 @@ def test_each_worker_gets_its_own_copy_of_an_older_pool():
         return time.monotonic() - began
 
     async def scenario(world):
-        assert await world.run_workers(work) == pytest.approx([2, 2])
+        assert await world.run_workers(work) == pytest.approx([2, 2], abs=1e-4)
 
     with ThreadPoolExecutor(2) as pool:
         pool.submit(int).result()
