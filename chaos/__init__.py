@@ -12,9 +12,7 @@ Only the names below, `chaos.world` and the names of the scenarios are public.
 
 from typing import TYPE_CHECKING
 
-from chaos.errors import SimulationWarning
-
-__all__ = ["SimulationWarning", "test"]
+__all__ = ["test"]
 
 if TYPE_CHECKING:
     from chaos.search.pytest_runs import test

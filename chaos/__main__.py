@@ -92,7 +92,7 @@ def _restart() -> NoReturn:
 
 
 if __name__ == "__main__":
-    if sys.argv[1:2] == ["run"] and not os.environ.get("PYTHONHASHSEED"):
+    if sys.argv[1:2] == ["run"] and not os.environ.get("PYTHONHASHSEED", "").isdecimal():
         # Fix the hash seed, so that application code that iterates over a set is reproducible.
         os.environ["PYTHONHASHSEED"] = "0"
         _restart()

@@ -11,10 +11,3 @@ class UnknownName(ScenarioError):
 
 class NotPossible(ScenarioError):
     """The operation is not supported by this kind of world, or in its current state."""
-
-
-class SimulationWarning(UserWarning):
-    """A simulated test has passed, but may not have tested what its author intended.
-
-    It fails the test only under a filter that names it: `error::chaos.SimulationWarning`.
-    """

@@ -11,7 +11,7 @@ _SIMILARITY_MIN: Final = 0.5
 
 
 def misspelt_settings(file: Path, variables: Mapping[str, object]) -> Iterator[str]:
-    """Yield a warning for each variable with the type and nearly the name of a missing setting.
+    """Yield a message for each variable with the type and nearly the name of a missing setting.
 
     A variable that the file reads has a purpose of its own, and is not reported. The exception is
     `nodes`, since a scenario that counts on it also needs a cluster of that size.
@@ -24,4 +24,5 @@ def misspelt_settings(file: Path, variables: Mapping[str, object]) -> Iterator[s
         fitting = [x for x, kind in _SETTINGS.items() if type(variables[name]) is kind]
         for meant in difflib.get_close_matches(name.upper(), fitting, cutoff=_SIMILARITY_MIN):
             if meant not in variables:
-                yield f"{file}: `{name}` is not a setting; did you mean `{meant}`?"
+                advice = f"did you mean `{meant}`? If not, rename it"
+                yield f"{file}: `{name}` is not a setting; {advice}"

@@ -11,9 +11,11 @@ import importlib.util
 import inspect
 import json
 import math
+import os
 import re
 import shlex
 import sys
+import sysconfig
 import threading
 import traceback
 import warnings
@@ -57,6 +59,9 @@ LOG_LINES_KEPT: Final = 20_000
 TRACEBACKS_MAX: Final = 5
 NOT_TRIO: Final = re.compile("no running event loop|no current event loop|unrecognized yield")
 """Matches the errors that asyncio code raises when it runs on trio."""
+REDIS_CLIENT: Final = re.compile(r"-packages.(redis|valkey)\W")
+"""Matches the files of clients whose plain methods return coroutines."""
+ORIGIN_DEPTH: Final = 4
 TRANSPORT_IGNORED: Final = "the simulation ignores the option transport; use --processes to test it"
 
 Play = Callable[[World], Awaitable[object]]
@@ -77,6 +82,7 @@ class Scenario:
         nodes: the number of nodes, unless the command line overrides it.
         options: the options of all nodes.
         redis: whether the redis-py connections of workers go to a simulated Redis.
+        intended: its `INTENDED`, which `chaos.search.doubts` checks.
     """
 
     name: str
@@ -85,13 +91,14 @@ class Scenario:
     nodes: int = NODES_DEFAULT
     options: Mapping[str, Any] = attrs.field(factory=dict)
     redis: bool = False
+    intended: object = ()
 
 
 def load(path: str | Path) -> Scenario:
     """Load a scenario from its file, or by the name of one in `chaos/scenarios`.
 
-    The module may define `NODES` (the number of nodes), `OPTIONS` (node options) and `REDIS`. As
-    with `python FILE`, it can import modules from its own folder.
+    The module may define `NODES` (the number of nodes), `OPTIONS` (node options), `REDIS` and
+    `INTENDED`. As with `python FILE`, it can import modules from its own folder.
 
     Raises:
         BadScenario: there is no such file, it does not load, or it defines no `scenario`.
@@ -115,8 +122,8 @@ def load(path: str | Path) -> Scenario:
     call = getattr(play, "__call__", None)  # noqa: B004 - is it an async method?
     if not (inspect.iscoroutinefunction(play) or inspect.iscoroutinefunction(call)):
         raise BadScenario(f"{file}: `scenario` is not async; write `async def scenario(world)`")
-    for warning in misspelt_settings(file, vars(module)) if file.suffix == ".py" else ():
-        sys.stderr.write(f"chaos: warning: {warning}\n")
+    if file.suffix == ".py" and (misspelt := [*misspelt_settings(file, vars(module))]):
+        raise BadScenario("\n".join(misspelt))
     nodes = getattr(module, "NODES", NODES_DEFAULT)
     options = getattr(module, "OPTIONS", {})
     has_named_options = isinstance(options, Mapping) and all(
@@ -126,7 +133,8 @@ def load(path: str | Path) -> Scenario:
         raise BadScenario(f"{file}: NODES must be a number, and OPTIONS a dict of node options")
     if type(redis := getattr(module, "REDIS", False)) is not bool:
         redis = False  # an existing scenario may use this name for a URL or a client
-    return Scenario(file.stem, play, str(path), nodes, dict(options), redis)
+    intended = getattr(module, "INTENDED", ())
+    return Scenario(file.stem, play, str(path), nodes, dict(options), redis, intended)
 
 
 def _find(path: Path) -> Path:
@@ -193,8 +201,13 @@ class NeverAwaited(ScenarioError):
 
 
 @contextmanager
-def awaited(path: str, *, tracks_origins: bool = True) -> Iterator[None]:
+def awaited(
+    path: str, *, tracks_origins: bool = True, was_interrupted: Callable[[], bool] = lambda: True
+) -> Iterator[None]:
     """Raise if a scenario forgets an `await` within the block.
+
+    The other files of its project count too, unless `was_interrupted()`: an error or a crash can
+    keep correct code from reaching its `await`.
 
     Without `tracks_origins` it also blames the scenario for the coroutines of libraries. The caller
     must then repeat the run with tracking.
@@ -209,7 +222,7 @@ def awaited(path: str, *, tracks_origins: bool = True) -> Iterator[None]:
     with warnings.catch_warnings(record=True) as caught:
         warnings.filterwarnings("always", message=r"(?s)coroutine .* was never awaited")
         if file is not None and tracks_origins:  # origin tracking slows every coroutine
-            sys.set_coroutine_origin_tracking_depth(1)
+            sys.set_coroutine_origin_tracking_depth(ORIGIN_DEPTH)
         try:
             yield
         except Exception as error:  # noqa: BLE001 - raised below, or chained to NeverAwaited
@@ -219,9 +232,12 @@ def awaited(path: str, *, tracks_origins: bool = True) -> Iterator[None]:
     forgotten: list[tuple[int, str]] = []
     for each in caught:
         # Only the warning about a coroutine has an origin: the file and line that created it.
-        [(name, line, _)] = getattr(each.source, "cr_origin", None) or [("", 0, "")]
+        origin = getattr(each.source, "cr_origin", None) or ()
+        callers = (frame for frame in origin if not REDIS_CLIENT.search(frame[0]))
+        name, line, _ = next(callers, ("", 0, ""))
         is_suspect = not tracks_origins and inspect.iscoroutine(each.source)
-        if is_suspect or (file is not None and Path(name).resolve() == file):
+        is_own = name and _is_of_project(name) and failure is None and not was_interrupted()
+        if is_suspect or is_own or (file is not None and Path(name).resolve() == file):
             call = getattr(each.source, "__name__", "")
             text = f"{name}:{line}: {call}(...) was never awaited: `await` is missing"
             forgotten.append((line, text))
@@ -231,6 +247,13 @@ def awaited(path: str, *, tracks_origins: bool = True) -> Iterator[None]:
         raise NeverAwaited("\n".join(text for _, text in sorted(set(forgotten)))) from failure
     if failure is not None:
         raise failure
+
+
+def _is_of_project(file: str) -> bool:
+    ours = [
+        str(Path(__file__).parents[2] / name) + os.sep for name in ("actors", "chaos", "cluster")
+    ]
+    return "-packages" not in file and not file.startswith((sysconfig.get_path("stdlib"), *ours))
 
 
 class ScenarioStage:
@@ -338,7 +361,11 @@ class _SimulatedStage(ScenarioStage):
         """Run the scenario. If it raises, record the verdict and return the exception."""
         handler = logger.add(self.log, format="{message}", level="DEBUG") if keep_log else None
         try:
-            with awaited(self._scenario.path, tracks_origins=tracks_origins):
+            with awaited(
+                self._scenario.path,
+                tracks_origins=tracks_origins,
+                was_interrupted=self._was_interrupted,
+            ):
                 run_virtual(self._run, seed=self._seed, horizon_s=horizon_s)
         except BaseException as error:  # noqa: BLE001 - see `judged`
             return self._record_failure(_unwrapped(error))
@@ -348,6 +375,10 @@ class _SimulatedStage(ScenarioStage):
             if self.world is not None:
                 self.world.supervisor.patches.close()
         return None
+
+    def _was_interrupted(self) -> bool:
+        events = self.world.events if self.world else []
+        return any(each.kind != "phase" and not each.text.startswith("pause") for each in events)
 
     def _record_failure(self, error: BaseException) -> BaseException:
         if isinstance(error, Deadlock | HorizonPassed | Spinning | Stuck | WorkerHung):

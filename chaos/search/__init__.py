@@ -8,7 +8,10 @@ findings       replays, shrinks and describes a failure
 timeline       lists the calls and steps of a failed run
 trials         runs one seed
 observer       notes what one run tests
-tally          adds that up, and finds reasons to doubt a pass
+activity       derives facts from its calls, such as whether workers have raced
+swallowed      finds the errors that its workers have hidden
+tally          adds that up
+doubts         fails a pass that has tested too little
 faults         `World.random_faults`
 ttls           the TTLs that those faults aim at
 """

@@ -33,6 +33,7 @@ from chaos.runner.command import (
 )
 from chaos.runner.pool import Lost, Pool
 from chaos.runner.scenario import Scenario, load
+from chaos.search.doubts import checked_intended, doubts_of_search, objection
 from chaos.search.findings import SearchFinding, is_repeatable, shrink
 from chaos.search.tally import Tally
 from chaos.search.trials import SeedTrial, TrialResult, format_faults, parse_faults, play_trial
@@ -53,7 +54,7 @@ def add_run_parser(commands: "argparse._SubParsersAction[argparse.ArgumentParser
     )  # fmt: skip
     parser.set_defaults(act=_run, folder="")
     parser.add_argument("scenario", metavar="SCENARIO", help="a file, or a name from `list`")
-    parser.add_argument("--seed", type=int, default=SEED_DEFAULT, help="random seed (default: 1)")
+    parser.add_argument("--seed", type=int, help="random seed (default: 1)")
     parser.add_argument(
         "--seeds", type=int, metavar="N", help="try N seeds starting at --seed, until one fails"
     )
@@ -93,6 +94,8 @@ def _option(text: str) -> tuple[str, Any]:
 
 
 def _run(arguments: argparse.Namespace) -> int:
+    is_replay = arguments.seeds is None and (arguments.seed, arguments.faults) != (None, None)
+    arguments.seed = SEED_DEFAULT if arguments.seed is None else arguments.seed
     try:
         finding = _find(arguments)
     except ScenarioError as error:
@@ -101,16 +104,17 @@ def _run(arguments: argparse.Namespace) -> int:
     run, faults = finding.result.run, finding.result.faults
     if finding.found_with or arguments.faults is not None:
         run = attrs.evolve(run, command=f"{run.command} --faults {format_faults(faults)}")
+    if (hash_seed := os.environ.get("PYTHONHASHSEED") or "0") != "0":  # see `chaos.__main__`
+        run = attrs.evolve(run, command=f"PYTHONHASHSEED={hash_seed} {run.command}")
     tally, notes = finding.result.tally, [*finding.lines()]
     has_application = bool(tally.workers or tally.has_random_faults)
-    if finding.result.has_held and tally.error:
-        run = attrs.evolve(run, verdict=Verdict.USAGE, error=tally.error)
-    has_held = run.verdict is Verdict.HELD
-    warnings = [*(tally.doubts() if has_held and has_application else tally.surprises())]
-    if has_held and (has_application or tally.seeds > 1):
+    if finding.result.has_held and (has_application or tally.seeds > 1):
         notes.append(f"tested: {tally.summary()}")
-    if finding.result.has_held and finding.warning:
-        warnings.append(finding.warning)
+    is_judged = has_application and not (is_replay and tally.has_random_faults)
+    why = objection(doubts_of_search(tally), finding.result.intended) if is_judged else ""
+    if finding.result.has_held and why:
+        run = attrs.evolve(run, verdict=Verdict.USAGE, error=why)
+    warnings = [*finding.result.warnings]
     if arguments.json:
         more: dict[str, object] = {
             "random_faults": [*map(attrs.asdict, faults)],
@@ -157,13 +161,7 @@ def _find(arguments: argparse.Namespace) -> SearchFinding:
         return _checked(result)
 
     if _jobs(arguments) > 1 and play(SeedTrial(first.run.seed)).has_held:
-        warning = INTERFERED.format(first.run.seed)
-        if arguments.jobs:
-            return SearchFinding(first, len(first.faults), warning)
-        sys.stderr.write(f"chaos: seed {first.run.seed} passes alone; trying one seed at a time\n")
-        arguments.jobs, arguments.folder = 1, ""
-        finding = _find(arguments)
-        return attrs.evolve(finding, warning=finding.warning or warning)
+        return SearchFinding(first, len(first.faults), INTERFERED.format(first.run.seed))
     finding = shrink(first, play)
     if finding.result is first and first.run.trace_dir:  # its traces must not be overwritten
         return attrs.evolve(finding.confirmed_by(play(SeedTrial(first.run.seed))), result=first)
@@ -225,7 +223,8 @@ def _play(arguments: argparse.Namespace, trial: SeedTrial) -> TrialResult | str:
     random.seed(trial.seed)
     try:
         scenario = load(arguments.scenario)
-    except ScenarioError as error:
+        intended = checked_intended(scenario.intended)
+    except (ScenarioError, ValueError) as error:
         return str(error)
     options = dict(arguments.option)
     if arguments.replication_factor is not None:
@@ -239,7 +238,7 @@ def _play(arguments: argparse.Namespace, trial: SeedTrial) -> TrialResult | str:
 
         return TrialResult(rejected_if_untested(run_processes(scenario, seed=trial.seed, **how)))
     with ending_at_once():
-        return play_trial(scenario, trial, **how)[0]
+        return play_trial(scenario, trial, **how)[0].judged(intended)
 
 
 def _folder(scenario: Scenario, seed: int) -> Path:

@@ -5,15 +5,23 @@ import sys
 import traceback
 import weakref
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from inspect import iscoroutinefunction
+from itertools import permutations
 from typing import Any, Final
 
+import trio
+
 from chaos.history.result import Run, RunEvent
+from chaos.search.activity import facts_of
 from chaos.search.faults import WORKER_KINDS, RandomFaults
+from chaos.search.swallowed import ErrorTracer
 from chaos.search.tally import PLACED, Mistake, Tally
 from chaos.simulated.workers.points import NO_PLACE, Point, is_users, point_here, point_in
-from chaos.simulated.workers.process import Process
+from chaos.simulated.workers.process import POINTS_KEPT, Process
 from chaos.simulated.workers.redis.commands import SentCommand
+from chaos.simulated.workers.supervisor import WorkerSupervisor
 from chaos.simulated.workers.threads import WorkerThread
 from chaos.simulated.world import SimulatedWorld
 from cluster.core.telemetry.calls import OK
@@ -36,29 +44,56 @@ class Observer:
         self._world: Final = world
         self._faults: Final = faults
         self._workers_run: Final = set[str]()
-        self._workers_at_once = 0
+        self._alive_together: Final = set[frozenset[str]]()
+        self._blocks: Final = list[range]()
+        """The indexes of the points in each block of random faults."""
+        self._origin_depth: Final = sys.get_coroutine_origin_tracking_depth()
+        self._tracer: Final = ErrorTracer()
         self._mistakes: Final = Counter[Mistake]()
         self._unsent_calls = 0
         self._errors: Final = dict[int, tuple[weakref.ref[ClusterError], bool, str]]()
         """By id: the error, whether a fault can explain it, and the place of a worker's mistake."""
         patches = world.supervisor.patches
         patches.redirect(WorkerThread, "run", self._run_thread)
+        patches.redirect(WorkerSupervisor, "start", self._start_worker)
         patches.redirect(ClusterError, "__init__", self._create_error)
         patches.redirect(SentCommand, "after", self._end_redis_command)
         patches.set(ClusterError, "__del__", lambda error: self._judge(error))  # noqa: PLW0108 - a function binds
         patches.callback(self._judge_all)
-        if world.supervisor.redis is not None:
-            patches.redirect(sys.modules["redis"].DataError, "__init__", self._create_data_error)
+        for name in sys.modules.keys() & {"redis", "valkey"} if world.supervisor.redis else ():
+            patches.redirect(sys.modules[name].DataError, "__init__", self._create_data_error)
         if "django.db" in sys.modules:
             from chaos.simulated.workers.queries import record_queries  # noqa: PLC0415 - optional
 
             record_queries(patches)
 
+    def random_faults(self, *args: Any, **kwargs: Any) -> AbstractAsyncContextManager[None]:
+        """Like `RandomFaults.block`, but note which points the block covers."""
+        __tracebackhide__ = True
+        return self._observe(self._faults.block(*args, **kwargs))
+
+    @asynccontextmanager
+    async def _observe(self, block: AbstractAsyncContextManager[None]) -> AsyncIterator[None]:
+        __tracebackhide__ = True
+        points = self._world.supervisor.simulation.points
+        async with block:
+            start = len(points)
+            yield
+            self._blocks.append(range(start, len(points)))
+
+    def _start_worker(self, _: Process, start: Any, supervisor: object, *arguments: Any) -> Any:
+        __tracebackhide__ = True
+        if iscoroutinefunction(arguments[0]):
+            trio.lowlevel.add_instrument(self._tracer)
+        return start(supervisor, *arguments)
+
     def _run_thread(self, process: Process, run: Callable[..., None], thread: object) -> None:
         self._workers_run.add(process.name)
-        alive = sum(each.process.is_alive for each in self._world.supervisor.workers.values())
-        self._workers_at_once = max(self._workers_at_once, alive)
-        run(thread)
+        workers = self._world.supervisor.workers.values()
+        self._alive_together.add(frozenset(each.name for each in workers if each.process.is_alive))
+        sys.set_coroutine_origin_tracking_depth(self._origin_depth)  # each thread has its own
+        with self._tracer.tracing():
+            run(thread)
 
     def _create_error(
         self, process: Process, create: Callable[..., None], error: ClusterError, *arguments: Any
@@ -119,6 +154,10 @@ class Observer:
         struck = [each for each in self._faults.injected if calls or each.kind in WORKER_KINDS]
         faults = Counter(each.kind for each in struck) + Counter({PLACED: self._count_placed(run)})
         mistakes = {each: n for each, n in self._mistakes.items() if each.message not in str(error)}
+        points = supervisor.simulation.points
+        together = {pair for names in self._alive_together for pair in permutations(names, 2)}
+        apart = {*permutations(supervisor.workers, 2)} - together
+        examples = dict(facts_of(points, self._blocks if len(points) < POINTS_KEPT else (), apart))
         return Tally(
             seeds=1,
             faults=faults,
@@ -130,9 +169,12 @@ class Observer:
             outlasted_s=self._faults.outlasted_s,
             workers=frozenset(supervisor.workers),
             workers_run=frozenset(self._workers_run),
-            workers_at_once=self._workers_at_once,
+            workers_at_once=max(map(len, self._alive_together), default=0),
             escapes=Counter(supervisor.simulation.escapes),
             mistakes=Counter(mistakes),
+            swallowed=Counter(self._tracer.swallowed(error)),
+            facts=Counter(examples.keys()),
+            examples=examples,
         )
 
     def _count_placed(self, run: Run) -> int:

@@ -10,8 +10,8 @@ import os
 import random
 import re
 import shlex
-import warnings
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+import unittest
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial, wraps
 from importlib.util import find_spec
@@ -24,11 +24,12 @@ import pytest
 from _pytest.runner import runtestprotocol
 from loguru import logger
 
-from actors.testing import HorizonPassed, postponed_signals
+from actors.testing import Deadlock, HorizonPassed, postponed_signals
 from chaos.checkers.phrases import counted
-from chaos.errors import ScenarioError, SimulationWarning
+from chaos.errors import ScenarioError
 from chaos.history.result import Verdict
 from chaos.runner.scenario import NeverAwaited, Scenario
+from chaos.search.doubts import checked_intended, doubts_of_search, objection
 from chaos.search.findings import LEFTOVER, SearchFinding, is_repeatable, shrink
 from chaos.search.fixture_cache import FixtureCache
 from chaos.search.tally import Tally
@@ -50,6 +51,10 @@ OUTSIDE: Final = "outside the test function"
 """The origin of a failure that only pytest has seen, such as one in a teardown."""
 UNEXPECTED_PASS: Final = re.compile(r"\[XPASS\(strict\)]|(Failed: )?Unexpected success")
 """Unreported runs never raise, so pytest says this if their test is expected to fail."""
+RANDOM_HASH_SEED: Final = (
+    "This process has a random hash seed. If the code iterates over a set, the replay may pass: "
+    "search again with PYTHONHASHSEED=0."
+)
 NO_PLUGIN: Final = "chaos.test needs pytest with its plugin: pass `-p pytest_hypercache_chaos`"
 
 
@@ -62,6 +67,7 @@ def test(
     options: Mapping[str, Any] | None = None,
     time_limit: float = 600.0,
     redis: bool = False,
+    intended: str | Collection[str] = (),
 ) -> Any:
     """Decorate an async pytest test that takes a `world`, to run it in the simulation.
 
@@ -72,11 +78,14 @@ def test(
         options: node options by their TOML names.
         time_limit: virtual seconds after which a run fails.
         redis: send all redis-py connections to a simulated Redis, whatever their address.
+        intended: the reasons to doubt a pass that do not apply to this test: `no_faults`,
+            `no_writes`, `no_overlap`, `unused_keys`, `invalid_calls` or `swallowed_errors`.
     """
     if function is None:
         return partial(
-            test, seeds=seeds, nodes=nodes, options=options, time_limit=time_limit, redis=redis
-        )
+            test, seeds=seeds, nodes=nodes, options=options, time_limit=time_limit, redis=redis,
+            intended=intended,
+        )  # fmt: skip
     parameters = dict(inspect.signature(function).parameters)
     if not inspect.iscoroutinefunction(function) or parameters.pop("world", None) is None:
         raise TypeError(f"chaos.test: write `async def {function.__name__}(world, ...)`")
@@ -86,6 +95,7 @@ def test(
         raise ValueError(f"chaos.test: redis must be True or False, not {redis!r}")
     path = inspect.getfile(inspect.unwrap(function))
     scenario = Scenario(function.__name__, function, path, nodes, options or {}, redis)
+    declared = checked_intended(intended)
     current: list[_Test] = []
 
     @wraps(function)
@@ -96,7 +106,7 @@ def test(
         current[0].call(lambda world: function(*args, world=world, **fixtures))
 
     def search(item: pytest.Function) -> None:
-        current[:] = [_Test(item, scenario, time_limit)]
+        current[:] = [_Test(item, scenario, time_limit, declared)]
         vars(item)["hypercache_test"] = current[0]
         with frozen_heap():
             current[0].search(seeds)
@@ -116,10 +126,17 @@ class _SearchOver(Exception):
 class _Test:
     """The trials of one test with one set of parameters."""
 
-    def __init__(self, item: pytest.Function, scenario: Scenario, time_limit_s: float) -> None:
+    def __init__(
+        self,
+        item: pytest.Function,
+        scenario: Scenario,
+        time_limit_s: float,
+        intended: frozenset[str],
+    ) -> None:
         self._item: Final = item
         self._scenario: Final = scenario
         self._time_limit_s: Final = time_limit_s
+        self._intended: Final = intended
         self._trial = SeedTrial(1)
         self._result: TrialResult | None = None
         self._error: BaseException | None = None
@@ -134,6 +151,7 @@ class _Test:
         self._tally = Tally()
         self._tracks_origins = False
         self._unreported_s = 0.0
+        self._is_replay = False
 
     def check_setup(self) -> None:
         """Guard the real Redis, and do not wait again for a fixture that has timed out."""
@@ -185,7 +203,9 @@ class _Test:
         count = count if option.hypercache_seeds is None else option.hypercache_seeds
         if count < 1:
             raise pytest.UsageError(f"--hypercache-seeds must be 1 or more, not {count}")
+        self._is_replay = option.hypercache_seed is not None and option.hypercache_seeds is None
         if option.hypercache_faults is not None:
+            self._is_replay = True
             self._trial = SeedTrial(first, parse_faults(option.hypercache_faults), is_final=True)
             return
         try:
@@ -257,7 +277,7 @@ class _Test:
         assert finding is not None, "a run without a finding is always played"
         result = finding.result
         error = error or AssertionError(result.run.error or "HyperCache has violated a guarantee")
-        for text in result.tally.surprises():
+        for text in result.warnings:
             error.add_note(f"warning: {text}")
         if result.run.verdict is not Verdict.USAGE:
             error.add_note("\n".join(["", *self._report(finding)]))
@@ -274,16 +294,15 @@ class _Test:
         return _shortened(interruption)
 
     def _conclude(self, tally: Tally) -> None:
-        """Say what the passing runs have tested, and warn or fail if that is too little."""
+        """Say what the passing runs have tested, and fail if that is too little."""
         __tracebackhide__ = True
         if self._fixture_failure:
             pytest.fail(f"a fixture failed:\n{self._fixture_failure}", pytrace=False)
-        if tally.error:
-            raise ScenarioError(tally.error)
-        lines = [tally.summary(), *tally.escape_lines()]
-        self._item.add_report_section("call", "simulation", "\n  ".join(lines))
-        for doubt in tally.doubts():
-            _warn(doubt, self._item)
+        summary = tally.summary()
+        why = "" if self._is_replay else objection(doubts_of_search(tally), self._intended)
+        if why:
+            pytest.fail(f"the test passed, but {why}\ntested: {summary}", pytrace=False)
+        self._item.add_report_section("call", "simulation", summary)
 
     def _play(self, play: Callable[..., Awaitable[object]]) -> TrialResult | None:
         """Run the current trial; None if it was interrupted."""
@@ -300,7 +319,10 @@ class _Test:
         if folder is not None:
             folder = Path(folder, re.sub(r"[^\w.]+", "-", self._item.nodeid).strip("-"))
         try:
-            with _isolated(self._trial.seed, has_log=folder is not None):
+            with _isolated(self._trial.seed, has_log=folder is not None), Patches() as patches:
+                patches.set(unittest.TestCase, "subTest", _subtest)
+                if hasattr(subtests := self._item.funcargs.get("subtests"), "test"):
+                    patches.set(subtests, "test", partial(_subtest, subtests))
                 result, self._error = play_trial(
                     attrs.evolve(self._scenario, play=play_after_fixtures), self._trial,
                     flows=False, trace=folder is not None, trace_dir=folder,
@@ -312,7 +334,7 @@ class _Test:
         except BaseException as error:  # noqa: BLE001 - such as a timeout; the final run raises it
             self._interruption = error
             return None
-        return result
+        return result.judged(self._intended)
 
     def _report(self, finding: SearchFinding) -> Iterator[str]:
         run = finding.result.run
@@ -321,10 +343,12 @@ class _Test:
         path = os.path.relpath(self._item.path, self._item.config.invocation_params.dir)
         name = shlex.quote(f"{path}::{self._item.nodeid.partition('::')[2]}")
         faults = format_faults(finding.result.faults)
-        hash_seed = os.environ.get("PYTHONHASHSEED")
+        hash_seed = getattr(self._item.config, "hypercache_hash_seed", "")
         prefix = f"PYTHONHASHSEED={hash_seed} " if hash_seed else ""
         options = f"--hypercache-seed={run.seed} --hypercache-faults={faults}"
         yield f"replay: {prefix}pytest {name} {options}"
+        if not hash_seed:
+            yield RANDOM_HASH_SEED
         if run.trace_dir:
             yield f"trace: python -m actors {shlex.quote(run.trace_dir)}/*.trace"
         else:
@@ -335,23 +359,21 @@ def _has_xfailed(report: pytest.TestReport) -> bool:
     return report.skipped and hasattr(report, "wasxfail")
 
 
-def _warn(text: str, item: pytest.Function) -> None:
-    """Issue a warning that a blanket `error` filter does not turn into a failure."""
-    __tracebackhide__ = True
-    path, line, _ = item.reportinfo()
-    warn = partial(warnings.warn_explicit, text, SimulationWarning, str(path), (line or 0) + 1)
+@contextmanager
+def _subtest(_owner: object, /, msg: object = None, **parameters: object) -> Iterator[None]:
+    """Replace a subtest, which would catch a failure and report it for every run."""
     try:
-        warn()
-    except SimulationWarning:
-        if any(each[0] == "error" and each[2] is SimulationWarning for each in warnings.filters):
-            raise
-        with warnings.catch_warnings(action="always"):
-            warn()
+        yield
+    except (pytest.skip.Exception, pytest.xfail.Exception, unittest.SkipTest):
+        pass  # it ends only the subtest
+    except BaseException as error:
+        error.add_note(f"in subtest {msg or parameters}")
+        raise
 
 
 def _shortened(error: BaseException) -> BaseException:
     """Remove the simulation's own frames and tasks from an error."""
-    if isinstance(error, HorizonPassed | Stuck):
+    if isinstance(error, Deadlock | HorizonPassed | Stuck):
         lines = [line for line in str(error).splitlines() if not OUR_TASK.match(line)]
         error.args = ("\n".join([*lines, NEVER_ENDS]),)
     frames, step = [], error.__traceback__

@@ -1,24 +1,22 @@
-"""Adds up what the runs of a search have tested, and finds reasons to doubt a pass."""
+"""Adds up what the runs of a search have tested."""
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator
 from typing import Any, Final
 
 import attrs
 
 from chaos.checkers.phrases import counted
+from chaos.search.activity import Fact
 from chaos.search.ttls import SHORT_S_MAX
 from chaos.simulated.workers.escapes import Escape
 
 LINES_SHOWN: Final = 8
-DOUBTS_SHOWN: Final = 3
-"""The limit for escapes, and for errors."""
 PLACED: Final = "placed by the test"
 
 
 @attrs.frozen
 class Mistake:
-    """An error of the client that no fault has caused."""
+    """An error that shows a bug, although the application has caught it."""
 
     error: str
     place: str
@@ -42,7 +40,10 @@ class Tally:
         workers_run: those whose function was called.
         workers_at_once: the most that were alive at the same time.
         escapes: what the workers have used outside the simulation.
-        mistakes: the errors that no fault has caused.
+        mistakes: the errors of a client that no fault has caused.
+        swallowed: the assertions and programming errors that no handler has expected.
+        facts: the number of runs of which each is true.
+        examples: for each of those facts, a description from the first such run.
     """
 
     seeds: int = 0
@@ -58,6 +59,9 @@ class Tally:
     workers_at_once: int = 0
     escapes: Counter[Escape] = attrs.field(factory=Counter)
     mistakes: Counter[Mistake] = attrs.field(factory=Counter)
+    swallowed: Counter[Mistake] = attrs.field(factory=Counter)
+    facts: Counter[Fact] = attrs.field(factory=Counter)
+    examples: dict[Fact, str] = attrs.field(factory=dict)
 
     def __add__(self, other: "Tally") -> "Tally":
         return Tally(
@@ -74,14 +78,10 @@ class Tally:
             workers_at_once=max(self.workers_at_once, other.workers_at_once),
             escapes=self.escapes + other.escapes,
             mistakes=self.mistakes + other.mistakes,
+            swallowed=self.swallowed + other.swallowed,
+            facts=self.facts + other.facts,
+            examples=other.examples | self.examples,
         )
-
-    @property
-    def error(self) -> str:
-        """Why the search must fail although every run has passed; empty if it need not."""
-        idle = ", ".join(sorted(self.workers - self.workers_run))
-        advice = "`await world.sleep(...)` before you crash or pause a worker"
-        return idle and f"worker {idle} never ran: {advice}"
 
     def summary(self) -> str:
         """Describe the runs in one line."""
@@ -105,35 +105,6 @@ class Tally:
         parts = [f"{file}:{','.join(sorted(each, key=int))}" for file, each in numbers.items()]
         more = len(self.lines) - LINES_SHOWN
         return " ".join(sorted(parts)) + (f" and {counted(more, 'more line')}" if more > 0 else "")
-
-    def escape_lines(self) -> Iterator[str]:
-        """Name the escapes, in one line for each kind."""
-        for kind in sorted({each.kind for each in self.escapes}):
-            parts = [f"{each.what} at {each.place}" for each in self.escapes if each.kind == kind]
-            if len(parts) > DOUBTS_SHOWN:
-                parts[DOUBTS_SHOWN:] = [f"{len(parts) - DOUBTS_SHOWN} more"]
-            yield f"{kind}: {'; '.join(parts)}"
-
-    def surprises(self) -> Iterator[str]:
-        """Explain the escapes, and the errors that no fault has caused."""
-        for escape, _ in self.escapes.most_common(DOUBTS_SHOWN):
-            yield f"{escape.kind}: {escape.what} at {escape.place}. {escape.remedy}"
-        for each, count in self.mistakes.most_common(DOUBTS_SHOWN):
-            yield (
-                f"{each.error} was raised {_counted(count, 'time')} at {each.place}, and no fault "
-                f"caused it: {each.message}. Fix that call."
-            )
-
-    def doubts(self) -> Iterator[str]:
-        """Explain why a pass may not mean much."""
-        yield from self.surprises()
-        if not self.faults:
-            yield "no fault reached the application. " + (
-                "Try more seeds, or other kinds: network and nodes need several nodes, and only "
-                "pause and crash affect a worker that does not use the cache."
-                if self.has_random_faults
-                else "Run the workers in `async with world.random_faults():` or during a fault."
-            )
 
     def as_json(self) -> dict[str, Any]:
         """Return the figures and findings as plain data."""

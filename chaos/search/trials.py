@@ -11,6 +11,7 @@ import attrs
 from chaos.history.result import Run, Verdict
 from chaos.runner.command import rejected_if_untested
 from chaos.runner.scenario import Scenario, run_simulated
+from chaos.search.doubts import doubts_of_run, objection
 from chaos.search.faults import InjectedFault, RandomFaults
 from chaos.search.observer import Observer
 from chaos.search.tally import Tally
@@ -20,6 +21,7 @@ from chaos.simulated.world import SimulatedWorld
 from chaos.world import World
 
 NO_FAULTS: Final = "none"
+DOUBTS_SHOWN: Final = 3
 
 
 @attrs.frozen
@@ -48,6 +50,8 @@ class TrialResult:
         origin: the type and place of the exception that ended the run, if any.
         has_hung: whether a worker hung, which takes too long to repeat.
         tally: what the run has tested.
+        warnings: the doubts of a run that has failed for another reason, which they may explain.
+        intended: the doubts that its scenario has declared.
     """
 
     run: Run
@@ -56,6 +60,8 @@ class TrialResult:
     origin: str = ""
     has_hung: bool = False
     tally: Tally = attrs.field(factory=Tally)
+    warnings: tuple[str, ...] = ()
+    intended: frozenset[str] = frozenset()
 
     @property
     def has_held(self) -> bool:
@@ -66,6 +72,15 @@ class TrialResult:
     def failure(self) -> object:
         """A value that is equal for runs that fail in the same way."""
         return self.run.verdict, self.origin, {each.property for each in self.run.violations}
+
+    def judged(self, intended: frozenset[str]) -> "TrialResult":
+        """Turn a pass into a failure if the run has hidden an error, or left the simulation."""
+        doubts = [each for each in doubts_of_run(self.tally) if each[0] not in intended]
+        del doubts[DOUBTS_SHOWN:]
+        if not (self.has_held and doubts):
+            return attrs.evolve(self, intended=intended, warnings=tuple(text for _, text in doubts))
+        run = attrs.evolve(self.run, verdict=Verdict.FAILED, error=objection(doubts, intended))
+        return attrs.evolve(self, run=run, origin=f"doubt {doubts[0][0]}")
 
 
 def parse_faults(text: str) -> tuple[str, ...]:
@@ -101,8 +116,9 @@ def play_trial(
     async def play(world: World) -> None:
         assert isinstance(world, SimulatedWorld), "trials are simulated"
         random_faults = RandomFaults(world, trial.faults)
-        world.open_random_faults = random_faults.block
-        started.append((world, random_faults, Observer(world, random_faults)))
+        observer = Observer(world, random_faults)
+        world.open_random_faults = observer.random_faults
+        started.append((world, random_faults, observer))
         world.supervisor.activate()
         await scenario.play(world)
         random_faults.check_entered()

@@ -13,6 +13,8 @@ from tests.docs.test_released_links import git, skip_without
 from tests.process.cluster.test_rolling_upgrade import LAST_RELEASE, ROOT
 
 PAGE = "docs/public-api.md"
+REMOVED = {("chaos", "SimulationWarning")}
+"""The changelog has an upgrade step for each."""
 
 
 def names_in(page):
@@ -29,7 +31,7 @@ def test_no_public_name_is_gone():
     skip_without(LAST_RELEASE)
     released = names_in(git("show", f"{LAST_RELEASE}:{PAGE}"))
     assert {("cluster.client", "Stamp"), ("chaos.world.World", "crash")} <= released
-    assert released - names_in((ROOT / PAGE).read_text()) == set()
+    assert released - names_in((ROOT / PAGE).read_text()) <= REMOVED
 
 
 def test_a_consistency_level_has_the_pickle_of_earlier_releases():

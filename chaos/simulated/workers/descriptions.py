@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import msgpack
 
+from cluster import errors
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, ReadOperation
 from cluster.core.storage import record
 
@@ -19,9 +20,11 @@ KEYS_SHOWN: Final = 3
 PICKLE_START: Final = (b"\x80\x04\x95", b"\x80\x05\x95")
 """The protocol number and the first frame."""
 WORD: Final = re.compile(rb"[\w:./@{}+-]{1,80}")
-TABLE: Final = re.compile(r"\b(?:FROM|INTO|JOIN|^UPDATE) (\w+)")
+TABLE: Final = re.compile(r"\b(?:FROM|INTO|JOIN|^UPDATE) (\w+)", re.IGNORECASE)
 NOISE: Final = re.compile(r"[\"`]\w+[\"`]\.|[\"`]")
 """The quotes of names, and the tables of columns."""
+EMPTY: Final = re.compile(r"(?:nil|0|nothing|not applied.*|rows: 0|[][, ])+")
+FAILED: Final = re.compile(r"(\w+Error|cancelled|discarded|READONLY|LOADING|OOM|EXECABORT)\b")
 
 
 def key_text(key: bytes) -> str:
@@ -56,11 +59,21 @@ def redis_text(value: object) -> str:
     return _value(bytes([record.BYTES]) + value).removeprefix("b" * (value[:3] not in PICKLE_START))
 
 
+def is_empty(result: str) -> bool:
+    """Whether the described result says that a call has found nothing."""
+    return EMPTY.fullmatch(result) is not None
+
+
+def is_failure(result: str) -> bool:
+    """Whether the described result is an error, or the lack of a reply."""
+    return FAILED.match(result) is not None or isinstance(vars(errors).get(result), type)
+
+
 def query_text(sql: object, parameters: object) -> tuple[str, tuple[str, ...]]:
     """Return a short form of a query, and its tables."""
     text = NOISE.sub("", " ".join(str(sql).split()))
     tables = tuple(TABLE.findall(text))
-    text = _cut(re.sub(r"^SELECT .{20,}? FROM ", "SELECT ... FROM ", text), 2 * CHARS_MAX)
+    text = _cut(re.sub(r"(?i)^(SELECT) .{20,}? (FROM) ", r"\1 ... \2 ", text), 2 * CHARS_MAX)
     return (f"{text} {_cut(repr(parameters))}" if parameters else text), tables
 
 

@@ -65,10 +65,14 @@ def test_a_scenario_that_cannot_be_loaded_raises_with_the_reason(written, text, 
         ("def count():\n    nodes = 3", []),
     ],
 )
-def test_a_misspelt_setting_is_warned_about(written, capsys, text, meant):
-    scenario = load(written(f"{text}\nasync def scenario(world): ..."))
-    assert re.findall(r"`(\w+)`\?", capsys.readouterr().err) == meant
-    assert scenario.nodes == (3 if "\nNODES" in text else 5)
+def test_a_misspelt_setting_is_an_error(written, text, meant):
+    path = written(f"{text}\nasync def scenario(world): ...")
+    if not meant:
+        assert load(path).nodes == (3 if "\nNODES" in text else 5)
+        return
+    with pytest.raises(BadScenario) as caught:
+        load(path)
+    assert re.findall(r"`(\w+)`\?", str(caught.value)) == meant
 
 
 def test_an_unknown_scenario_name_raises_and_hints_at_the_list():

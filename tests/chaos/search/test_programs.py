@@ -4,6 +4,7 @@ import time
 
 import pytest
 
+from chaos.search.doubts import doubts_of_run, doubts_of_search
 from chaos.search.findings import shrink
 from chaos.search.tally import Tally
 from chaos.search.trials import SeedTrial
@@ -37,4 +38,4 @@ def test_the_fixed_version_holds(program):
     cpu_s = (time.process_time() - began_s) / 200
     print(f"\n{program.__name__}: {tally.summary()}, {cpu_s:.2f} CPU s per seed")  # noqa: T201
     assert tally.faults.total() > 200
-    assert ([*tally.doubts()], tally.error) == ([], "")
+    assert [*doubts_of_run(tally), *doubts_of_search(tally)] == []

@@ -18,7 +18,7 @@ import asyncio, pytest, redis, redis.asyncio, chaos
 store = redis.from_url(URL)
 store.set("precious", 1)
 single = redis.from_url(URL, single_connection_client=True)
-simulated = chaos.test(redis=True, seeds=2, nodes=1)
+simulated = chaos.test(redis=True, seeds=2, nodes=1, intended="no_faults")
 
 @pytest.fixture
 def clean():

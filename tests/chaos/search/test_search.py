@@ -99,16 +99,28 @@ async def scenario(world):
 
 @pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
 def test_the_command_says_what_all_seeds_have_tested(written, capsys):
-    assert main(["run", written(SWALLOWS), "--seeds", "2", "--jobs", "1", "--json"]) == 0
-    found = json.loads(capsys.readouterr().out)
-    tested, [warning] = found["tested"], found["warnings"]
+    declared = written(f"{SWALLOWS}INTENDED = ['invalid_calls', 'no_overlap']")
+    assert main(["run", declared, "--seeds", "2", "--jobs", "1", "--json"]) == 0
+    tested = json.loads(capsys.readouterr().out)["tested"]
     assert (tested["seeds"], tested["calls"], tested["failed_calls"]) == (2, 4, 2)
     assert tested["faults"] == {"pause": sum(tested["lines"].values())}
     assert [(each["error"], each["count"]) for each in tested["errors"]] == [("InvalidKey", 2)]
-    assert "InvalidKey" in warning
-    assert main(["run", written(SWALLOWS)]) == 0
-    out = capsys.readouterr().out
-    assert ("tested: 1 seed, " in out, "warning: InvalidKey" in out) == (True, True)
+
+
+@pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
+@pytest.mark.parametrize(
+    ("intended", "flags", "code", "text"),
+    [
+        ((), [], 5, "InvalidKey was raised"),
+        ("invalid_calls", [], 2, 'intended=["invalid_calls", "no_overlap"]'),
+        ("invalid_calls", ["--seed", "1"], 0, "tested: 1 seed, "),
+        ("invalid", [], 2, "intended takes any of"),
+    ],
+)
+def test_the_command_fails_a_doubtful_pass(intended, flags, code, text, written, capsys, tmp_path):
+    path = written(f"{SWALLOWS}INTENDED = {intended!r}")
+    assert main(["run", path, "--trace", str(tmp_path / "kept"), *flags]) == code
+    assert text in "".join(capsys.readouterr())
 
 
 COLLIDES_ONCE = """
@@ -124,11 +136,10 @@ async def scenario(world):
 
 
 @pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
-@pytest.mark.parametrize(("jobs", "code"), [([], 0), (["--jobs", "2"], 5)])
-def test_a_seed_that_fails_only_in_parallel(jobs, code, written, capsys, monkeypatch, tmp_path):
+def test_a_seed_that_fails_only_in_parallel(written, capsys, monkeypatch, tmp_path):
     monkeypatch.setattr(os, "cpu_count", lambda: 2)
     line = ["run", written(COLLIDES_ONCE), "--seeds", "2", "--trace", str(tmp_path / "kept")]
-    assert main([*line, *jobs]) == code
+    assert main(line) == 5
     assert "--jobs 1" in capsys.readouterr().out
 
 

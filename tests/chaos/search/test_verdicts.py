@@ -27,7 +27,7 @@ def pytest_runtest_logreport(report):
 def pytest_warning_recorded(warning_message, nodeid):
     note(nodeid, warning_message.category.__name__, str(warning_message.message))
 """
-FAILED, PASSED, WARNED = {"failed"}, {"passed"}, {"passed", "SimulationWarning"}
+FAILED, PASSED = {"failed"}, {"passed"}
 
 
 @pytest.fixture(scope="module")
@@ -50,18 +50,17 @@ def test_outcomes(project):
         "faults_end_before_the_workers_run": (FAILED, "nothing to hit"),
         "worker_is_paused_before_it_runs": (FAILED, "c1 never ran"),
         "worker_uses_asyncio": (FAILED, "asyncio client"),
-        "faults_are_forgotten": (WARNED, "no fault reached"),
-        "faults_need_more_nodes": (WARNED, "no fault reached"),
-        "faults_need_the_cache": (WARNED, "no fault reached"),
-        "fault_comes_too_late": (WARNED, "no fault reached"),
-        "fault_matches_no_frame": (WARNED, "no fault reached"),
-        "argument_is_invalid": (WARNED, "InvalidValue was raised 2 times at test_app.py:"),
-        "node_refuses_the_call": (WARNED, "WrongValue"),
-        "client_is_closed": (WARNED, "Unavailable"),
-        "cached_function_is_never_cached": (WARNED, "InvalidKey"),
-        "worker_uses_a_real_server": (WARNED, "allow_real"),
+        "faults_are_forgotten": (FAILED, "no fault reached"),
+        "faults_need_more_nodes": (FAILED, "no fault reached"),
+        "faults_need_the_cache": (FAILED, "no fault reached"),
+        "fault_comes_too_late": (FAILED, "no fault reached"),
+        "fault_matches_no_frame": (FAILED, "no fault reached"),
+        "argument_is_invalid": (FAILED, "InvalidValue was raised at test_app.py:"),
+        "node_refuses_the_call": (FAILED, "WrongValue"),
+        "client_is_closed": (FAILED, "Unavailable"),
+        "cached_function_is_never_cached": (FAILED, "InvalidKey"),
+        "worker_uses_a_real_server": (FAILED, "allow_real"),
         "first_seed_fails_in_tear_down": (FAILED, "--hypercache-seed=1 "),
-        "warning_is_made_an_error": (FAILED, "SimulationWarning"),
         "random_faults": (PASSED, ""),
         "placed_fault": (PASSED, ""),
         "without_the_cache": (PASSED, ""),
@@ -97,5 +96,3 @@ def test_a_pass_says_what_was_tested(project):
     assert lines["placed_fault"].startswith(
         "2 seeds, 2 faults (placed by the test 2); 2 cache calls, 2 failed"
     )
-    assert lines["argument_is_invalid"].split("; ")[1] == "4 cache calls, 2 failed"
-    assert "\n  not simulated: connection to 127.0.0.1:" in project.output

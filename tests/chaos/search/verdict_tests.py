@@ -26,7 +26,7 @@ def count():
 
 async def under_faults(world, *functions, kinds=("pause",)):
     async with world.random_faults(*kinds):
-        for worker in [world.start_worker(each) for each in (count, *functions)]:
+        for worker in [world.start_worker(each) for each in (count, count, *functions)]:
             await worker.wait()
 
 
@@ -145,18 +145,13 @@ class TestTearDown(unittest.TestCase):
         await under_faults(world)
 
 
-@pytest.mark.filterwarnings("error::chaos.SimulationWarning")
-@quick
-async def test_warning_is_made_an_error(world):
-    await world.run_workers(count)
-
-
 # Valid.
 
 
 @quick
 async def test_random_faults(world):
-    await under_faults(world, kinds=["lose_replies"])
+    async with world.random_faults("lose_replies"):
+        await world.run_worker(count)
 
 
 @quick
@@ -165,7 +160,7 @@ async def test_placed_fault(world):
         await world.run_worker(count)
 
 
-@chaos.test(seeds=3, nodes=1)
+@chaos.test(seeds=3, nodes=1, intended="no_writes")
 async def test_without_the_cache(world):
     async with world.random_faults("pause"):
         await world.run_workers(lambda: [time.sleep(0.1) for _ in range(20)])

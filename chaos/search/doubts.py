@@ -1,0 +1,135 @@
+"""Fails a test that has passed, but has probably not tested what its author intended."""
+
+import enum
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from chaos.search.activity import Fact
+from chaos.search.tally import Tally
+from chaos.simulated.workers.escapes import NEVER_RETRIEVED
+
+RUNS_FOR_LEFTOVERS: Final = 10
+"""From this many runs on, it is no coincidence if only the first one writes."""
+
+
+class Doubt(enum.StrEnum):
+    """A reason to doubt a pass. A test that is meant to be like that names it in `intended`."""
+
+    NO_FAULTS = enum.auto()
+    NO_WRITES = enum.auto()
+    NO_OVERLAP = enum.auto()
+    UNUSED_KEYS = enum.auto()
+    INVALID_CALLS = enum.auto()
+    SWALLOWED_ERRORS = enum.auto()
+
+
+def checked_intended(names: object) -> frozenset[str]:
+    """Return the doubts that a test has declared. Raises `ValueError` for anything else."""
+    listed = [*names] if isinstance(names, list | tuple | set | frozenset) else [names]
+    for name in listed:
+        if name not in [*Doubt]:
+            raise ValueError(f"intended takes any of {', '.join(Doubt)}, not {name!r:.80}")
+    return frozenset(listed)
+
+
+def objection(doubts: Iterable[tuple[Doubt | None, str]], intended: frozenset[str]) -> str:
+    """Describe the doubts that a test has not declared; empty if there are none."""
+    found = [(doubt, text) for doubt, text in doubts if doubt not in intended]
+    lines = [text for _, text in found]
+    if new := {doubt for doubt, _ in found if doubt}:
+        names = sorted(map(str, new | intended))
+        value = repr(names[0] if len(names) == 1 else names).replace("'", '"')
+        lines.append(
+            f"If the test is meant to be like this, pass intended={value} to chaos.test, or set "
+            "INTENDED in a scenario file."
+        )
+    return "\n".join(lines)
+
+
+def doubts_of_run(tally: Tally) -> Iterator[tuple[Doubt | None, str]]:
+    """Yield the doubts that one run can establish. Those without a name have their own remedy."""
+    for escape in tally.escapes:
+        doubt = Doubt.SWALLOWED_ERRORS if escape.kind == NEVER_RETRIEVED else None
+        yield doubt, f"{escape.kind}: {escape.what} at {escape.place}. {escape.remedy}"
+    for each in tally.mistakes:
+        text = f"{each.error} was raised at {each.place}, and no fault caused it: {each.message}"
+        yield Doubt.INVALID_CALLS, f"{text}. Fix that call."
+    for each in tally.swallowed:
+        text = f"{each.error} was raised at {each.place} and swallowed {each.message}"
+        yield Doubt.SWALLOWED_ERRORS, f"{text}\nFix its cause, or catch that error by name."
+
+
+def doubts_of_search(tally: Tally) -> Iterator[tuple[Doubt | None, str]]:
+    """Yield what none of the runs has tested."""
+    facts = tally.examples
+    if idle := ", ".join(sorted(tally.workers - tally.workers_run)):
+        advice = "`await world.sleep(...)` before you crash or pause a worker"
+        yield None, f"worker {idle} never ran: {advice}"
+    if why := _why_no_faults(tally):
+        yield Doubt.NO_FAULTS, why
+    if not tally.workers:
+        return
+    if why := _why_no_writes(tally):
+        yield Doubt.NO_WRITES, why
+    elif tally.has_random_faults and (why := _why_no_overlap(tally)):
+        yield Doubt.NO_OVERLAP, why
+    for missed, used, subject in (
+        (Fact.MISSED_SETUP, Fact.USED_SETUP, "the workers use no key of the setup"),
+        (Fact.CHECK_MISSED, Fact.CHECKED, "the check reads only keys that no worker has used"),
+    ):
+        if missed in facts and used not in facts:
+            yield Doubt.UNUSED_KEYS, f"{subject}: {facts[missed]}. Is one of the keys misspelt?"
+
+
+def _why_no_faults(tally: Tally) -> str:
+    facts, advice = tally.examples, "Run the workers in `async with world.random_faults():`"
+    if not tally.faults and not tally.has_random_faults:
+        return f"no fault reached the application. {advice} or during a fault."
+    if not tally.faults:
+        return (
+            "no fault reached the application. Try more seeds, or other kinds: network and nodes "
+            "need several nodes, and only pause and crash affect a worker that makes no calls."
+        )
+    is_only_setup = Fact.CALLED in facts and Fact.RAN_APPLICATION not in facts
+    if Fact.RACED not in facts and (Fact.RACED_OUTSIDE in facts or is_only_setup):
+        reached = facts.get(Fact.CALLED, "sleeps")
+        return f"no fault reached the code under test, only {reached}. {advice}."
+    return ""
+
+
+def _why_no_writes(tally: Tally) -> str:
+    if Fact.CALLED not in tally.examples:
+        return (
+            "the tested workers sent no request and no query. Check that their client is not a "
+            "mock or a fake, and that they do not return early."
+        )
+    if Fact.WROTE not in tally.examples:
+        example = tally.examples.get(Fact.READ) or tally.examples[Fact.CALLED]
+        return (
+            f"the tested workers wrote nothing in any run. They only made calls such as {example}. "
+            "Check that they use the same keys and database as the setup."
+        )
+    if tally.facts[Fact.WROTE] == 1 and tally.seeds >= RUNS_FOR_LEFTOVERS:
+        return (
+            f"the tested workers wrote in only one of {tally.seeds} runs. If a global, a file or "
+            "a database row remains from the first run, reset it in a fixture."
+        )
+    return ""
+
+
+def _why_no_overlap(tally: Tally) -> str:
+    facts, faults = tally.examples, tally.faults
+    if Fact.RACED in facts or Fact.RACED_OUTSIDE in facts:
+        return ""
+    advice = "Use `run_workers`, or call `start_worker` for each before you wait for any."
+    if Fact.TOOK_TURNS in facts:
+        return f"no two workers overlapped: {facts[Fact.TOOK_TURNS]} ran in turn. {advice}"
+    # Without a rival, pauses test nothing, but crashes and lost replies still repeat a write.
+    is_repeated = faults["crash"] or faults["lose_replies"]
+    if faults["pause"] and (Fact.READ in facts or not is_repeated):
+        example = facts.get(Fact.READ) or facts[Fact.WROTE]
+        return (
+            f"no two workers overlapped on a key, so nothing could race with {example}. {advice} "
+            "Give them the same keys, and start them at the same time."
+        )
+    return ""

@@ -1,0 +1,67 @@
+"""A test that is useless by mistake fails with advice, and a replay command fails again."""
+
+import ast
+import os
+import re
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+from xml.etree import ElementTree as ET
+
+import pytest
+
+from tests.chaos.search.test_pytest import run_pytest
+
+pytestmark = pytest.mark.slow
+
+SOURCE = Path(__file__).with_name("doubt_tests.py").read_text()
+
+
+def test_useless_tests_fail_with_their_advice_and_valid_ones_pass(tmp_path):
+    (tmp_path / "test_app.py").write_text(SOURCE)
+    run_pytest(tmp_path, "--assert=plain", "--tb=short", "--junitxml=results.xml")
+    advice = {
+        node.name: ast.get_docstring(node)
+        for node in ast.walk(ast.parse(SOURCE))
+        if isinstance(node, ast.AsyncFunctionDef) and node.name.startswith("test_")
+    }
+    cases = ET.parse(tmp_path / "results.xml").iter("testcase")
+    failures = {case.get("name"): "".join(case.itertext()) for case in cases}
+    assert failures.keys() == advice.keys()
+    wrong = {
+        name: text
+        for name, text in failures.items()
+        if (advice[name] not in text if advice[name] else text)
+    }
+    assert not wrong, "\n\n".join(f"{name}\n{text}" for name, text in wrong.items())
+
+
+SET_ORDER = """
+import os
+import chaos
+
+@chaos.test(seeds=1, nodes=1)
+async def test_order(world):
+    assert "PYTHONHASHSEED" not in os.environ or "REPLAY" in os.environ
+    raise AssertionError("order " + "".join({*"abcdefghijklmnop"}))
+"""
+
+
+@pytest.mark.parametrize("flags", [[], ["-p", "xdist.plugin", "-n", "1"]])
+def test_a_replay_has_the_same_order_of_sets(flags, tmp_path, monkeypatch):
+    (tmp_path / "test_app.py").write_text(SET_ORDER)
+    monkeypatch.delenv("PYTHONHASHSEED", raising=False)
+    out = run_pytest(tmp_path, *flags)
+    seed, arguments = re.search(r"replay: PYTHONHASHSEED=(\d+) pytest (.*)", out).groups()
+    monkeypatch.setenv("PYTHONHASHSEED", seed)
+    monkeypatch.setenv("REPLAY", "1")
+    assert re.search(r"order \w{16}", out)[0] in run_pytest(tmp_path, *shlex.split(arguments))
+
+
+def test_a_program_that_calls_pytest_is_not_restarted(tmp_path):
+    (tmp_path / "test_app.py").write_text(SET_ORDER)
+    program = "import pytest; pytest.main(['-p', 'chaos.search.pytest_plugin']); print('went on')"
+    environment = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONHASHSEED": ""}
+    out = subprocess.check_output([sys.executable, "-c", program], cwd=tmp_path, env=environment)
+    assert (out.count(b"went on"), b"has a random hash seed" in out) == (1, True)
