@@ -55,7 +55,7 @@ def doubts_of_run(tally: Tally) -> Iterator[tuple[Doubt | None, str]]:
         text = f"{each.error} was raised at {each.place}, and no fault caused it: {each.message}"
         yield Doubt.INVALID_CALLS, f"{text}. Fix that call."
     for each in tally.swallowed:
-        text = f"{each.error} was raised at {each.place} and swallowed {each.message}"
+        text = f"a worker raised {each.error} at {each.place}, and it was swallowed {each.message}"
         yield Doubt.SWALLOWED_ERRORS, f"{text}\nFix its cause, or catch that error by name."
 
 

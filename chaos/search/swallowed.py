@@ -99,9 +99,10 @@ class ErrorTracer(trio.abc.Instrument):
             if (step := error.__traceback__) and _is_swallowed(error, step):
                 place = point_in("", [*traceback.walk_tb(step)][::-1])
                 catcher = point_in("", [(step.tb_frame, step.tb_lineno)])
-                where = f"at {catcher.place}" if catcher.source else "by a library"
+                where = "there" if catcher.place == place.place else f"at {catcher.place}"
                 text = str(error).partition("\n")[0] or place.source
-                yield Mistake(type(error).__name__, place.place, f"{where}: {text:.300}")
+                how = f"{where if catcher.source else 'by a library'}: {text:.300}"
+                yield Mistake(type(error).__name__, place.place, how)
 
 
 def _is_own(frame: FrameType) -> bool:

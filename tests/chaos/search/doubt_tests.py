@@ -167,7 +167,7 @@ async def test_await_is_forgotten(world):
 
 @quick
 async def test_assertion_is_swallowed(world):
-    """AssertionError was raised at test_app.py:"""
+    """raised AssertionError at test_app.py:"""
 
     def work():
         try:
@@ -192,7 +192,7 @@ async def test_argument_is_wrong(world):
 
 @quick
 async def test_framework_swallows_an_error(world):
-    """and swallowed at flask/app.py:"""
+    """was swallowed at flask/app.py:"""
     site = flask.Flask(__name__)
     site.get("/")(lambda: (count(), {}["user"]))
     await race(world, lambda: site.test_client().get("/"))
@@ -212,7 +212,7 @@ async def test_pool_swallows_an_error(world):
 
 @quick
 async def test_gather_swallows_an_error(world):
-    """AttributeError was raised"""
+    """raised AttributeError"""
 
     async def job():
         with suppress(redis.RedisError):
