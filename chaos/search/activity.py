@@ -17,7 +17,7 @@ from chaos.search.faults import LATE_S_MAX
 from chaos.simulated.workers.descriptions import is_empty, is_failure
 from chaos.simulated.workers.points import IN_SLEEP, NO_PLACE, Point
 
-CALLERS_COMPARED: Final = 100
+CALLERS_COMPARED: Final = 50
 CONDITIONAL: Final = frozenset({
     "add", "replace", "pop", "touch", "del", "unlink", "getdel", "getex", "expire", "pexpire",
     "expireat", "persist", "hdel", "hsetnx", "msetnx", "srem", "spop", "smove", "lrem", "lpop",
@@ -42,7 +42,7 @@ class Fact(enum.Enum):
     RACED = enum.auto()
     """Two workers, threads or tasks were busy at the same time with a key that one writes."""
     RACED_OUTSIDE = enum.auto()
-    """Such a race has happened outside the random faults."""
+    """Only other workers, outside the random faults, have raced."""
     TOOK_TURNS = enum.auto()
     """There were several workers, but each had ended before the next one started."""
     USED_SETUP = enum.auto()
@@ -75,17 +75,18 @@ def facts_of(
         return
     examples = {
         Fact.CALLED: calls,
-        Fact.WROTE: filter(_has_written, calls),
+        Fact.WROTE: filter(has_written, calls),
         Fact.READ: (each for each in calls if each.request == "add" or _is_read(each)),
         Fact.RAN_APPLICATION: (each for each in calls if each.place != NO_PLACE),
     }
     for fact, matches in examples.items():
         yield from ((fact, _text(each)) for each in islice(matches, 1))
-    if _has_race(tested, apart):
+    racers = {*_racers(points, apart)}
+    if not racers.isdisjoint(rivals or clients):
         yield Fact.RACED, ""
-    elif _has_race(points, apart):
+    elif racers:
         yield Fact.RACED_OUTSIDE, ""
-    setup = [point for _, point in points[: points.index(tested[0])] if _is_write(point)]
+    setup = [point for _, point in points[: points.index(tested[0])] if is_write(point)]
     checks = [point for _, point in points[blocks[-1].stop :] if point.result and point.subjects]
     yield from _key_facts(setup, calls, checks)
 
@@ -109,7 +110,7 @@ def _key_facts(
         yield Fact.CHECK_MISSED, f"it gets {_text(checks[0])}, but the workers use {near[0]}"
 
 
-def _has_race(visits: Sequence[Visit], apart: Collection[tuple[str, str]]) -> bool:
+def _racers(visits: Sequence[Visit], apart: Collection[tuple[str, str]]) -> Iterator[str]:
     first, last = dict[object, int](), dict[object, int]()
     users = defaultdict[str, dict[tuple[str, int], bool]](dict)
     for index, (client, point) in enumerate(visits):
@@ -118,8 +119,8 @@ def _has_race(visits: Sequence[Visit], apart: Collection[tuple[str, str]]) -> bo
         if point.moment != IN_SLEEP:
             first.setdefault(client, index)
             first.setdefault(caller, index)
-        for key in point.subjects or ("",) * _is_write(point):  # a script may not name its keys
-            users[key][caller] = users[key].get(caller, False) or _is_write(point)
+        for key in point.subjects or ("",) * is_write(point):  # a script may not name its keys
+            users[key][caller] = users[key].get(caller, False) or is_write(point)
 
     def starts_during(one: tuple[str, int], other: tuple[str, int]) -> bool:
         if one[0] == other[0]:
@@ -129,24 +130,25 @@ def _has_race(visits: Sequence[Visit], apart: Collection[tuple[str, str]]) -> bo
         # Workers that were started together can miss each other because of their start delays.
         return (one[0], other[0]) not in apart and start_s <= at_s <= end_s + LATE_S_MAX
 
-    return any(
-        (writes[one] or writes[other]) and starts_during(one, other)
-        for writes in users.values()
-        for one, other in permutations(islice(writes, CALLERS_COMPARED), 2)
-    )
+    for writes in users.values():
+        for one, other in permutations(islice(writes, CALLERS_COMPARED), 2):
+            if (writes[one] or writes[other]) and starts_during(one, other):
+                yield from (one[0], other[0])
 
 
-def _is_write(point: Point) -> bool:
+def is_write(point: Point) -> bool:
+    """Whether a call may change something."""
     return bool(point.key) or point.request in ("eval", "evalsha")
 
 
 def _is_read(point: Point) -> bool:
-    return bool(point.subjects) and not _is_write(point)
+    return bool(point.subjects) and not is_write(point)
 
 
-def _has_written(point: Point) -> bool:
+def has_written(point: Point) -> bool:
+    """Whether a call is a write, unless its result shows that it had nothing to change."""
     has_no_effect = is_empty(point.result) or is_failure(point.result)
-    return _is_write(point) and not (point.request in CONDITIONAL and has_no_effect)
+    return is_write(point) and not (point.request in CONDITIONAL and has_no_effect)
 
 
 def _text(point: Point) -> str:
