@@ -43,6 +43,7 @@ from chaos.simulated.cluster import SimulatedCluster
 from chaos.simulated.watch import Stuck, counters_of, replicator_counters
 from chaos.simulated.workers.patches import current_process
 from chaos.simulated.workers.points import is_users
+from chaos.simulated.workers.redis.addresses import Addresses, default_nodes
 from chaos.simulated.workers.redis.server import NODE_OPTIONS
 from chaos.simulated.workers.watchdog import WorkerHung
 from chaos.simulated.world import DISK_LATENCY_S, SimulatedWorld, checked_options, crash_text
@@ -90,7 +91,7 @@ class Scenario:
     path: str = ""
     nodes: int = NODES_DEFAULT
     options: Mapping[str, Any] = attrs.field(factory=dict)
-    redis: bool = False
+    redis: Addresses = False
     intended: object = ()
 
 
@@ -133,6 +134,7 @@ def load(path: str | Path) -> Scenario:
         raise BadScenario(f"{file}: NODES must be a number, and OPTIONS a dict of node options")
     if type(redis := getattr(module, "REDIS", False)) is not bool:
         redis = False  # an existing scenario may use this name for a URL or a client
+    nodes = getattr(module, "NODES", default_nodes(redis, options, NODES_DEFAULT))
     intended = getattr(module, "INTENDED", ())
     return Scenario(file.stem, play, str(path), nodes, dict(options), redis, intended)
 
@@ -392,7 +394,7 @@ class _SimulatedStage(ScenarioStage):
         return error
 
     async def _run(self) -> None:
-        defaults = NODE_OPTIONS if self._scenario.redis else {}
+        defaults = NODE_OPTIONS if self._scenario.redis and self._nodes else {}
         options = checked_options(self._nodes, by_field({**defaults, **self._options}))
         if options.pop("transport", None):
             sys.stderr.write(f"chaos: warning: {TRANSPORT_IGNORED}\n")
@@ -428,7 +430,7 @@ class _SimulatedStage(ScenarioStage):
         try:
             with world.supervisor.checked():
                 if self._scenario.redis:
-                    world.supervisor.simulate_redis()
+                    world.supervisor.simulate_redis(self._scenario.redis)
                 await self._scenario.play(world)
         finally:
             world.check_all()

@@ -29,7 +29,7 @@ def checked_intended(names: object) -> frozenset[str]:
     for name in listed:
         if name not in [*Doubt]:
             raise ValueError(f"intended takes any of {', '.join(Doubt)}, not {name!r:.80}")
-    return frozenset(listed)
+    return frozenset(map(str, listed))
 
 
 def objection(doubts: Iterable[tuple[Doubt | None, str]], intended: frozenset[str]) -> str:
@@ -65,13 +65,9 @@ def doubts_of_search(tally: Tally) -> Iterator[tuple[Doubt | None, str]]:
     if idle := ", ".join(sorted(tally.workers - tally.workers_run)):
         advice = "`await world.sleep(...)` before you crash or pause a worker"
         yield None, f"worker {idle} never ran: {advice}"
-    if why := _why_no_faults(tally):
-        yield Doubt.NO_FAULTS, why
-    if not tally.workers:
-        return
-    if why := _why_no_writes(tally):
+    if tally.workers and (why := _why_no_writes(tally)):
         yield Doubt.NO_WRITES, why
-    elif tally.has_random_faults and (why := _why_no_overlap(tally)):
+    elif tally.workers and tally.has_random_faults and (why := _why_no_overlap(tally)):
         yield Doubt.NO_OVERLAP, why
     for missed, used, subject in (
         (Fact.MISSED_SETUP, Fact.USED_SETUP, "the workers use no key of the setup"),
@@ -79,6 +75,8 @@ def doubts_of_search(tally: Tally) -> Iterator[tuple[Doubt | None, str]]:
     ):
         if missed in facts and used not in facts:
             yield Doubt.UNUSED_KEYS, f"{subject}: {facts[missed]}. Is one of the keys misspelt?"
+    if why := _why_no_faults(tally):
+        yield Doubt.NO_FAULTS, why
 
 
 def _why_no_faults(tally: Tally) -> str:

@@ -81,11 +81,11 @@ class Observer:
             yield
             self._blocks.append(range(start, len(points)))
 
-    def _start_worker(self, _: Process, start: Any, supervisor: object, *arguments: Any) -> Any:
+    def _start_worker(self, _: Process, start: Any, owner: Any, *args: Any, **kwargs: Any) -> Any:
         __tracebackhide__ = True
-        if iscoroutinefunction(arguments[0]):
+        if iscoroutinefunction(args[0]):
             trio.lowlevel.add_instrument(self._tracer)
-        return start(supervisor, *arguments)
+        return start(owner, *args, **kwargs)
 
     def _run_thread(self, process: Process, run: Callable[..., None], thread: object) -> None:
         self._workers_run.add(process.name)

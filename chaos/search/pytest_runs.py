@@ -11,7 +11,7 @@ import random
 import re
 import shlex
 import unittest
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial, wraps
 from importlib.util import find_spec
@@ -39,9 +39,11 @@ from chaos.simulated.watch import Stuck
 from chaos.simulated.workers.clocks import frozen_heap, simulate_fixture_clock
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.points import is_users
+from chaos.simulated.workers.redis.addresses import checked_redis, default_nodes
 from cluster.client._interruption import is_of_signal_handler
 from cluster.errors import ClusterError
 
+NODES_DEFAULT: Final = 3
 OUR_TASK: Final = re.compile(r"  (/|chaos\.|cluster\.)\S+ waits at ")
 NEVER_ENDS: Final = (
     "A worker may be waiting for something that never happens, such as the release of a killed "
@@ -63,10 +65,10 @@ def test(
     /,
     *,
     seeds: int = 50,
-    nodes: int = 3,
+    nodes: int | None = None,
     options: Mapping[str, Any] | None = None,
     time_limit: float = 600.0,
-    redis: bool = False,
+    redis: bool | Sequence[str] = False,
     intended: str | Collection[str] = (),
 ) -> Any:
     """Decorate an async pytest test that takes a `world`, to run it in the simulation.
@@ -74,10 +76,11 @@ def test(
     Args:
         function: the test, if the decorator is used without arguments.
         seeds: how many seeds to try, starting at 1.
-        nodes: the size of the cluster.
+        nodes: the size of the cluster. The default is 3, or none with `redis` and no `options`.
         options: node options by their TOML names.
         time_limit: virtual seconds after which a run fails.
-        redis: send all redis-py connections to a simulated Redis, whatever their address.
+        redis: send all Redis connections to one simulated server, whatever their address. A list
+            of addresses or URLs gives each its own server.
         intended: the reasons to doubt a pass that do not apply to this test: `no_faults`,
             `no_writes`, `no_overlap`, `unused_keys`, `invalid_calls` or `swallowed_errors`.
     """
@@ -91,8 +94,8 @@ def test(
         raise TypeError(f"chaos.test: write `async def {function.__name__}(world, ...)`")
     if type(seeds) is not int or seeds < 1:
         raise ValueError(f"chaos.test: seeds must be 1 or more, not {seeds!r}")
-    if type(redis) is not bool:
-        raise ValueError(f"chaos.test: redis must be True or False, not {redis!r}")
+    redis = checked_redis(redis)
+    nodes = default_nodes(redis, options, NODES_DEFAULT) if nodes is None else nodes
     path = inspect.getfile(inspect.unwrap(function))
     scenario = Scenario(function.__name__, function, path, nodes, options or {}, redis)
     declared = checked_intended(intended)

@@ -32,7 +32,7 @@ PROGRAMMING_ERRORS: Final = frozenset({
 })  # fmt: skip
 """Without their subclasses, which libraries define for errors that callers should expect."""
 BROAD: Final = frozenset({"Exception", "BaseException"})
-RAISING_AGAIN: Final = ("chaos.", "trio.")
+RAISING_AGAIN: Final = ("chaos.", "outcome.", "trio.")
 """The packages that catch an error only to report it."""
 
 _is_own_file: Final = dict[str, bool]()

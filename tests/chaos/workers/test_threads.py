@@ -424,9 +424,7 @@ def test_an_error_of_a_map_that_is_never_read_causes_a_warning():
     async def scenario(world):
         await world.run_worker(work)
 
-    tally = holds(scenario).tally
-    lines = [*tally.surprises(), *tally.escape_lines()]
-    assert [line.partition(":")[0] for line in lines] == [NEVER_RETRIEVED] * 2
+    assert [each.kind for each in holds(scenario).tally.escapes] == [NEVER_RETRIEVED]
 
 
 @pytest.mark.parametrize("kind", [queue.Queue, queue.SimpleQueue])
