@@ -12,13 +12,18 @@ Only the names below, `chaos.world` and the names of the scenarios are public.
 
 from typing import TYPE_CHECKING
 
-__all__ = ["test"]
+__all__ = ["allow_real", "test"]
 
 if TYPE_CHECKING:
     from chaos.search.pytest_runs import test
+    from chaos.simulated.workers.boundary import allow_real
 else:
 
     def __getattr__(name: str) -> object:
+        if name == "allow_real":
+            from chaos.simulated.workers.boundary import allow_real  # noqa: PLC0415 - slow
+
+            return allow_real
         if name != "test":
             raise AttributeError(f"module 'chaos' has no attribute {name!r}")
         from chaos.search.pytest_runs import test  # noqa: PLC0415 - it needs pytest

@@ -6,15 +6,16 @@ on the simulated Redis when the run starts. Any other command fails the test.
 
 import time
 from collections.abc import Sequence
+from itertools import groupby
 from typing import Any, Final
 
 import pytest
 
+from chaos.errors import NotPossible
 from chaos.search.fixture_cache import USE_A_WORKER
-from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.points import point_here
-from chaos.simulated.workers.redis.commands import SentCommand, take_values
-from chaos.simulated.workers.redis.redis_py import replace_sockets
+from chaos.simulated.workers.redis.addresses import Addresses, server_of
+from chaos.simulated.workers.redis.commands import SentCommand
 from chaos.simulated.workers.redis.sockets import RedisEndpoint
 from chaos.simulated.world import SimulatedWorld
 from cluster.core.globs import matcher
@@ -32,44 +33,60 @@ SHARED: Final = (
 
 
 class FixtureRedis:
-    """Serves redis-py outside the simulation, until `patches` close.
+    """Serves Redis clients outside the simulation.
 
     Attributes:
         is_shared: whether fixtures that outlive the test are being set up, as pytest does first.
     """
 
-    def __init__(self, patches: Patches) -> None:
+    def __init__(self, addresses: Addresses) -> None:
         self.is_shared = True
-        self._cells: Final = dict[tuple[bytes, bytes], KeyCell]()
-        """By database and key."""
-        self._writes: Final = list[Sequence[bytes]]()
+        self._addresses: Final = addresses
+        self._cells: Final = dict[tuple[int, bytes, bytes], KeyCell]()
+        """By server, database and key."""
+        self._writes: Final = list[tuple[str, bytes, Sequence[bytes]]]()
+        """Each with its address and database."""
         self._has_run = False
-        replace_sockets(patches, lambda: _Connection(self))
+
+    def connect(self) -> RedisEndpoint:
+        """Return a new connection."""
+        return _Connection(self)
+
+    def for_teardown(self) -> "FixtureRedis":
+        """Return an empty server for the teardown of a fixture that has outlived its runs."""
+        server = FixtureRedis(self._addresses)
+        server._has_run, server.is_shared = True, False
+        return server
 
     async def copy_to(self, world: SimulatedWorld) -> None:
         """Repeat the writes on the simulated Redis."""
         self._has_run, self.is_shared = True, False
         self._cells.clear()
-        if self._writes:
+        for address, writes in groupby(self._writes, key=lambda each: each[0]):
             assert world.supervisor.redis is not None, "the test has redis=True"
-            await world.supervisor.redis.load(self._writes)
+            commands = [each for _, db, words in writes for each in ([b"SELECT", db], words)]
+            await world.supervisor.redis.load(commands, address)
 
-    def execute(self, database: bytes, command: SentCommand) -> Answer:
+    def execute(self, address: str, database: bytes, command: SentCommand) -> Answer:
         """Return the reply to a command."""
         __tracebackhide__ = True
         row = COMMANDS.get(command.name)
         if self.is_shared:
             pytest.fail(SHARED)
+        try:
+            server = server_of(self._addresses, address)
+        except NotPossible as error:
+            pytest.fail(str(error))
         if command.name == "ping":
             return "PONG"
         if command.name in ("flushdb", "flushall"):
             for each in [*self._cells]:
-                if command.name == "flushall" or each[0] == database:
+                if each[0] == server and (command.name == "flushall" or each[1] == database):
                     del self._cells[each]
-            self._writes.extend([[b"SELECT", database], command.words] if self._writes else [])
+            self._writes.extend([(address, database, command.words)] if self._writes else [])
             return OK
         if command.name in ("keys", "scan"):  # for fixtures that delete keys by pattern
-            return self._list_keys(database, command)
+            return self._list_keys((server, database), command)
         is_simple = row and row.function and row.join in (Join.ONE, Join.SUM, Join.LIST, Join.OK)
         if not (row and is_simple and row.takes(len(command.words))):
             name = command.name.upper()
@@ -77,22 +94,23 @@ class FixtureRedis:
         if self._has_run and not command.is_write and not point_here("").library:
             pytest.fail(f"the simulated Redis cannot be read after the run. {USE_A_WORKER}")
         if command.is_write:
-            self._writes.extend([[b"SELECT", database], command.words])
+            self._writes.append((address, database, command.words))
         answers: list[Any] = []
         for key, call in row.calls_of(command.words):
             empty = KeyCell(None, 0, int(time.time() * MS_PER_S), VALUE_BYTES_MAX)  # noqa: TID251 - simulated
-            answers += execute([call], self._cells.setdefault((database, key), empty)).answers
+            cell = self._cells.setdefault((server, database, key), empty)
+            answers += execute([call], cell).answers
         if row.join is Join.SUM:
             return sum(answers)
         return answers if row.join is Join.LIST else answers[0]
 
-    def _list_keys(self, database: bytes, command: SentCommand) -> Answer:
+    def _list_keys(self, database: tuple[int, bytes], command: SentCommand) -> Answer:
         arguments = command.words[1:]
         options = dict(zip(arguments[1::2], arguments[2::2], strict=False))
         pattern = arguments[0] if command.name == "keys" else options.get(b"MATCH", b"*")
         matches = matcher(pattern)
         stored = (each for each, cell in self._cells.items() if cell.body is not None)
-        keys = [key for number, key in stored if number == database and matches(key)]
+        keys = [each[2] for each in stored if each[:2] == database and matches(each[2])]
         return keys if command.name == "keys" else [b"0", keys]
 
 
@@ -102,31 +120,25 @@ class _Connection(RedisEndpoint):
     def __init__(self, server: FixtureRedis) -> None:
         super().__init__()
         self._server: Final = server
-        self._received: Final = bytearray()
         self._database, self._protocol = b"0", 2
         self._transaction: list[Answer] | None = None
 
     def send(self, commands: Sequence[Any]) -> None:
         __tracebackhide__ = True
-        self._received.extend(b"".join(commands))
-        for words, _ in take_values(self._received):
-            command = SentCommand(words)
+        for command in commands:
             answer: Answer = OK
             if command.name == "hello":
                 self._protocol = RESP3
                 answer = {b"server": b"redis", b"version": b"7.2.0", b"proto": RESP3}
             elif command.name == "select":
-                self._database = words[1]
+                self._database = command.words[1]
             elif command.name == "multi":
                 self._transaction = []
             elif command.name == "exec":
                 answer, self._transaction = self._transaction, None
             elif not command.is_handshake:
-                answer = self._server.execute(self._database, command)
+                answer = self._server.execute(self.address, self._database, command)
                 if self._transaction is not None:
                     self._transaction.append(answer)
                     answer = "QUEUED"
             self.inbox.extend(encoded(answer, self._protocol))
-
-    def wait(self, timeout_s: float | None) -> None:
-        """Return at once, since nothing more can arrive."""

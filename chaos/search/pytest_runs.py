@@ -14,7 +14,6 @@ import unittest
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial, wraps
-from importlib.util import find_spec
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final
@@ -32,6 +31,7 @@ from chaos.runner.scenario import NeverAwaited, Scenario
 from chaos.search.doubts import checked_intended, doubts_of_search, objection
 from chaos.search.findings import LEFTOVER, SearchFinding, is_repeatable, shrink
 from chaos.search.fixture_cache import FixtureCache
+from chaos.search.fixture_guard import FixtureGuard, guard_fixtures
 from chaos.search.tally import Tally
 from chaos.search.timeline import steps
 from chaos.search.trials import SeedTrial, TrialResult, format_faults, parse_faults, play_trial
@@ -147,8 +147,7 @@ class _Test:
         self._first_error: BaseException | None = None
         self._fixture_failure = ""
         self._fixture_cache: FixtureCache | None = None
-        self._fixture_redis: Any = None
-        self._redis_patches: Final = Patches()
+        self._guard: FixtureGuard | None = None
         self._interruption: BaseException | None = None
         self._is_setup_interrupted = False
         self._tally = Tally()
@@ -157,29 +156,22 @@ class _Test:
         self._is_replay = False
 
     def check_setup(self) -> None:
-        """Guard the real Redis, and do not wait again for a fixture that has timed out."""
+        """Guard real services, and do not wait again for a fixture that has timed out."""
         __tracebackhide__ = True
         if self._interruption is not None and self._is_setup_interrupted:
             raise self._interruption
-        if self._scenario.redis and find_spec("redis") is not None:  # otherwise the run says so
-            from chaos.search.fixture_redis import FixtureRedis  # noqa: PLC0415 - optional
-
-            self._fixture_redis = FixtureRedis(self._redis_patches)
+        self._guard = guard_fixtures(self._item, self._scenario.redis)
 
     def phase_ended(self, call: "pytest.CallInfo[None]") -> None:
         """Notice an interruption, and report the duration of the whole search."""
         if call.excinfo and is_of_signal_handler(call.excinfo.value):
             self._interruption = call.excinfo.value
             self._is_setup_interrupted = call.when == "setup"
-        if call.when == "teardown":
-            self._redis_patches.close()
         if call.when == "call" and self._trial.is_final:
             call.duration += self._unreported_s
 
     def guard_fixture(self) -> None:
         """Replace the cache and the clock of function-scoped fixtures, until they are torn down."""
-        if self._fixture_redis is not None:
-            self._fixture_redis.is_shared = False
         if self._fixture_cache is not None:
             return
         patches = Patches()
@@ -314,8 +306,8 @@ class _Test:
             world.tests_application = True
             if self._fixture_cache is not None:
                 await self._fixture_cache.copy_to(world)
-            if self._fixture_redis is not None:
-                await self._fixture_redis.copy_to(world)
+            if self._guard is not None:
+                await self._guard.copy_to(world)
             await play(world)
 
         folder = self._item.config.option.hypercache_trace if self._trial.is_final else None

@@ -15,7 +15,12 @@ Fault points and reports:
 points         the places in application code where faults can strike
 origins        continues a stack across tasks and executors
 descriptions   describes requests, queries and results
-boundary       detects real connections, subprocesses and threads
+
+The boundary:
+boundary       decides what may leave the simulation
+connections    leads connections to a declared service, the simulated Redis or an error
+descriptors    `select`, `poll` and `epoll` for simulated sockets
+databases      the addresses of databases
 escapes        what `boundary` reports
 
 Threads:
@@ -36,7 +41,7 @@ asyncio_locks  gives each worker its own state of the locks of asyncio, trio and
 Clients and databases:
 clients        gives each process its own clients, on the simulated network
 asyncio_client does the same for the asyncio client
-redis          sends redis-py connections to a simulated Redis
+redis          the simulated Redis, and its clients
 django         schedules ORM queries, and rolls back the transactions of killed processes
 postgres       simulates lock waits and deadlocks
 queries        records Django's queries for reports

@@ -1,83 +1,281 @@
-"""Detects what a worker does outside the simulation, whichever library it uses.
+"""Decides what may leave the simulation, and refuses or reports the rest.
 
-The hooks sit at the bottom of the standard library, and only observe. An audit hook would miss
-connections that were opened earlier, and could never be removed from the process.
+Invariant: no byte of a simulated test is sent to a service that the test has not declared.
 
-A service can have several names, such as `localhost:80` and `127.0.0.1:80`. It is reported once,
-unless the test has declared one of them.
+A service can have several names, such as `localhost:80` and `127.0.0.1:80`. Declaring one of them
+is enough. `connections` applies these rules to sockets. An audit hook sees subprocesses, raw
+threads, and connections that bypass `socket.socket`.
 """
 
 import _socket
 import _thread
+import multiprocessing.util
 import os
 import socket
-import ssl
 import sys
+import threading
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Hashable, Iterator
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from functools import partial
+from functools import cache
 from pathlib import PurePath
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
-from chaos.errors import ScenarioError
-from chaos.simulated.workers.escapes import ESCAPES_KEPT, Escape, advice_here
-from chaos.simulated.workers.patches import Patches
-from chaos.simulated.workers.points import is_importing, point_here
+from chaos.errors import NotPossible, ScenarioError
+from chaos.simulated.workers.databases import django_databases
+from chaos.simulated.workers.escapes import ESCAPES_KEPT, Escape, is_in_redis_client
+from chaos.simulated.workers.patches import Patches, current_process
+from chaos.simulated.workers.points import is_importing, point_here, point_in
 from chaos.simulated.workers.process import Process, Simulation
+
+T = TypeVar("T")
 
 THREADS: Final = "threads"
 IS_EXPECTED: Final = ContextVar("is_expected", default=False)
 """While this is set, the services that a worker uses count as declared."""
+USE_SIMULATED_REDIS: Final = "Simulate it with chaos.test(redis=True) or REDIS = True in a scenario"
+USE_A_FAKE: Final = "Replace it with a fake"
+NO_FORK: Final = (
+    "a forked process cannot use the simulated Redis: do the work in the worker itself, for "
+    "example with RQ's SimpleWorker or Celery's solo pool"
+)
 
-_CONNECTION: Final = "connection to {}", "Use HyperCache's own client or a fake instead"
-_SUBPROCESS: Final = "subprocess {}", "Replace it with a fake or a worker"
 _THREAD: Final = "use of real {}", "Start them in the worker, with `threading`"
-_TRANSFERS: Final = ("send", "sendall", "sendmsg", "sendfile", "recv", "recv_into", "recvfrom")
-_PROGRAMS: Final[dict[tuple[str, str], Callable[..., Any]]] = {
-    ("_posixsubprocess", "fork_exec"): lambda arguments, *_: arguments[0],
-    ("_winapi", "CreateProcess"): lambda path, line, *_: path or line.split()[0],
-    ("os", "posix_spawn"): lambda path, *_: path,
-    ("os", "posix_spawnp"): lambda path, *_: path,
-    ("os", "system"): lambda *_: "sh",
-    ("os", "fork"): lambda: "fork",
-    ("os", "forkpty"): lambda: "fork",
-}
+_getaddrinfo: Final = _socket.getaddrinfo
+_blocks: Final[list[set[str]]] = []
+"""The services of each open `allow_real` block."""
+
+
+class Fixtures:
+    """The code around a run. Like a process, it has its own connections.
+
+    Attributes:
+        known_services: see `Simulation`.
+        refusal: the first error that `refuse` has returned.
+        open_redis: with `redis=True`, connects to the Redis of fixtures.
+    """
+
+    current: "Fixtures | None" = None
+
+    def __init__(self) -> None:
+        self.known_services = set[str]()
+        self.refusal: Exception | None = None
+        self.open_redis: Callable[[], Any] | None = None
+        self._older_threads: Final = {*threading.enumerate()} - {threading.current_thread()}
+        self._locals: Final[dict[Hashable, Any]] = {}
+
+    def covers_caller(self) -> bool:
+        """Threads from before the test, such as a debugger's, are left alone."""
+        is_older = threading.current_thread() in self._older_threads
+        return not is_older or (self.open_redis is not None and is_in_redis_client())
+
+    def is_exempt(self) -> bool:
+        """Whether the caller may make real connections without declaring them."""
+        raise NotImplementedError
+
+    def local(self, key: Hashable, create: Callable[[], T]) -> T:
+        """See `Process.local`."""
+        if key not in self._locals:
+            self._locals[key] = create()
+        found: T = self._locals[key]
+        return found
+
+    def refuse(self, error: Exception) -> Exception:
+        """See `Simulation.refuse`."""
+        self.refusal = self.refusal or error
+        return error
+
+
+Host = Process | Fixtures
+
+
+def current_host() -> Host | None:
+    """Return what the caller belongs to; None outside a simulated test."""
+    fixtures = Fixtures.current
+    return current_process() or (fixtures if fixtures and fixtures.covers_caller() else None)
+
+
+def rules_of(host: Host) -> Simulation | Fixtures:
+    """Return the object that knows a host's declarations, and records its refusal."""
+    return host.simulation if isinstance(host, Process) else host
+
+
+@contextmanager
+def allow_real(*services: str) -> Iterator[None]:
+    """Let simulated tests and their fixtures use real services during a `with` block.
+
+    Use it in a fixture, around the `yield`. In a test, call `world.allow_real` instead.
+
+    Args:
+        services: each is a `host:port`, `host:*`, the path of a Unix socket or a program's name.
+    """
+    _blocks.append(names := {name for each in services for name in _names_of(each)})
+    try:
+        yield
+    finally:
+        _blocks.remove(names)
 
 
 def declare(simulation: Simulation, service: str) -> None:
     """Accept a real service under all of its addresses."""
+    simulation.known_services.update(_names_of(service))
+
+
+def _names_of(service: str) -> set[str]:
     if type(service) is not str or not service:
         raise ScenarioError(
             f'allow_real: name a "host:port", a socket path, a program or "{THREADS}", '
             f"not {service!r:.80}"
         )
-    simulation.known_services.add(service)
     host, _, port = service.rpartition(":")
-    if host and port.isdecimal():
+    if host and (port.isdecimal() or port == "*"):
         with suppress(OSError, UnicodeError):  # then no connection has this name either
-            found = socket.getaddrinfo(host.strip("[]"), port)
-            simulation.known_services.update(_name_of(each[-1]) for each in found)
+            found = _getaddrinfo(host.strip("[]"), None)
+            return {service, *(name_of((each[-1][0], port)) for each in found)}
+    return {service}
+
+
+def name_of(address: Any) -> str:
+    """Format a socket address as in `allow_real`."""
+    if not isinstance(address, tuple):
+        return os.fsdecode(address) if isinstance(address, bytes) else str(address)
+    host, port = name_of(address[0]), name_of(address[1])
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def is_allowed(host: Host, service: str) -> bool:
+    """Whether the caller may use a real service. Names are resolved only for declared ports."""
+    known = rules_of(host).known_services
+    if service in known:
+        return True
+    declared, databases = known.union(*_blocks), {*django_databases()}
+    ports, names = {service.rpartition(":")[2], "*"}, {service}
+    if any(each.rpartition(":")[2] in ports for each in declared | databases):
+        declared, names = declared.union(*map(_names_of, databases)), _names_of(service)
+    names |= {f"{each.rpartition(':')[0]}:*" for each in names}
+    if IS_EXPECTED.get() or not declared.isdisjoint(names):
+        known.add(service)
+        return True
+    return isinstance(host, Fixtures) and host.is_exempt()
+
+
+def refusal(host: Host, what: str, service: str, advice: str) -> Exception:
+    """Return the error for an undeclared service. It fails the test even if it is caught."""
+    point = point_here("")
+    if not point.source and isinstance(host, Process):  # trio dials in a task or thread of its own
+        tasks = (each for each in host.simulation.nursery.child_tasks if each.name == host.name)
+        points = (point_in("", reversed([*each.iter_await_frames()])) for each in tasks)
+        point = max(points, key=lambda each: each.source, default=point)
+    where = f"{point.place} (`{point.source}`)" if point.source else point.place
+    declaration = (
+        f'world.allow_real("{service}")'
+        if isinstance(host, Process)
+        else f'`with chaos.allow_real("{service}"):` in the fixture'
+    )
+    text = f"refused {what} {service} at {where}. {advice}, or declare it with {declaration}"
+    return rules_of(host).refuse(NotPossible(text))
+
+
+def check_connection(host: Host, service: str) -> None:
+    """Refuse a real connection, unless it is declared."""
+    __tracebackhide__ = True
+    if not is_allowed(host, service):
+        is_real_redis = is_in_redis_client() and not has_redis(host)
+        advice = USE_SIMULATED_REDIS if is_real_redis else USE_A_FAKE
+        raise refusal(host, "a real connection to", service, advice)
+
+
+def has_redis(host: Host) -> bool:
+    """Whether the test has `redis=True`."""
+    if isinstance(host, Fixtures):
+        return host.open_redis is not None
+    world: Any = host.simulation.world
+    return world.supervisor.redis is not None
 
 
 def detect_escapes(patches: Patches) -> None:
-    """Observe sockets, new processes and raw threads."""
-    patches.redirect_builtin(_socket, "getaddrinfo", _look_up)
-    for name in ("connect", "connect_ex", "sendto"):
-        patches.redirect(socket.socket, name, _connect)
-    for name in _TRANSFERS:
-        if hasattr(socket.socket, name):
-            patches.redirect(socket.socket, name, _transfer)
-    for name in ("send", "read", "write"):
-        patches.redirect(ssl.SSLSocket, name, _transfer)
-    for (module, name), program_of in _PROGRAMS.items():
-        if hasattr(sys.modules.get(module), name):
-            patches.redirect_builtin(sys.modules[module], name, partial(_spawn, program_of))
-    for name in vars(_thread).keys() & {"start_new_thread", "start_new", "start_joinable_thread"}:
-        patches.redirect_builtin(_thread, name, _use_thread)
-    patches.redirect(ProcessPoolExecutor, "submit", _use_thread)
+    """Refuse new processes, and report raw threads."""
+    add_audit_hook()
+    patches.redirect(ProcessPoolExecutor, "submit", _submit)
+    patches.redirect(multiprocessing.util, "spawnv_passfds", _spawn_python)  # it is not audited
+    if sys.version_info < (3, 12):  # nor are threads
+        patches.redirect_builtin(_thread, "start_new_thread", _start_unaudited_thread)
+
+
+@cache
+def add_audit_hook() -> None:
+    """Add the hook once. It cannot be removed, and does nothing outside a simulated test."""
+    sys.addaudithook(_audit)
+
+
+def _audit(event: str, arguments: tuple[Any, ...]) -> None:
+    if event in _AUDITED and (host := current_host()) is not None:
+        __tracebackhide__ = True
+        _AUDITED[event](host, *arguments)
+
+
+def _send_to(host: Host, _: object, address: object) -> None:
+    __tracebackhide__ = True
+    if address is not None and not is_socket_pair():
+        check_connection(host, name_of(address))
+
+
+def is_socket_pair() -> bool:
+    """Whether the caller is Windows' `socketpair`, which connects over TCP."""
+    stack = traceback.walk_stack(sys._getframe())  # noqa: SLF001 - documented
+    return any(each.f_code is socket.socketpair.__code__ for each, _ in stack)
+
+
+def _spawn(host: Host, program: Any, *_: object) -> None:
+    __tracebackhide__ = True
+    is_worker = isinstance(host, Process) and host.environment is not None and not is_importing()
+    if is_worker and not is_allowed(host, name := PurePath(os.fsdecode(program)).name):
+        raise refusal(host, "the subprocess", name, "Replace it with a fake or a worker")
+
+
+def _spawn_python(process: Process, spawn: Callable[..., int], *arguments: Any) -> int:
+    __tracebackhide__ = True
+    _spawn(process, arguments[0])
+    return spawn(*arguments)
+
+
+def _fork(host: Host) -> None:
+    __tracebackhide__ = True
+    if isinstance(host, Process) and host.environment is not None and has_redis(host):
+        raise host.simulation.refuse(NotPossible(NO_FORK))
+    _spawn(host, "fork")
+
+
+def _start_thread(host: Host, *_: object) -> None:
+    if isinstance(host, Process) and not is_ours():
+        record_real_thread(host)
+
+
+def _start_unaudited_thread(process: Process, start: Callable[..., int], *arguments: Any) -> int:
+    _start_thread(process)
+    return start(*arguments)
+
+
+def _submit(process: Process, submit: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    __tracebackhide__ = True
+    record_real_thread(process)
+    return submit(*args, **kwargs)
+
+
+_AUDITED: Final[dict[str, Callable[..., None]]] = {
+    "socket.connect": _send_to,
+    "socket.sendto": _send_to,
+    "socket.sendmsg": _send_to,
+    "subprocess.Popen": lambda host, path, line, *_: _spawn(host, path or line.split()[0]),
+    "os.posix_spawn": _spawn,
+    "os.system": lambda host, _: _spawn(host, "sh"),
+    "os.fork": _fork,
+    "os.forkpty": _fork,
+    "_thread.start_new_thread": _start_thread,
+    "_thread.start_joinable_thread": _start_thread,
+}
 
 
 def record_real_thread(process: Process) -> None:
@@ -85,80 +283,24 @@ def record_real_thread(process: Process) -> None:
     record(process, _THREAD, THREADS)
 
 
-def record(process: Process, kind: tuple[str, str], *names: str) -> None:
-    """Record the use of a service. An import is ignored, since only the first run does it."""
+def record(process: Process, kind: tuple[str, str], name: str) -> None:
+    """Record the use of something real. An import is ignored, since only the first run does it."""
     simulation, known = process.simulation, process.simulation.known_services
-    if process.environment is None or not process.is_alive or known.issuperset(names):
+    if process.environment is None or not process.is_alive or name in known.union(*_blocks):
         return
     if len(simulation.escapes) == ESCAPES_KEPT or is_importing():
         return
-    if known.isdisjoint(names) and not IS_EXPECTED.get():
-        (what, advice), point = kind, point_here("")
-        remedy = f'{advice_here(advice)}, or declare it with world.allow_real("{names[0]}").'
-        simulation.escapes.append(Escape(what.format(names[0]), point.place, point.source, remedy))
-    known.update(names)
+    (what, advice), point = kind, point_here("")
+    remedy = f'{advice}, or declare it with world.allow_real("{name}").'
+    simulation.escapes.append(Escape(what.format(name), point.place, point.source, remedy))
+    known.add(name)
 
 
-def _name_of(address: Any) -> str:
-    if not isinstance(address, tuple):
-        return os.fsdecode(address) if isinstance(address, bytes) else str(address)
-    host = _name_of(address[0])
-    return f"[{host}]:{address[1]}" if ":" in host else f"{host}:{address[1]}"
-
-
-def _look_up(
-    process: Process, look_up: Callable[..., Any], host: Any, port: Any, *args: Any, **kwargs: Any
-) -> Any:
-    """Record a host name even if it is unknown, since the application may catch that error."""
-    __tracebackhide__ = True
-    found: list[Any] = []
-    try:
-        found = look_up(host, port, *args, **kwargs)
-        return found
-    finally:
-        name, addresses = _name_of((host, port)), [_name_of(each[-1]) for each in found]
-        if host and port and name not in addresses:
-            record(process, _CONNECTION, name, *addresses)
-
-
-def _connect(process: Process, connect: Callable[..., Any], end: Any, *arguments: Any) -> Any:
-    __tracebackhide__ = True
-    record(process, _CONNECTION, _name_of(arguments[-1]))
-    return connect(end, *arguments)
-
-
-def _transfer(
-    process: Process, transfer: Callable[..., Any], end: Any, *args: Any, **kwargs: Any
-) -> Any:
-    __tracebackhide__ = True
-    with suppress(OSError):  # it is not connected
-        if peer := end.getpeername():
-            record(process, _CONNECTION, _name_of(peer))
-        elif not _is_ours():  # a socket pair, which is how event loops are woken
-            record_real_thread(process)
-    return transfer(end, *args, **kwargs)
-
-
-def _spawn(
-    program_of: Callable[..., Any], process: Process, spawn: Any, *args: Any, **kwargs: Any
-) -> Any:
-    __tracebackhide__ = True
-    record(process, _SUBPROCESS, PurePath(os.fsdecode(program_of(*args))).name)
-    return spawn(*args, **kwargs)
-
-
-def _use_thread(process: Process, use: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    __tracebackhide__ = True
-    if not _is_ours():
-        record_real_thread(process)
-    return use(*args, **kwargs)
-
-
-def _is_ours() -> bool:
+def is_ours() -> bool:
     """Whether the simulation or trio's loop has called the standard library, and not a worker."""
+    hooks = {__name__, Patches.__module__, f"{__package__}.connections"}
     for frame, _ in traceback.walk_stack(sys._getframe()):  # noqa: SLF001 - documented
         module = frame.f_globals.get("__name__", "")
-        is_hook = module in {__name__, Patches.__module__}
-        if not is_hook and module.partition(".")[0] not in sys.stdlib_module_names:
+        if module not in hooks and module.partition(".")[0] not in sys.stdlib_module_names:
             return bool(module.startswith(("chaos.simulated.", "trio._core.")))
     return False

@@ -9,14 +9,15 @@ import attrs
 ESCAPES_KEPT: Final = 20
 NOT_SIMULATED: Final = "not simulated"
 NEVER_RETRIEVED: Final = "never retrieved"
-USE_SIMULATED_REDIS: Final = "Simulate it with chaos.test(redis=True) or REDIS = True in a scenario"
+REDIS_CLIENTS: Final = ("redis", "valkey")
+"""redis-py and its fork, which have the same modules and classes."""
 
 
-def advice_here(default: str) -> str:
-    """Return the advice for a real connection that the caller is using."""
+def is_in_redis_client() -> bool:
+    """Whether redis-py or valkey-py is among the callers."""
     stack = traceback.walk_stack(sys._getframe())  # noqa: SLF001 - documented
-    is_redis = any(frame.f_globals.get("__name__", "").startswith("redis.") for frame, _ in stack)
-    return USE_SIMULATED_REDIS if is_redis else default
+    modules = (frame.f_globals.get("__name__", "") for frame, _ in stack)
+    return any(each.partition(".")[0] in REDIS_CLIENTS for each in modules)
 
 
 @attrs.frozen
@@ -24,7 +25,7 @@ class Escape:
     """Something real that a worker has used, or an exception that it has left unretrieved.
 
     Attributes:
-        what: such as "connection to 127.0.0.1:9200".
+        what: such as "use of real threads".
         place: the file and line number in the application.
         source: the text of that line.
         remedy: one sentence that says what to do about it.

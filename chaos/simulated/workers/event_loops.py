@@ -6,10 +6,8 @@ process. Simulated connections are served by trio tasks, which `loop_bridge` sta
 """
 
 import asyncio
-import socket
 import sys
 from collections.abc import Callable, Iterable
-from functools import partial
 from importlib import import_module
 from typing import Any, Final
 
@@ -19,6 +17,7 @@ from chaos.simulated.workers.loop import Future, Loop, OrderedWeakSet
 from chaos.simulated.workers.loop_bridge import NEEDS_ASYNCIO_RUN, refuse_on_trio
 from chaos.simulated.workers.origins import called_from_here
 from chaos.simulated.workers.patches import Patches, is_application
+from chaos.simulated.workers.private_names import expects
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.threads import current_worker_thread
 
@@ -30,14 +29,16 @@ _FOREIGN_LOOP: Final = (
 
 def simulate_asyncio(patches: Patches) -> None:
     """Give workers simulated event loops, and refuse all others."""
-    events, new_loop = asyncio.events, partial(_new_loop, patches)
+    events = asyncio.events
     for module in (asyncio, events):
-        patches.redirect(module, "new_event_loop", new_loop)
-    patches.redirect(asyncio.SelectorEventLoop, "__init__", partial(_init_loop, patches))
+        patches.redirect(module, "new_event_loop", _new_loop)
+    patches.redirect(asyncio.SelectorEventLoop, "__init__", _init_loop)
     patches.redirect(asyncio.BaseEventLoop, "_check_running", _run_loop)  # before it changes
     patches.redirect_builtin(events, "_set_running_loop", _run_loop)
-    for name in vars(events).keys() & {"get_running_loop", "get_event_loop", "_get_event_loop"}:
+    for name in ("get_running_loop", "get_event_loop"):
         patches.redirect(events, name, _find_loop)
+    if expects("asyncio.events", "_get_event_loop"):
+        patches.redirect(events, "_get_event_loop", _find_loop)
     patches.redirect(asyncio, "get_running_loop", _find_loop)
     patches.redirect(asyncio.mixins._LoopBoundMixin, "_get_loop", _bind)  # noqa: SLF001 - of all locks
     if sys.version_info < (3, 14):
@@ -48,34 +49,31 @@ def simulate_asyncio(patches: Patches) -> None:
     patches.redirect(vars(asyncio.tasks)["_GatheringFuture"], "__init__", _gather)
     patches.redirect(asyncio.futures, "_chain_future", _chain)
     if uvloop := sys.modules.get("uvloop"):
-        patches.redirect(uvloop, "new_event_loop", new_loop)
+        patches.redirect(uvloop, "new_event_loop", _new_loop)
         patches.redirect(uvloop, "run", _run_uvloop)
     if "anyio" in sys.modules:
         _simulate_anyio(patches)
-    patches.redirect(socket.socket, "send", _send)
     separate_asyncio_locks(patches)
     simulate_asyncio_client(patches)
 
 
-def _new_loop(patches: Patches, process: Process, original: Callable[[], Any]) -> Any:
+def _new_loop(process: Process, original: Callable[[], Any]) -> Any:
     """Create a simulated loop, even if the application has chosen uvloop."""
     __tracebackhide__ = True
     if current_worker_thread() is not None:
-        _init_loop(patches, process, original, loop := object.__new__(asyncio.SelectorEventLoop))
+        _init_loop(process, original, loop := object.__new__(asyncio.SelectorEventLoop))
         return loop
     refuse_on_trio(process)
     return original()
 
 
-def _init_loop(
-    patches: Patches, process: Process, original: Any, loop: Any, *args: Any, **kwargs: Any
-) -> None:
+def _init_loop(process: Process, original: Any, loop: Any, *args: Any, **kwargs: Any) -> None:
     """Turn a standard loop into a simulated one, since servers create it by its class."""
     is_standard = bool(type(loop) is asyncio.SelectorEventLoop)
     if is_standard and current_worker_thread() is not None:
         loop.__class__ = Loop
         Loop.__init__(loop, process)
-        patches.callback(loop.discard)
+        process.simulation.after_run.callback(loop.discard)
     else:
         original(loop, *args, **kwargs)
 
@@ -153,17 +151,17 @@ def _chain(process: Process, chain: Callable[..., None], source: Any, target: An
 
 def _simulate_anyio(patches: Patches) -> None:
     backend = import_module("anyio._backends._asyncio")
-    patches.redirect(backend.CancelScope, "__init__", _scope)
+    if expects("anyio._backends._asyncio:CancelScope", "_child_scopes"):
+        patches.redirect(backend.CancelScope, "__init__", _scope)
     patches.redirect(import_module("anyio.to_thread"), "run_sync", _to_thread)
-    if hasattr(backend, "WorkerThreadPool"):  # before anyio 4.17, each loop has its own threads
+    if expects("anyio._backends._asyncio", "WorkerThreadPool"):  # or each loop has its own threads
         patches.redirect(backend.WorkerThreadPool, "submit", _submit_to_own_pool)
 
 
 def _scope(_: Process, create: Callable[..., None], scope: Any, *args: Any, **kwargs: Any) -> None:
     """Make anyio cancel nested scopes in the order of their creation."""
     create(scope, *args, **kwargs)
-    if hasattr(scope, "_child_scopes"):
-        scope._child_scopes = OrderedWeakSet()  # noqa: SLF001 - no public way
+    scope._child_scopes = OrderedWeakSet()  # noqa: SLF001 - no public way
 
 
 def _to_thread(_: Process, run_sync: Any, func: Any, *args: Any, **kwargs: Any) -> Any:
@@ -176,10 +174,3 @@ def _submit_to_own_pool(process: Process, submit: Any, pool: Any, *args: Any, **
     if process.environment is not None:
         pool = process.local(pool, type(pool))
     return submit(pool, *args, **kwargs)
-
-
-def _send(_: Process, send: Callable[..., int], *arguments: Any) -> int:
-    __tracebackhide__ = True
-    if isinstance(loop := asyncio._get_running_loop(), Loop):  # noqa: SLF001 - documented
-        loop.selector.expect_reply()
-    return send(*arguments)

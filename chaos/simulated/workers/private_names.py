@@ -90,6 +90,28 @@ PRIVATE_NAMES: Final = (
     Names("anyio._backends._asyncio:CancelScope", "_child_scopes", since=(4, 2)),
     Names("anyio._backends._asyncio", "WorkerThreadPool", since=(4, 17)),
     Names("django.db.backends.base.base:BaseDatabaseWrapper", "_commit"),
+    Names("trio._socket:_SocketType", "send"),
+    Names("psycopg:Connection", "_get_connection_params"),
+    Names("psycopg:AsyncConnection", "_get_connection_params"),
+    Names("psycopg2", "_connect"),
+    Names("gevent._hub_local", "get_hub_if_exists"),
+    Names("eventlet.hubs", "_threadlocal"),
+    Names("redis:Connection", "_sock _parser _socket_read_size"),
+    Names("redis:ConnectionPool", "_available_connections _in_use_connections"),
+    Names("redis:ConnectionPool", "_created_connections"),
+    Names("redis:BlockingConnectionPool", "_connections pool"),
+    Names("redis.asyncio:Connection", "_reader _writer _parser", since=(4, 2)),
+    Names("redis.asyncio:ConnectionPool", "_available_connections", since=(4, 2)),
+    Names("redis.asyncio:ConnectionPool", "_in_use_connections", since=(4, 2)),
+    Names("redis.asyncio:ConnectionPool", "_created_connections", since=(4, 2), before=(5, 0, 1)),
+    Names("redis.asyncio:BlockingConnectionPool", "_connections pool", (4, 2), before=(5, 0, 1)),
+    Names("valkey:Connection", "_sock _parser _socket_read_size"),
+    Names("valkey:ConnectionPool", "_available_connections _in_use_connections"),
+    Names("valkey:ConnectionPool", "_created_connections"),
+    Names("valkey:BlockingConnectionPool", "_connections pool"),
+    Names("valkey.asyncio:Connection", "_reader _writer _parser"),
+    Names("valkey.asyncio:ConnectionPool", "_available_connections _in_use_connections"),
+    Names("valkey.asyncio:BlockingConnectionPool", "_available_connections"),
     Names("_time_machine", "patch_if_needed", before=(2, 18)),
     Names("_time_machine", "patch unpatch", since=(2, 18)),
 )
@@ -132,7 +154,7 @@ def _check(row: Names) -> list[str]:
     """Return the names of a row if it applies."""
     package, (module, _, kind) = _package_of(row.owner), row.owner.partition(":")
     project = "Python" if package in sys.stdlib_module_names else package.lstrip("_")
-    version = sys.version.split()[0] if project == "Python" else metadata.version(project)
+    version = sys.version.split()[0] if project == "Python" else _version_of(project)
     if not row.since <= tuple(map(int, re.findall(r"\d+", version))) < row.before:
         return []
     try:
@@ -147,6 +169,13 @@ def _check(row: Names) -> list[str]:
             f"use another version of {project}"
         )
     return row.names.split()
+
+
+def _version_of(project: str) -> str:
+    try:
+        return metadata.version(project)
+    except metadata.PackageNotFoundError:  # it has another name, such as psycopg2-binary
+        return str(getattr(sys.modules.get(project), "__version__", "0"))
 
 
 def _package_of(owner: str) -> str:

@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import Context, copy_context
 from functools import partial
-from importlib.util import find_spec
 from typing import Any, Final
 
 import trio
@@ -19,6 +18,7 @@ from chaos.simulated.workers.boundary import detect_escapes
 from chaos.simulated.workers.clients import simulate_clients
 from chaos.simulated.workers.clocks import simulate_clock
 from chaos.simulated.workers.concurrency import shut_down, simulate_threading, threads_to_join
+from chaos.simulated.workers.connections import guard_connections
 from chaos.simulated.workers.event_loops import simulate_asyncio
 from chaos.simulated.workers.exits import Leftovers, exit_handlers, simulate_exits
 from chaos.simulated.workers.patches import Patches, simulate_runtime
@@ -26,6 +26,7 @@ from chaos.simulated.workers.pools import simulate_pools
 from chaos.simulated.workers.private_names import check_support
 from chaos.simulated.workers.process import OWNER, Gates, Process, Simulation
 from chaos.simulated.workers.redis.addresses import Addresses
+from chaos.simulated.workers.redis.redis_py import simulate_redis_py
 from chaos.simulated.workers.redis.server import RedisServer
 from chaos.simulated.workers.signals import signals_of, simulate_signals
 from chaos.simulated.workers.threads import WorkerThread, on_loop
@@ -275,6 +276,7 @@ class WorkerSupervisor:
             Leftovers(self.simulation.after_run)
             simulate_clients(self.patches)
             detect_escapes(self.patches)
+            guard_connections(self.patches)
         if "django.conf" in sys.modules and not self._has_django:
             from chaos.simulated.workers.django import simulate_django  # noqa: PLC0415 - optional
 
@@ -283,13 +285,9 @@ class WorkerSupervisor:
 
     def simulate_redis(self, addresses: Addresses = True) -> None:
         """Send Redis connections to in-memory servers, or to the ordered port of the nodes."""
-        if find_spec("redis") is None:
-            raise ScenarioError("redis=True needs redis-py: pip install redis")
-        from chaos.simulated.workers.redis.redis_py import simulate_redis_py  # noqa: PLC0415 - optional
-
         self.activate()
         self.redis = RedisServer(self.simulation, self.patches, addresses)
-        simulate_redis_py(self.patches, self.redis)
+        simulate_redis_py(self.patches)
 
     def start(self, function: Any, *arguments: Any, restart_on: Errors = ()) -> SimulatedWorker:
         """Start a new worker."""

@@ -25,8 +25,7 @@ from chaos.history.result import Verdict
 from chaos.runner.scenario import load
 from chaos.search.findings import SearchFinding
 from chaos.search.trials import SeedTrial, play_trial
-from chaos.simulated.workers.escapes import USE_SIMULATED_REDIS
-from chaos.simulated.workers.redis.redis_py import VERSION_MIN
+from chaos.simulated.workers.boundary import USE_SIMULATED_REDIS
 from cluster.redis.core.ordered.leading import execution
 from tests.chaos.kit import applications
 
@@ -349,8 +348,7 @@ def test_a_real_redis_gets_advice():
     async def scenario(world):
         await world.run_worker(work)
 
-    [escape] = attempt(scenario, redis=False).tally.escapes
-    assert escape.remedy.startswith(USE_SIMULATED_REDIS)
+    assert USE_SIMULATED_REDIS in attempt(scenario, redis=False).run.error
 
 
 def test_a_scenario_file_has_the_setting(tmp_path, monkeypatch):
@@ -475,8 +473,8 @@ def test_a_lock_that_is_never_released_is_explained():
 
 
 @pytest.mark.nightly
-def test_the_oldest_supported_release(tmp_path):
-    release = "redis=={}.{}.0".format(*VERSION_MIN)
+def test_the_oldest_release_with_resp3(tmp_path):
+    release = "redis==5.0.0"
     install = [sys.executable, "-m", "pip", "install", "--no-deps", "--target", tmp_path, release]
     subprocess.run(install, check=True, timeout=600)
     files = __file__, __file__.replace("redis_py", "redis_over_tcp")

@@ -15,6 +15,7 @@ from functools import partial
 import pytest
 import trio
 
+import chaos
 from chaos.history.result import Verdict
 from chaos.simulated.workers import watchdog
 from chaos.simulated.workers.loop import Loop
@@ -419,7 +420,7 @@ def test_a_workers_signal_reaches_its_own_handler():
     assert (result_of(main), signal.getsignal(signal.SIGWINCH)) == (True, before)
 
 
-def test_a_real_server_has_time_to_answer_and_is_reported():
+def test_a_real_server_has_time_to_answer():
     def serve():
         with server.accept()[0] as connection:
             while data := connection.recv(10):
@@ -437,12 +438,12 @@ def test_a_real_server_has_time_to_answer_and_is_reported():
     left_open = []
     with socket.create_server(("127.0.0.1", 0)) as server:
         (thread := threading.Thread(target=serve, daemon=True)).start()
-        expected = [f"connection to 127.0.0.1:{server.getsockname()[1]}"]
-        assert escapes_of(in_worker(run, main)) == expected
+        with chaos.allow_real("localhost:*"):
+            holds(in_worker(run, main))
         thread.join()
 
 
-def test_a_connection_of_a_driver_in_c_is_reported():
+def test_a_connection_of_a_driver_in_c_is_refused():
     async def main():
         loop, readable = asyncio.get_running_loop(), asyncio.Event()
         loop.add_reader(end.fileno(), readable.set)
@@ -454,4 +455,4 @@ def test_a_connection_of_a_driver_in_c_is_reported():
         end = socket.create_connection(address := server.getsockname())
         with end, server.accept()[0] as other:
             other.send(b"x")
-            assert escapes_of(in_worker(run, main)) == [f"connection to 127.0.0.1:{address[1]}"]
+            assert f"to 127.0.0.1:{address[1]} " in attempt(in_worker(run, main)).run.error

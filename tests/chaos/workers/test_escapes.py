@@ -1,4 +1,4 @@
-"""A worker's real connections, subprocesses and threads are reported, unless they are declared."""
+"""A worker's subprocesses are refused and its real threads reported, unless they are declared."""
 
 import _thread
 import asyncio
@@ -6,7 +6,6 @@ import os
 import pickle
 import queue
 import socket
-import ssl
 import subprocess
 import threading
 import time
@@ -16,10 +15,8 @@ from os import system
 
 import pytest
 import trio
-import trustme
 
 from chaos.history.result import Verdict
-from chaos.simulated.workers.escapes import ESCAPES_KEPT
 from cluster.client import blocking, connect
 from tests.chaos.kit.applications import attempt, holds
 
@@ -30,11 +27,6 @@ pytestmark = pytest.mark.slow
 def stack():
     with ExitStack() as stack:
         yield stack
-
-
-@pytest.fixture
-def server(stack):
-    return stack.enter_context(socket.create_server(("127.0.0.1", 0)))
 
 
 def escapes_of(work, *allowed):
@@ -59,59 +51,15 @@ def check(work, what, service):
     assert escapes_of(work, service) == []
 
 
-@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
-def test_a_new_connection_is_reported_under_the_name_that_was_used(server, host):
-    port = server.getsockname()[1]
+def check_refused(work, program):
+    async def scenario(world):
+        with suppress(Exception):
+            await world.run_worker(work)
 
-    def work():
-        with socket.create_connection((host, port)) as end:
-            end.sendall(b"x")
-
-    check(work, f"connection to {host}:{port}", f"{host}:{port}")
-    assert escapes_of(work, f"localhost:{port}") == escapes_of(work, f"127.0.0.1:{port}") == []
-    assert len(escapes_of(work, f"{host}:{port + 1}")) == 1
-
-
-def test_a_refused_connection_is_reported_even_if_the_error_is_caught(tmp_path):
-    path = str(tmp_path / "s")
-
-    def work():
-        with socket.socket(socket.AF_UNIX) as end, suppress(OSError):
-            end.connect(path)
-
-    [escape] = escapes_of(work)
-    assert (escape.what, escape.source) == (f"connection to {path}", "end.connect(path)")
-
-
-def test_a_datagram_is_reported(stack):
-    end = stack.enter_context(socket.socket(type=socket.SOCK_DGRAM))
-    end.bind(("127.0.0.1", 0))
-    address = end.getsockname()
-
-    def work():
-        end.sendto(b"views:1|c", address)
-
-    check(work, f"connection to 127.0.0.1:{address[1]}", f"127.0.0.1:{address[1]}")
-
-
-@pytest.mark.parametrize("has_tls", [False, True])
-def test_a_connection_from_before_the_run_is_reported(stack, server, has_tls):
-    end = stack.enter_context(socket.create_connection(server.getsockname()))
-    if has_tls:
-        authority, ours = trustme.CA(), ssl.create_default_context()
-        theirs = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-        authority.configure_trust(ours)
-        authority.issue_cert("localhost").configure_cert(theirs)
-        with ThreadPoolExecutor() as pool:
-            accepted = pool.submit(theirs.wrap_socket, server.accept()[0], server_side=True)
-            end = stack.enter_context(ours.wrap_socket(end, server_hostname="localhost"))
-        stack.enter_context(accepted.result())
-
-    def work():
-        end.sendall(b"x")
-
-    port = server.getsockname()[1]
-    check(work, f"connection to 127.0.0.1:{port}", f"127.0.0.1:{port}")
+    error = attempt(scenario).run.error
+    assert f"subprocess {program} at " in error
+    assert f"test_escapes.py:{work.__code__.co_firstlineno + 1} " in error
+    assert escapes_of(work, program) == []
 
 
 def runs_a_program():
@@ -129,8 +77,8 @@ def uses_the_shell():
 @pytest.mark.parametrize(
     ("work", "name"), [(runs_a_program, "true"), (spawns_a_program, "true"), (uses_the_shell, "sh")]
 )
-def test_a_subprocess_is_reported(work, name):
-    check(work, f"subprocess {name}", name)
+def test_a_subprocess_is_refused(work, name):
+    check_refused(work, name)
 
 
 def test_work_of_trio_code_for_an_existing_pool_is_reported(stack):
@@ -171,7 +119,7 @@ def test_work_for_another_event_loop_and_a_real_wait_are_reported(stack):
     check(waits, "use of real threads", "threads")
 
 
-def test_simulated_work_and_the_scenarios_own_connections_are_no_escapes(server):
+def test_simulated_work_and_the_scenarios_own_programs_are_no_escapes():
     jobs = queue.Queue()
 
     def blocks():
@@ -191,7 +139,6 @@ def test_simulated_work_and_the_scenarios_own_connections_are_no_escapes(server)
         await trio.to_thread.run_sync(blocks)
 
     async def scenario(world):
-        socket.create_connection(server.getsockname()).close()
         await trio.to_thread.run_sync(runs_a_program)
         await world.run_workers(blocks)
         with pytest.warns(ResourceWarning):
@@ -205,15 +152,6 @@ def test_simulated_work_and_the_scenarios_own_connections_are_no_escapes(server)
         dict(vars(threading.Condition)),
         os.system.__self__,
     ) == before
-
-
-def test_the_list_is_bounded(tmp_path):
-    def work():
-        for number in range(2 * ESCAPES_KEPT):
-            with socket.socket(socket.AF_UNIX) as end:
-                end.connect_ex(str(tmp_path / str(number)))
-
-    assert len(escapes_of(work)) == ESCAPES_KEPT
 
 
 @pytest.mark.parametrize("service", [9200, "", ("localhost", 9200)])
@@ -253,14 +191,14 @@ def test_a_raw_thread_is_reported():
 
 
 @pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
-def test_a_fork_is_reported_and_its_child_is_not_simulated():
+def test_a_fork_is_refused_and_its_child_is_not_simulated():
     def work():
         if not (child := os.fork()):
             time.sleep(0.01)
             os._exit(0)
         assert os.waitpid(child, 0)[1] == 0
 
-    check(work, "subprocess fork", "fork")
+    check_refused(work, "fork")
 
 
 def test_gevent_is_reported_and_its_monkey_patches_are_refused():

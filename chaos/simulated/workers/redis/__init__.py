@@ -1,8 +1,10 @@
-"""Sends the redis-py connections of workers to a simulated Redis.
+"""Sends the connections of workers to a simulated Redis.
 
 commands  parses commands and replies, and describes them as fault points
 server    makes the ordered port look like a single Redis server behind TCP
-sockets   the socket and the asyncio transport that redis-py gets
+sockets   the client's end of a connection
+wire      turns a client's bytes into commands, and visits their fault points
+streams   the socket and the asyncio transport that clients get
 pools     gives each process its own pools and connections
-redis_py  redirects redis-py, and visits the fault points of its commands
+redis_py  what else redis-py and valkey-py need
 """

@@ -1,18 +1,27 @@
-"""Gives each process its own redis-py pools and connections, as a fork would.
+"""Gives each process its own redis-py or valkey-py pools and connections, as a fork would.
 
 Workers share module-level clients. So the attributes that hold sockets and connections are
 replaced with descriptors, which keep one value for each process. The object itself keeps the value
 for use outside the test, such as a connection to a real Redis.
 """
 
-from collections.abc import Callable, Hashable
+import asyncio
+import socket
+from collections.abc import Callable
+from importlib import import_module
+from importlib.util import find_spec
 from typing import Any, Final
 
-import redis
-import redis.asyncio
-
+from chaos.errors import NotPossible
+from chaos.simulated.workers.boundary import current_host, rules_of
 from chaos.simulated.workers.patches import Patches, current_process
+from chaos.simulated.workers.private_names import expected_names
 from chaos.simulated.workers.process import Process
+
+OWN_SOCKET: Final = (
+    "{} brings its own socket, so it cannot reach the simulated Redis. With redis=True, use the "
+    "real redis-py client and its connection classes instead of a fake: no server is contacted"
+)
 
 Create = Callable[[Any, Any], Any]
 """Returns the initial value of an attribute, given its object and an existing value."""
@@ -37,48 +46,49 @@ def _parser(connection: Any, parser: Any) -> object:
     return type(parser)(socket_read_size=connection._socket_read_size)  # noqa: SLF001 - no getter
 
 
-_POOL: Final[dict[str, Create]] = dict.fromkeys(
-    ("_available_connections", "_in_use_connections", "_created_connections"), _empty
-)
-_BLOCKING_POOL: Final[dict[str, Create]] = {"_connections": _empty, "pool": _free_slots}
-_ATTRIBUTES: Final[dict[type, dict[str, Create]]] = {
-    redis.ConnectionPool: _POOL,
-    redis.BlockingConnectionPool: _BLOCKING_POOL,
-    redis.connection.AbstractConnection: {"_sock": _nothing, "_parser": _parser},
-    # RQ stores the server's version on the client, and would ask for it only in the first run.
-    redis.Redis: {"__rq_redis_server_version": _nothing},
-    redis.asyncio.ConnectionPool: _POOL,
-    redis.asyncio.BlockingConnectionPool: _BLOCKING_POOL,
-    redis.asyncio.connection.AbstractConnection: {
-        "_reader": _nothing, "_writer": _nothing, "_parser": _parser,
-    },
-    redis.asyncio.Redis: {"connection": _nothing},
+_CREATE: Final[dict[str, Create]] = {
+    "_available_connections": _empty, "_in_use_connections": _empty, "_created_connections": _empty,
+    "_connections": _empty, "pool": _free_slots,
+    "_sock": _nothing, "_reader": _nothing, "_writer": _nothing, "_parser": _parser,
 }  # fmt: skip
+_REAL: Final = {"_sock": socket.socket, "_writer": asyncio.StreamWriter}
 
 
-def separate_pools(patches: Patches) -> None:
-    """Keep state per process. All code outside the simulation counts as one more process."""
-    outside: dict[Hashable, Any] = {}
-    for owner, attributes in _ATTRIBUTES.items():
-        for name, create in attributes.items():
-            patches.set(owner, name, _PerProcess(name, create, outside))
-    has_property = isinstance(vars(redis.ConnectionPool).get("connection_kwargs"), property)
+def separate_pools(patches: Patches, package: str) -> None:
+    """Keep the state of a package's clients per process. Fixtures count as one more process."""
+    blocking: Any = import_module(package)
+    modules = [blocking]
+    if find_spec(f"{package}.asyncio"):  # since redis-py 4.2
+        modules.append(import_module(f"{package}.asyncio"))
+        patches.set(getattr(modules[1], package.title()), "connection", PerProcess("connection"))
+    for module in modules:
+        for kind in ("Connection", "ConnectionPool", "BlockingConnectionPool"):
+            owner = getattr(module, kind)
+            if kind == "Connection":  # the base of all connection classes
+                owner = vars(module.connection).get("AbstractConnection", owner)
+            for name in _CREATE.keys() & expected_names(f"{module.__name__}:{kind}"):
+                patches.set(owner, name, PerProcess(name, _CREATE[name]))
+    # RQ stores the server's version on the client, and would ask for it only in the first run.
+    name = "__rq_redis_server_version"
+    patches.set(getattr(blocking, package.title()), name, PerProcess(name))
+    pool = blocking.ConnectionPool
+    has_property = isinstance(vars(pool).get("connection_kwargs"), property)
     name = "_connection_kwargs" if has_property else "connection_kwargs"
-    patches.set(redis.ConnectionPool, name, _Settings(name, lambda _, value: {**value}, outside))
-    patches.redirect(redis.ConnectionPool, "__init__", _create_pool)
+    patches.set(pool, name, _Settings(name, lambda _, value: {**value}))
+    patches.redirect(pool, "__init__", _create_pool)
 
 
-class _PerProcess:
+class PerProcess:
     """A descriptor with a value for each process."""
 
-    def __init__(self, name: str, create: Create, outside: dict[Hashable, Any]) -> None:
-        self._name, self._create, self._outside = name, create, outside
+    def __init__(self, name: str, create: Create = _nothing) -> None:
+        self._name, self._create = name, create
 
     def _values(self, instance: object) -> dict[str, Any]:
         """Keep the instance alive, so that its id is unique and no finalizer runs."""
-        key, process = (_PerProcess, id(instance)), current_process()
-        new: dict[str, Any] = {"": instance}
-        return process.local(key, new.copy) if process else self._outside.setdefault(key, new)
+        if (host := current_host()) is None:
+            return vars(instance)
+        return host.local((PerProcess, id(instance)), lambda: {"": instance})
 
     def __get__(self, instance: object, _owner: type) -> Any:
         if instance is None:
@@ -91,12 +101,17 @@ class _PerProcess:
         return values[self._name]
 
     def __set__(self, instance: object, value: object) -> None:
+        __tracebackhide__ = True
+        is_fake = not issubclass(type(value), (type(None), _REAL.get(self._name, object)))
+        if is_fake and (host := current_host()):
+            name = f"{type(instance).__module__}.{type(instance).__qualname__}"
+            raise rules_of(host).refuse(NotPossible(OWN_SOCKET.format(name)))
         if self._name not in vars(instance):
             vars(instance)[self._name] = self._create(instance, value)
         self._values(instance)[self._name] = value
 
 
-class _Settings(_PerProcess):
+class _Settings(PerProcess):
     """A pool's settings, which an RQ worker changes. Workers start with those of the test."""
 
     def _values(self, instance: object) -> dict[str, Any]:
