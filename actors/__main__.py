@@ -24,6 +24,7 @@ from actors._calls.handlers import handlers_of
 from actors._calls.search import Source, files_as_source
 from actors._errors import TraceFormatError
 from actors._key_log import OUTCOME_SEPARATOR
+from actors._old_phrases import with_old_terms
 from actors._trace_files.boots import boots_in
 from actors._trace_files.clocks import clock_warnings
 from actors._trace_files.entries import Entry, Filter, entries_of, merged
@@ -93,14 +94,19 @@ def _of_calls(
 
 
 def _lines(
-    streams: list[Iterator[Entry]], nodes: set[str], wanted: Filter, args: argparse.Namespace
+    streams: list[Iterator[Entry]],
+    readers: list[TraceReader],
+    wanted: Filter,
+    args: argparse.Namespace,
 ) -> Iterator[str]:
     """Return the lines of the selected view of messages or decisions."""
     if args.story:
         if not args.json:  # JSON output omits these rows, for backward compatibility
             boots = boots_in(args.files, errors=[])  # the streams report the same errors
             streams = [*streams, story_view.ends_of(boots, wanted)]
-        story = story_view.gather(merged(streams), args.story, args.since, args.until)
+        vocabulary = with_old_terms(each.header.vocabulary for each in readers)
+        episodes = story_view.episodes_in(merged(streams), vocabulary)
+        story = story_view.gather(episodes, vocabulary, args.story, args.since, args.until)
         return story_view.as_json_lines(story) if args.json else story_view.table(story)
     streams = list(map(wanted.in_period, streams))
     chain = wanted.chain or 0
@@ -115,6 +121,7 @@ def _lines(
         tree = tree_view.gather(entries, chain)
         return tree_view.as_json_lines(tree) if args.json else tree_view.text(tree)
     if args.sequence:
+        nodes = {each.header.node for each in readers if args.node in {None, each.header.node}}
         return sequence_view.diagram(entries, chain, nodes)
     if args.perfetto:
         return perfetto_view.write(entries, args.perfetto)
@@ -169,16 +176,16 @@ def _show(args: argparse.Namespace) -> int:
             readers = _open(args.files, stack, errors)
             wanted = _filter(args, chain)
             streams = [entries_of(reader, wanted, errors) for reader in readers]
-            nodes = {reader.header.node for reader in readers}
             non_empty = _non_empty(streams)
             if non_empty or not _filters(args):
-                shown = nodes if args.node is None else nodes & {args.node}
-                source = files_as_source([reader.path for reader in readers], errors)
-                calls = _of_calls(source, wanted, args, warnings) if readers else []
+                calls = []
+                if readers and _needs_several_passes(args):
+                    source = files_as_source([reader.path for reader in readers], errors)
+                    calls = _of_calls(source, wanted, args, warnings)
                 _print(iter(calls))
                 try:
                     if not (calls or args.failed) or (args.slow and args.json):
-                        _print(_lines(non_empty or streams, shown, wanted, args))
+                        _print(_lines(non_empty or streams, readers, wanted, args))
                 except perfetto_view.OutputError as error:
                     errors.append(str(error))
                 break

@@ -27,6 +27,7 @@ from actors._fields import Record as Record  # noqa: PLC0414 - it is a part of t
 from actors._hops import HopLog
 from actors._key_log import KeyLog
 from actors._retention.kept import BLOCK_FIELDS, KeptCalls
+from actors._vocabulary import Vocabulary
 
 CAPACITY: Final = 100_000
 _FRESH_MAX: Final = 2 * BLOCK_FIELDS
@@ -79,9 +80,9 @@ class Kind(enum.StrEnum):
     FAULT = "fault"
     """The injected fault `outcome` hit request or round `cause_id`."""
     DECISION = "decision"
-    """The decision `type`, with comma-separated peers in `outcome` and an amount in `bytes`."""
+    """The decision with the code `type`, and an amount in `bytes`. `outcome` is a JSON object."""
     PROBLEM = "problem"
-    """Problem `type` has lasted `took` seconds. `outcome` is "phrase; peers; detail"."""
+    """The problem with the code `type` has lasted `took` seconds. `outcome` is a JSON object."""
     READ = "read"
     """A reader forwards work `cause_id` from peer `outcome` in the next message."""
     CARRY = "carry"
@@ -154,6 +155,7 @@ class TraceLog:
         clock: Callable[[], float] = trio.current_time,
         boot_id: int = 0,
         anchor_s: float = 0.0,
+        vocabulary: Vocabulary | None = None,
     ) -> None:
         """Create an empty log.
 
@@ -165,6 +167,7 @@ class TraceLog:
             boot_id: Identifies this run in trace files.
             anchor_s: Wall clock minus `clock()`, for merging files. trio's clock differs from
                 `time.monotonic()` by hours.
+            vocabulary: What the application's codes mean.
         """
         if not 0 <= prefix <= PREFIX_MAX:
             raise ValueError(f"a trace prefix must be 0 to {PREFIX_MAX}, not {prefix}")
@@ -175,7 +178,8 @@ class TraceLog:
         self.anchor_s = anchor_s
         self.clock_check = ClockCheck(state="")
         self.clock = clock
-        self.kept: Final = KeptCalls()
+        self.vocabulary: Final = vocabulary or Vocabulary()
+        self.kept: Final = KeptCalls(node, self.vocabulary)
         """Records of decisions and of slow and failed calls, which outlast the ring buffer."""
         self.hops: HopLog | None = None
         """Records which work each message carries; None unless the sink wants hops."""

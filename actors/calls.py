@@ -3,7 +3,6 @@
 # ruff: noqa: PLC0414 - only public modules have `__all__`
 
 from actors._calls.explanation import explain as explain
-from actors._calls.explanation import has_no_cause as has_no_cause
 from actors._calls.search import CallRecords as CallRecords
 from actors._calls.search import files_as_source as files_as_source
 from actors._calls.search import holds_between as holds_between
@@ -11,7 +10,9 @@ from actors._calls.search import memory_as_source as memory_as_source
 from actors._calls.search import records_of as records_of
 from actors._calls.search import with_silences as with_silences
 from actors._calls.structure import CallStructure as CallStructure
-from actors._fields import LEAVES_OUT as LEAVES_OUT
+from actors._episodes import Episode as Episode
+from actors._episodes import as_old_record as as_old_record
+from actors._episodes import story_outcome as story_outcome
 from actors._fields import REASON as REASON
 from actors._fields import ClockCheck as ClockCheck
 from actors._hops import HopLog as HopLog
@@ -26,5 +27,8 @@ from actors._views.calls import tree as tree
 from actors._views.period import TimeOfDay as TimeOfDay
 from actors._views.period import parse_time as parse_time
 from actors._views.story import episode_lines as episode_lines
+from actors._views.story import episodes_in as episodes_in
 from actors._views.story import gather as gather
-from actors._views.story import kept_records as kept_records
+from actors._vocabulary import Cause as Cause
+from actors._vocabulary import Term as Term
+from actors._vocabulary import Vocabulary as Vocabulary

@@ -1,6 +1,5 @@
 """Interprets the stalls, load and links that nodes and clients measured around a call."""
 
-import enum
 import re
 from collections.abc import Iterable
 from typing import Final, NamedTuple
@@ -8,6 +7,7 @@ from typing import Final, NamedTuple
 from actors._calls.search import AROUND_S
 from actors._calls.structure import CallEvent
 from actors._trace import TraceRecord
+from actors._vocabulary import Cause
 
 MOST: Final = 0.5  # the fraction of a wait that a condition must cover to count as its cause
 ALL: Final = 0.9  # counts as full coverage, allowing for clock skew
@@ -22,38 +22,29 @@ DELAYS: Final = {
 WHOLE_MS_FROM_S: Final = 0.01
 
 
-class Cause(enum.StrEnum):
-    """The codes of causes. `docs/reference/traces.md` explains them."""
-
-    FAULT = "fault"
-    CLIENT = "client"
-    CONNECTING = "connecting"
-    NETWORK = "network"
-    NO_ANSWER = "no_answer"
-    STALL = "stall"
-    BUSY = "busy"
-    MAILBOX = "mailbox"
-    CRASH = "crash"
-    SCRIPT = "script"
-    DISK = "disk"
-    WAIT = "wait"
-    ERROR = "error"
-    UNKNOWN = "unknown"
-
-
 class Blame(NamedTuple):
-    """What a call waited for at some moment, and why. `frame` is a frame that a fault dropped."""
+    """What a call waited for at some moment, and why.
+
+    `frame` is a frame that a fault dropped, and `fault` the outcome of the fault that `why` names.
+    """
 
     cause: Cause
     places: tuple[str, ...]
     whom: str
     why: str = ""
     frame: CallEvent | None = None
+    fault: str = ""
+    is_location_only: bool = False
 
     @classmethod
     def on(cls, place: str, cause: Cause, why: str) -> "Blame":
         """Blame one node or client."""
         return cls(cause, (place,), place, why)
+
+    @classmethod
+    def somewhere(cls, place: str, where: str) -> "Blame":
+        """Say where time passed for which no record shows a cause."""
+        return cls(Cause.UNKNOWN, (place,), place, where, is_location_only=True)
 
 
 def milliseconds(seconds: float) -> str:

@@ -12,16 +12,16 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from actors._calls.conditions import MOST, Blame, Cause, PlaceConditions, milliseconds
+from actors._calls.conditions import MOST, Blame, PlaceConditions, milliseconds
 from actors._calls.search import AROUND_S, SILENCE_S
 from actors._calls.structure import (
     HALTS,
-    REQUESTS,
     CallEvent,
     CallStructure,
     PeerExchange,
     PlaceWork,
 )
+from actors._vocabulary import Cause, Vocabulary
 
 SAME_S: Final = 2e-6  # the precision of wall-clock times as floats
 PROMPT_S: Final = 0.001  # a step this soon after an answer is assumed to be caused by it
@@ -38,29 +38,13 @@ LASTING_NOTES: Final = 4  # `RoundTrip` notes around a wait that show a steady d
 RETRANSMITS_MIN: Final = 2  # TCP sends single tail-loss probes even on a link without loss
 UNKNOWN: Final = "(cause unknown)"
 INSIDE: Final = "inside that node"
-ROUND_TRIP: Final = "the round trip from"
-NOT_SENT: Final = "nothing was sent yet"
 CONNECTION_LOST: Final = "the connection was lost"
 MISSING: Final = "its records are missing"
 OUTAGES: Final = frozenset({Cause.FAULT, Cause.STALL, Cause.CLIENT, Cause.NO_ANSWER, Cause.CRASH})
 VAGUE: Final = frozenset({Cause.WAIT, Cause.BUSY, Cause.NO_ANSWER, Cause.UNKNOWN})
 """Causes that may be effects of a long script."""
-ENTRY_ACTORS: Final = frozenset({"front_door", "replicator"})
-"""The actors whose crash can lose a request before it is recorded."""
-WAIT_CAUSES: Final = {
-    "disk": Cause.DISK,
-    "a connection": Cause.CONNECTING,
-    "setup": Cause.CONNECTING,
-}
-WAITS: Final = {
-    "disk": "the disk of {}",
-    "journal": "the journal of {} (not its disk)",
-    "contention": "other changes of the same key (contention)",
-    "backoff": "the next attempt (backoff)",
-    "blocked": "an element (a blocking pop)",
-    "loader": "the loader",
-    "setup": "the client's own setup (connecting or importing)",
-}
+HOLD_UPS: Final = frozenset({Cause.STALL, Cause.BUSY, Cause.SCRIPT})
+"""Causes that account for a stall of their node."""
 
 
 class _Leg(NamedTuple):
@@ -87,10 +71,9 @@ def fault_text(fault: CallEvent, length: str = "") -> str:
     return f"{verb}{length} (fault: {name})"
 
 
-def has_no_cause(part: str) -> bool:
-    """Whether a part of an explanation gives only a location, but no cause."""
-    _, _, why = part.rpartition(": ")
-    return why.startswith((INSIDE, ROUND_TRIP, NOT_SENT))
+def _blame_fault(place: str, fault: CallEvent, actor: str = "") -> Blame:
+    why = f"{actor} {fault_text(fault)}".lstrip()
+    return Blame(Cause.FAULT, (place,), place, why, fault=fault.record.outcome)
 
 
 def explain(call: CallStructure) -> str:
@@ -104,17 +87,19 @@ def explanation_of(call: CallStructure) -> Explanation:
     if end is None:
         return Explanation("the end of this call is not in the trace")
     if call.reason and end.record.took < QUICK_S:
-        return Explanation(call.reason + _concurrent_faults(call, end, ""), Cause.ERROR)
-    found = _where_time_went(call, end)
-    line = found.why
-    line += _concurrent_faults(call, end, line) + _stalls_around(call, end, line)
+        return Explanation(call.reason + _concurrent_faults(call, end, []), Cause.ERROR)
+    found, named = _where_time_went(call, end)
+    line = found.why + _concurrent_faults(call, end, named) + _stalls_around(call, end, named)
     if end.record.outcome == "unavailable" and found.cause in {Cause.WAIT, Cause.UNKNOWN}:
         found = Explanation(line, Cause.ERROR)
     return found._replace(why=f"{call.reason}. It {line}" if call.reason else line)
 
 
-def _where_time_went(call: CallStructure, end: CallEvent) -> Explanation:
-    """Describe the longest waits of a call. Moments with the same causes make up one part."""
+def _where_time_went(call: CallStructure, end: CallEvent) -> tuple[Explanation, list[Blame]]:
+    """Describe the longest waits of a call, and list the blames that the description names.
+
+    Moments with the same causes make up one part.
+    """
     path = _CriticalPath(call, end.end_s)
     seconds: dict[tuple[Blame, ...], float] = defaultdict(float)
     frames: dict[object, set[Blame]] = defaultdict(set)
@@ -126,53 +111,55 @@ def _where_time_went(call: CallStructure, end: CallEvent) -> Explanation:
             frames[part].update(each for each in blames if each.frame)
     size = f"carried {call.size_bytes / 1e6:.1f} MB and " if call.size_bytes else ""
     if not seconds:
-        return Explanation(f"{size}ended immediately")
+        return Explanation(f"{size}ended immediately"), []
     rest_s = total_s = sum(seconds.values())
     parts = sorted(seconds, key=lambda each: -round(seconds[each], 5))
     texts: list[str] = []
+    named: list[Blame] = []
     for part in parts[:PARTS_MAX]:
         if texts and seconds[part] < SHARE_MIN * total_s:
             break
         rest_s -= seconds[part]
+        named += part
         texts.append(_part_text(part, seconds[part], frames[part]))
     if rest_s > SHARE_MIN * total_s:
         texts.append(f"{milliseconds(rest_s)} in shorter steps")
     cause = min((each.cause for each in parts[0]), key=list(Cause).index)
     places = sorted({place for each in parts[0] if each.cause is cause for place in each.places})
-    return Explanation(f"{size}waited {'; '.join(texts)}", cause, (*places,), seconds[parts[0]])
+    line = f"{size}waited {'; '.join(texts)}"
+    return Explanation(line, cause, (*places,), seconds[parts[0]]), named
 
 
 def _part_text(part: tuple[Blame, ...], took_s: float, lost_frames: set[Blame]) -> str:
     """Describe one part of a call's duration."""
-    names_by_reason: dict[str, list[str]] = defaultdict(list)
+    by_reason: dict[str, list[Blame]] = defaultdict(list)
     for each in part:
-        names_by_reason[each.why].append(each.whom)
+        by_reason[each.why].append(each)
     causes = []
-    for why, names in names_by_reason.items():
-        whom = " and ".join(dict.fromkeys(names))
+    for why, blames in by_reason.items():
+        whom = " and ".join(dict.fromkeys(each.whom for each in blames))
         count = sum(each.why == why for each in lost_frames)
         noun = "frame" if count == 1 else "frames"
         reason = f"{count} {noun} {why}" if count else why
-        if took_s >= QUICK_S and has_no_cause(why):
+        if took_s >= QUICK_S and blames[0].is_location_only:
             reason += f" {UNKNOWN}"
         causes.append(f"{whom}: {reason}" if why else whom)
     return f"{milliseconds(took_s)} for {', and for '.join(causes)}"
 
 
-def _stalls_around(call: CallStructure, end: CallEvent, line: str) -> str:
+def _stalls_around(call: CallStructure, end: CallEvent, named: list[Blame]) -> str:
     """Describe a long stall before a call was read, or while the call waited for other calls."""
     is_at_node = end.record.actor.startswith("/")
     waits_for_calls = any(
-        event.record.kind == "wait" and event.record.type not in WAITS for event in call.events
+        event.record.kind == "wait" and call.vocabulary.term(event.record.type).is_indirect
+        for event in call.events
     )
     stalls = [
         event for event in call.holds if event.record.type == "Stall" and not event.record.chain_id
     ]
+    explained = {each.whom for each in named if each.cause in HOLD_UPS}
     for stall in sorted(stalls, key=lambda each: -each.record.took):
-        if (
-            stall.record.took < max(NETWORK_MIN_S, end.record.took / 2)
-            or f"{stall.place}: it " in line
-        ):
+        if stall.record.took < max(NETWORK_MIN_S, end.record.took / 2) or stall.place in explained:
             continue
         text = f"{stall.place} stalled for {milliseconds(stall.record.took)} or more"
         if (
@@ -186,7 +173,7 @@ def _stalls_around(call: CallStructure, end: CallEvent, line: str) -> str:
     return ""
 
 
-def _concurrent_faults(call: CallStructure, end: CallEvent, line: str) -> str:
+def _concurrent_faults(call: CallStructure, end: CallEvent, named: list[Blame]) -> str:
     """Describe the faults that were active when a call ended as `timeout` or `unavailable`.
 
     Such faults may be off the critical path, because nodes send nothing to unreachable owners.
@@ -197,9 +184,9 @@ def _concurrent_faults(call: CallStructure, end: CallEvent, line: str) -> str:
     faults = {}
     for hold in call.holds:
         text = fault_text(hold)
-        if not _covers(hold, end.end_s) or text in line:
+        if not _covers(hold, end.end_s) or any(x.fault == hold.record.outcome for x in named):
             continue
-        if text.startswith(HALTS):
+        if hold.record.outcome.startswith(HALTS):
             faults[text] = f"{hold.place} was {text}"
         elif ">" in hold.place and places.intersection(hold.place.split(">")):
             faults[text] = f"other frames were {text}"
@@ -220,7 +207,7 @@ def _trips(exchange: PeerExchange) -> Iterator[_Leg]:
             yield _Leg(send.end_s, answered_s, (exchange,))
 
 
-def _legs(work: PlaceWork, call_end_s: float) -> Iterator[_Leg]:
+def _legs(work: PlaceWork, call_end_s: float, hedged: tuple[str, ...]) -> Iterator[_Leg]:
     """Yield the legs of one place's critical path. Where legs overlap, the first takes priority."""
     waits = [
         _Leg(event.begin_s, event.end_s, (), event)
@@ -243,7 +230,7 @@ def _legs(work: PlaceWork, call_end_s: float) -> Iterator[_Leg]:
         prompt_s = math.inf if is_ok else PROMPT_S
         at_s = end_s
         while at_s > begin_s + SAME_S:  # walk back from the end
-            leg = _leg_before(at_s, legs, prompt_s)
+            leg = _leg_before(at_s, legs, prompt_s, hedged)
             if has_end or leg.exchanges or leg.wait:
                 yield leg._replace(begin_s=max(begin_s, leg.begin_s))
             at_s = leg.begin_s
@@ -260,13 +247,13 @@ def _begins_round(exchange: PeerExchange, trips: list[_Leg], at_s: float) -> boo
     return not any(trip.begin_s < at_s - PROMPT_S for trip in same_request)
 
 
-def _is_failed_hedge(later: PeerExchange, earlier: PeerExchange) -> bool:
+def _is_failed_hedge(later: PeerExchange, earlier: PeerExchange, hedged: tuple[str, ...]) -> bool:
     """Whether a hedged read failed, so that the client still needs the first coordinator."""
-    are_reads = later.sends[0].record.type == earlier.sends[0].record.type == "Read"
+    are_reads = later.sends[0].record.type == earlier.sends[0].record.type in hedged
     return are_reads and any(each.record.type != "ok" for each in later.answers)
 
 
-def _leg_before(at_s: float, legs: list[_Leg], prompt_s: float) -> _Leg:
+def _leg_before(at_s: float, legs: list[_Leg], prompt_s: float, hedged: tuple[str, ...]) -> _Leg:
     """Return the leg that a place was waiting for before its step at `at_s`."""
     begun = [each for each in legs if each.begin_s < at_s - SAME_S]
     no_leg = _Leg(-math.inf, -math.inf)
@@ -285,7 +272,7 @@ def _leg_before(at_s: float, legs: list[_Leg], prompt_s: float) -> _Leg:
         and (
             each.exchanges[0].id == newest.exchanges[0].id
             or each.begin_s > newest.begin_s - SAME_S
-            or _is_failed_hedge(newest.exchanges[0], each.exchanges[0])
+            or _is_failed_hedge(newest.exchanges[0], each.exchanges[0], hedged)
         )
     ]
     # A resend shows that the earlier answers were not enough, even if the call later succeeded.
@@ -306,9 +293,13 @@ class _CriticalPath:
 
     def __init__(self, call: CallStructure, end_s: float) -> None:
         self._holds = call.holds
+        self._vocabulary = call.vocabulary
         self._conditions = PlaceConditions(call.holds)
         self._contended_until = {work: _contended_until(work) for work in call.works.values()}
-        self._legs = {work: list(_legs(work, end_s)) for work in call.works.values()}
+        self._legs = {
+            work: list(_legs(work, end_s, call.vocabulary.hedged_requests))
+            for work in call.works.values()
+        }
         self.moments = {at_s for each in call.events for at_s in (each.begin_s, each.end_s)}
 
     def at_work(self, work: PlaceWork, at_s: float, seen: set[PlaceWork]) -> list[Blame]:
@@ -320,7 +311,7 @@ class _CriticalPath:
         blames = self._in_leg(work, leg, at_s, seen)
         is_lost_to_rival = not leg.wait and at_s < self._contended_until[work]
         if is_lost_to_rival and not any(each.cause in OUTAGES for each in blames):
-            return [Blame(Cause.WAIT, (work.place,), WAITS["contention"])]
+            return [Blame(Cause.WAIT, (work.place,), self._vocabulary.term("contention").phrase)]
         if all(each.cause in VAGUE for each in blames):
             return self._executions(work, at_s, leg.end_s) or blames
         return blames
@@ -348,9 +339,9 @@ class _CriticalPath:
                 for fault in self._holds_at(work.place, at_s)
                 if fault.record.outcome.startswith(f"{reason}: ")
             )
-            whom = WAITS[reason].format(work.place) if reason in WAITS else reason
-            cause = Cause.FAULT if faults else WAIT_CAUSES.get(reason, Cause.WAIT)
-            return [Blame(cause, (work.place,), whom + faults)]
+            term = self._vocabulary.term(reason)
+            cause = Cause.FAULT if faults else term.cause
+            return [Blame(cause, (work.place,), term.text(work.place) + faults)]
         blames = []
         for exchange in leg.exchanges:
             # While the answer is in transit, work on a duplicate request does not delay the call.
@@ -365,7 +356,7 @@ class _CriticalPath:
                 at_peer = self.at_work(exchange.work, at_s, seen)
             blames += at_peer or [self._on_the_way(exchange, at_s, leg)]
         busy = self._conditions.busy(work.place, leg.begin_s, leg.end_s)
-        return blames or [busy or _without_request(work, at_s)]
+        return blames or [busy or _without_request(work, at_s, self._vocabulary)]
 
     def _is_blocked(self, client: str, at_s: float, until_s: float) -> bool:
         holds = self._holds_at(client, at_s, until_s)
@@ -378,7 +369,7 @@ class _CriticalPath:
         for fault in exchange.faults:
             is_stuck = fault.record.outcome.startswith("held") and not exchange.answers
             if _covers(fault, at_s) or (is_stuck and fault.begin_s <= at_s):
-                return Blame.on(peer, Cause.FAULT, fault_text(fault))
+                return _blame_fault(peer, fault)
         served = [each.begin_s for each in exchange.work.events] if exchange.work else []
         served_s = min([until_s, *(each for each in served if each > at_s)])
         lost = [
@@ -388,7 +379,7 @@ class _CriticalPath:
         ]
         sent_s = max(each.end_s for each in exchange.sends if each.end_s <= at_s)
         if lost and lost[-1].begin_s >= sent_s - PROMPT_S:
-            return Blame(Cause.FAULT, (peer,), peer, fault_text(lost[-1]), lost[-1])
+            return _blame_fault(peer, lost[-1])._replace(frame=lost[-1])
         conditions = self._conditions
         # An actor sends its requests to the peer's actor of the same name.
         actors = {f"/{peer}/{_name_of(exchange.sends[0].record.actor)}"}
@@ -425,7 +416,9 @@ class _CriticalPath:
             record = each.record
             if record.kind != "fail" or each.place != exchange.peer or not _covers(leg, each.end_s):
                 continue
-            is_on_path = _name_of(record.actor) in ENTRY_ACTORS and not exchange.is_answered
+            is_on_path = (
+                _name_of(record.actor) in self._vocabulary.entry_actors and not exchange.is_answered
+            )
             if record.actor in actors or is_on_path:
                 return Blame.on(each.place, Cause.CRASH, f"{record.actor} raised {record.outcome}")
         return None
@@ -433,7 +426,7 @@ class _CriticalPath:
     def _delay(self, exchange: PeerExchange, leg: _Leg) -> str:
         """Describe a delay at the peer that may be this request's, unless its work is known."""
         first = exchange.sends[0].record
-        coordinates = first.kind != "note" and not first.type.startswith("Direct")
+        coordinates = first.kind != "note" and first.type not in self._vocabulary.direct_requests
         work = exchange.work
         # A leader's work has no end record, but it has requests of its own.
         if work and (not coordinates or work.exchanges or any(x.is_end for x in work.events)):
@@ -485,14 +478,14 @@ class _CriticalPath:
         holds = self._holds_at(place, at_s, until_s)
         for hold in holds:
             if hold.record.outcome.startswith(HALTS):
-                return Blame.on(place, Cause.FAULT, fault_text(hold))
+                return _blame_fault(place, hold)
         for hold in holds:
             if hold.record.type == "Stall" and not hold.record.chain_id:
                 return self._conditions.stalled(hold)
         queues = [each.record.actor for each in holds if each.record.kind == "deliver"]
         for hold in holds:
             if hold.record.kind == "fault" and hold.record.actor in queues:
-                return Blame.on(place, Cause.FAULT, f"{hold.record.actor} {fault_text(hold)}")
+                return _blame_fault(place, hold, hold.record.actor)
         for record in (each.record for each in holds):
             if record.kind == "handle" and record.actor in actors:
                 why = f"{record.actor} was stuck in {record.type} for {milliseconds(record.took)}"
@@ -553,7 +546,7 @@ def _contended_until(work: PlaceWork) -> float:
     return max(waits, default=-math.inf)
 
 
-def _without_request(work: PlaceWork, at_s: float) -> Blame:
+def _without_request(work: PlaceWork, at_s: float, vocabulary: Vocabulary) -> Blame:
     """Explain a moment at which a place had no request in flight.
 
     A write whose connection was lost waits for the same node, because no other can deduplicate it.
@@ -564,20 +557,18 @@ def _without_request(work: PlaceWork, at_s: float) -> Blame:
         answer, peer = max(earlier, key=lambda each: each[0].end_s)
         if answer.record.type == "lost":
             return Blame(Cause.NO_ANSWER, (work.place, peer), peer, CONNECTION_LOST)
-    return Blame.on(work.place, Cause.UNKNOWN, _why_no_request(work, at_s))
-
-
-def _why_no_request(work: PlaceWork, at_s: float) -> str:
-    """Say where a moment passed for which no record shows a cause."""
     is_client = any(each.record.actor == work.place for each in work.events)
     if is_client:
         if all(at_s < each.sends[0].end_s for each in work.exchanges.values()):
-            return NOT_SENT
-        return "no request was in flight"
+            return Blame.somewhere(work.place, "nothing was sent yet")
+        return Blame.on(work.place, Cause.UNKNOWN, "no request was in flight")
     has_begin = any(
-        event.record.kind == "call" or event.record.type in REQUESTS for event in work.events
+        event.record.kind == "call" or vocabulary.is_request(event.record.type)
+        for event in work.events
     )
-    return INSIDE if has_begin else MISSING
+    if has_begin:
+        return Blame.somewhere(work.place, INSIDE)
+    return Blame.on(work.place, Cause.UNKNOWN, MISSING)
 
 
 def _unexplained(exchange: PeerExchange, *, is_watched: bool) -> Blame:
@@ -588,4 +579,4 @@ def _unexplained(exchange: PeerExchange, *, is_watched: bool) -> Blame:
         return Blame(Cause.NO_ANSWER, (*dict.fromkeys((sender, peer)),), peer, why)
     if exchange.work is None and not is_watched:
         return Blame.on(peer, Cause.UNKNOWN, MISSING)
-    return Blame.on(peer, Cause.UNKNOWN, INSIDE if peer == sender else f"{ROUND_TRIP} {sender}")
+    return Blame.somewhere(peer, INSIDE if peer == sender else f"the round trip from {sender}")

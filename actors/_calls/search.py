@@ -13,7 +13,7 @@ import heapq
 import math
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 import attrs
 
@@ -33,12 +33,11 @@ from actors._fields import (
     is_end,
     is_hold,
 )
+from actors._old_phrases import with_old_terms
 from actors._trace import TraceLog
 from actors._trace_files.entries import RECORD, Entry, Filter, entries_of
 from actors._trace_files.reader import TraceReader
-
-Source: TypeAlias = Callable[[], Iterable[Entry]]
-"""Returns all entries afresh on each call. Each node's entries are in order."""
+from actors._vocabulary import Vocabulary
 
 RECORDS_MAX: Final = 20_000  # records kept per call; the rest are only counted
 HOLDS_MAX: Final = 2_000  # holds kept per call
@@ -53,6 +52,18 @@ MAILBOX_S: Final = 0.001
 LINKS: Final = frozenset({"call", "attempt"})
 OF_CALLS: Final = LINKS | {"answer", "wait", "fault", "note"}
 _OF_CALLS_OR_HOLDS: Final = OF_CALLS | {"handle", "fail"}
+
+
+@attrs.frozen
+class Source:
+    """Returns all entries afresh on each call. Each node's entries are in order."""
+
+    read: Callable[[], Iterable[Entry]]
+    vocabulary: Vocabulary
+
+    def __call__(self) -> Iterable[Entry]:
+        """Start another pass."""
+        return self.read()
 
 
 def span_of(entry: Entry) -> tuple[float, float]:
@@ -91,16 +102,20 @@ def files_as_source(
     """
     names = list(paths)
 
-    def read() -> Iterator[Entry]:
+    def readers() -> Iterator[TraceReader]:
         for name in names:
             try:
                 with TraceReader(name) as reader:
-                    entries = entries_of(reader, Filter(hops=hops, keys=keys), errors)
-                    yield from entries if reader.header.is_sampled else with_silences(entries)
+                    yield reader
             except (OSError, TraceFormatError) as error:
                 errors.append(str(error))
 
-    return read
+    def read() -> Iterator[Entry]:
+        for reader in readers():
+            entries = entries_of(reader, Filter(hops=hops, keys=keys), errors)
+            yield from entries if reader.header.is_sampled else with_silences(entries)
+
+    return Source(read, with_old_terms(each.header.vocabulary for each in readers()))
 
 
 def memory_as_source(trace: TraceLog, chains: Iterable[int]) -> Source:
@@ -111,7 +126,7 @@ def memory_as_source(trace: TraceLog, chains: Iterable[int]) -> Source:
     older = sorted(each for each in kept if each[SEQ] < first or each[TYPE] == "Watched")
     entries = [(trace.anchor_s + each[AT], trace.node, each) for each in older]
     entries += with_silences((trace.anchor_s + each[AT], trace.node, each) for each in ring)
-    return lambda: entries
+    return Source(lambda: entries, with_old_terms([trace.vocabulary]))
 
 
 def holds_between(source: Source, first_s: float, last_s: float) -> list[Entry]:
@@ -135,6 +150,7 @@ def _is_near(span: tuple[float, float], first_s: float, last_s: float) -> bool:
 class CallRecords:
     """The records of one call, and the holds that occurred at about the same time."""
 
+    vocabulary: Vocabulary
     entries: list[Entry] = attrs.field(factory=list)
     holds: list[Entry] = attrs.field(factory=list)
     left_out: int = 0
@@ -146,13 +162,13 @@ def records_of(source: Source, chains: Iterable[int]) -> dict[int, CallRecords]:
     A record can link to another request of the same call, so the source is read repeatedly until no
     new links appear.
     """
-    found = {chain: CallRecords() for chain in chains}
+    found = {chain: CallRecords(source.vocabulary) for chain in chains}
     calls_by_id = {chain: {chain} for chain in found}
     spans: dict[int, tuple[float, float]] = {}
     if not found:
         return found
     for _ in range(PASSES_MAX):
-        found = {chain: CallRecords() for chain in found}
+        found = {chain: CallRecords(source.vocabulary) for chain in found}
         _read(source(), calls_by_id, spans, found)
         links_before = sum(map(len, calls_by_id.values()))
         spans_before = dict(spans)

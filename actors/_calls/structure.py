@@ -19,7 +19,6 @@ DEPTH_MAX: Final = 20
 STEP_S: Final = 0.005  # records of one place that are this close belong to one step
 REPORT_LATE_S: Final = 1.0  # longest assumed transit time of a client's report
 HALTS: Final = ("paused", "killed", "stopped")
-REQUESTS: Final = frozenset({"ClientRequest", "DirectRead", "DirectWrite"})
 
 
 @attrs.define(eq=False)
@@ -118,13 +117,14 @@ class CallStructure:
         events.sort(key=lambda each: each.end_s)
         ends = [each for each in events if each.is_end and each.record.chain_id == chain]
         self.chain = chain
+        self.vocabulary = records.vocabulary
         self.left_out = records.left_out
         self.end = max(
             ends, key=lambda end: (end.record.kind == "call", end.record.took), default=None
         )
         self.reason = _reason_of(self.end, reasons)
         self.is_call = bool(ends) or any(
-            it.record.kind != "note" or it.record.type in REQUESTS for it in events
+            it.record.kind != "note" or self.vocabulary.is_request(it.record.type) for it in events
         )
         self.holds = [CallEvent.of(each) for each in dict.fromkeys(records.holds)]
         self.decisions = [
@@ -150,7 +150,7 @@ class CallStructure:
             self.roots.append(PlaceWork("", rest))
         self.events = events + self.holds
         for work in self.works.values():
-            _backdate_end(work)
+            _backdate_end(work, self.vocabulary.requests)
         self._align_clocks()
         self._assign_halts()
 
@@ -300,9 +300,9 @@ def _sent_s(exchange: PeerExchange) -> float:
     return exchange.sends[0].end_s
 
 
-def _backdate_end(work: PlaceWork) -> None:
+def _backdate_end(work: PlaceWork, requests: tuple[str, ...]) -> None:
     """Correct a request's end time, which is recorded only after the answer has been sent."""
-    arrivals = [each for each in work.events if each.record.type == "ClientRequest"]
+    arrivals = [each for each in work.events if each.record.type in requests]
     ends = [each for each in work.events if each.is_end and each.record.kind == "note"]
     if len(arrivals) != 1 or len(ends) != 1:
         return

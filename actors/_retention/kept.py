@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import msgpack
 
+from actors._episodes import episode_of
 from actors._fields import (
     ACTOR,
     AT,
@@ -31,11 +32,13 @@ from actors._fields import (
     is_in_story,
     subject_of,
 )
+from actors._old_phrases import with_old_terms
 from actors._retention.block import RecordBlock
 from actors._retention.followed import CALL_RECORDS_MAX, FollowedRequests
 from actors._retention.longest import ENTRY_BYTES, LongestEvents
 from actors._retention.story import KeptStory
 from actors._retention.watched import WatchedTimes
+from actors._vocabulary import Vocabulary
 
 SLOW_S: Final = 0.01
 BLOCK_FIELDS: Final = 512 * WIDTH
@@ -58,11 +61,12 @@ class KeptCalls:
         story: The latest decisions, up to the last `sift`.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, node: str, vocabulary: Vocabulary) -> None:
         self.fresh: Final[list[Any]] = []
         self.due_at = BLOCK_FIELDS
         self.on_notable: Callable[[list[Record]], None] | None = None
-        self.story: Final = KeptStory()
+        self.story: Final = KeptStory(with_old_terms([vocabulary]))
+        self._node: Final = node
         self._wake: Callable[[], None] | None = None
         self._followed: Final = FollowedRequests()
         self._longest: Final = {
@@ -77,6 +81,10 @@ class KeptCalls:
         self._pins: Final = Counter[int]()
         self._new_pins: Final = set[int]()
         self._pinned: Final[dict[int, list[bytes]]] = {}
+
+    def add_to_story(self, record: Record) -> None:
+        """Keep a record that `is_in_story`."""
+        self.story.add(episode_of(self._node, record, self.story.vocabulary))
 
     def pin(self, chain: int) -> None:
         """Keep the records of a call that is just ending, until `unpin`."""
@@ -130,7 +138,7 @@ class KeptCalls:
             self.fresh.clear()
             unusual = {row: block[row] for row in block.unusual_rows(SLOW_S)}
             for record in filter(is_in_story, unusual.values()):
-                self.story.add(record)
+                self.add_to_story(record)
             notable = self._notable_in(block, unusual)
             wanted = self._new_pins.union(*(chains for _, _, chains in notable)) - {0}
             self._followed.add(block, wanted, now)

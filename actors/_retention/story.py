@@ -6,29 +6,18 @@ the earlier records that explain them. A merged record cannot be cut to a period
 its latest records unmerged.
 """
 
-import re
 from bisect import bisect, bisect_left
 from collections import deque
 from collections.abc import Iterator
 from functools import reduce
 from itertools import chain, pairwise
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple
 
-from actors._fields import (
-    ACTOR,
-    AT,
-    BYTES,
-    INCARNATION,
-    KIND,
-    MESSAGE_ID,
-    OUTCOME,
-    QUEUE_LEN,
-    STORY_GAP_S,
-    TOOK,
-    TYPE,
-    WAITED,
-    Record,
-)
+import attrs
+
+from actors._episodes import Episode
+from actors._fields import STORY_GAP_S
+from actors._vocabulary import Vocabulary
 
 RECORDS_MAX: Final = 2_000
 UNMERGED_MAX: Final = 500
@@ -39,106 +28,105 @@ BURST_S: Final = 120.0
 """One occurrence fewer is enough if they all begin within this time."""
 PAUSE_S: Final = 2.0
 """A problem has ended and returned if its records are further apart than this."""
-RECOVERIES: Final = {
-    "cannot reach": "reaches",
-    "needs other nodes to reach": "declares alive",
-    "suspects": "declares alive",
-    "declares dead": "declares alive",
-    "fails the handshake with": "completes the handshake with",
-    "finds its disk failing": "saves to its disk again",
-    "finds its disk full": "saves to its disk again",
-    "redirects clients, as its peers answer late": "stops redirecting clients",
-}
-"""The decisions that begin a problem, and those that end it."""
-_CLIENTS_FAIL: Final = "hears that clients cannot reach {} from"
-_CLIENTS_REACH: Final = "hears that clients reach {} again from"
-BLIP_S: Final = 2.0
-"""A shorter complaint is omitted: clients also blame a healthy node that waits for a failed one."""
 
-_Subject: TypeAlias = tuple[str, str, str]
-"""The actor, type and peers of a record."""
+
+class _Topic(NamedTuple):
+    """What the repeats of an episode have in common."""
+
+    actor: str
+    code: str
+    subject: str
+    peers: tuple[str, ...]
+
+    @classmethod
+    def of(cls, episode: Episode) -> "_Topic":
+        return cls(episode.actor, episode.code, episode.subject, tuple(episode.peers))
 
 
 class KeptStory:
-    """One node's story records.
-
-    In a merged record, `took` is the time span that it covers, `queue_len` counts how often the
-    problem returned, and `incarnation` is the milliseconds from its first start to its last.
+    """One node's episodes.
 
     Attributes:
-        dropped_until: The time of the newest dropped record; None if none was dropped.
+        dropped_until: The time of the newest dropped episode; None if none was dropped.
     """
 
-    def __init__(self, records_max: int = RECORDS_MAX, unmerged_max: int = UNMERGED_MAX) -> None:
+    def __init__(
+        self,
+        vocabulary: Vocabulary,
+        records_max: int = RECORDS_MAX,
+        unmerged_max: int = UNMERGED_MAX,
+    ) -> None:
         self.dropped_until: float | None = None
+        self.vocabulary: Final = vocabulary
         self._merged_max: Final = records_max - unmerged_max
         self._unmerged_max: Final = unmerged_max
-        self._unmerged: Final = deque[Record]()
-        self._records: Final[dict[int, Record]] = {}
-        """The older records, least recently updated first. Each key is `_count` at that update."""
-        self._keys: Final[dict[_Subject, list[int]]] = {}
-        """The keys of each subject's records, in ascending order."""
+        self._unmerged: Final = deque[Episode]()
+        self._older: Final[dict[int, Episode]] = {}
+        """Least recently updated first. Each key is `_count` at that update."""
+        self._keys: Final[dict[_Topic, list[int]]] = {}
+        """The keys of each topic's episodes, in ascending order."""
         self._count = 0
 
-    def __iter__(self) -> Iterator[Record]:
-        return chain(self._records.values(), self._unmerged)
+    def __iter__(self) -> Iterator[Episode]:
+        return chain(self._older.values(), self._unmerged)
 
-    def add(self, record: Record) -> None:
-        """Keep a record."""
-        self._unmerged.append(record)
+    def add(self, episode: Episode) -> None:
+        """Keep an episode."""
+        self._unmerged.append(episode)
         if len(self._unmerged) > self._unmerged_max:
             self._merge(self._unmerged.popleft())
 
-    def _merge(self, record: Record) -> None:
-        """Store a record, merged with the earlier ones that it repeats."""
-        if (blip := self._blip_ended_by(record)) is not None:
+    def _merge(self, episode: Episode) -> None:
+        """Store an episode, merged with the earlier ones that it repeats."""
+        if (blip := self._blip_ended_by(episode)) is not None:
             self._remove(blip)
             return
-        subject = _subject_of(record)
-        numbers = self._keys.get(subject)
-        if numbers and _continues(self._records[numbers[-1]], record):
-            record = _merged(self._remove(numbers[-1]), record)
-        elif record[KIND] == "decision" and not record[BYTES]:
+        topic = _Topic.of(episode)
+        numbers = self._keys.get(topic)
+        if numbers and _continues(self._older[numbers[-1]], episode):
+            episode = _merged(self._remove(numbers[-1]), episode)
+        elif episode.origin == "decision" and not episode.amount:
             # An occurrence keeps its own line until it ends or recurs, so that it stays visible.
-            for each in [subject] if _recovery_of(record[TYPE]) else _ended_by(subject):
+            for each in [topic] if self.vocabulary.end_of(topic.code) else self._ended_by(topic):
                 self._merge_flaps(each)
         self._count += 1
-        self._records[self._count] = record
-        self._keys.setdefault(subject, []).append(self._count)
-        if record[KIND] == "problem":
-            self._merge_flaps(subject)
-        if len(self._records) > self._merged_max:
-            self.dropped_until = self._remove(next(iter(self._records)))[AT]
+        self._older[self._count] = episode
+        self._keys.setdefault(topic, []).append(self._count)
+        if episode.origin == "problem":
+            self._merge_flaps(topic)
+        if len(self._older) > self._merged_max:
+            self.dropped_until = self._remove(next(iter(self._older))).until_s
 
-    def _blip_ended_by(self, record: Record) -> int | None:
-        """Return the key of a client's complaint that this record withdraws within `BLIP_S`."""
-        if not re.fullmatch(_CLIENTS_REACH.format(".*"), record[TYPE]):
+    def _ended_by(self, recovery: _Topic) -> list[_Topic]:
+        return [recovery._replace(code=x) for x in self.vocabulary.term(recovery.code).ends]
+
+    def _blip_ended_by(self, episode: Episode) -> int | None:
+        """Return the key of a decision that this episode ends within its term's `blip_s`."""
+        if not (blip_s := self.vocabulary.term(episode.code).blip_s):
             return None
-        [complaint] = _ended_by(_subject_of(record))
-        numbers = self._keys.get(complaint, [])[-FLAPS_MIN:]
-        return next(
-            (x for x in numbers if _end_of(record) < _begin_of(self._records[x]) + BLIP_S), None
-        )
+        ended = self._ended_by(_Topic.of(episode))
+        numbers = (x for topic in ended for x in self._keys.get(topic, [])[-FLAPS_MIN:])
+        return next((x for x in numbers if episode.until_s < self._older[x].since_s + blip_s), None)
 
-    def _merge_flaps(self, subject: _Subject) -> None:
-        """Merge a problem's latest record with the preceding ones, if the problem flaps."""
+    def _merge_flaps(self, topic: _Topic) -> None:
+        """Merge a problem's latest episode with the preceding ones, if the problem flaps."""
         numbers: list[int] = []
-        records: list[Record] = []
-        for number in reversed(self._keys.get(subject, ())):
-            if records and _begin_of(records[0]) > _end_of(self._records[number]) + FLAP_GAP_S:
+        flaps: list[Episode] = []
+        for number in reversed(self._keys.get(topic, ())):
+            if flaps and flaps[0].since_s > self._older[number].until_s + FLAP_GAP_S:
                 break
             numbers.insert(0, number)
-            records.insert(0, self._records[number])
-        is_burst = len(records) > 1 and _begin_of(records[-1]) <= _begin_of(records[0]) + BURST_S
-        if sum(1 + each[QUEUE_LEN] for each in records) >= FLAPS_MIN - is_burst:
-            for number in (*self._recoveries_between(subject, numbers), *numbers[:-1]):
+            flaps.insert(0, self._older[number])
+        is_burst = len(flaps) > 1 and flaps[-1].since_s <= flaps[0].since_s + BURST_S
+        if sum(each.times for each in flaps) >= FLAPS_MIN - is_burst:
+            for number in (*self._recoveries_between(topic, numbers), *numbers[:-1]):
                 self._remove(number)
-            self._records[numbers[-1]] = reduce(_merged, records)
+            self._older[numbers[-1]] = reduce(_merged, flaps)
 
-    def _recoveries_between(self, subject: _Subject, flaps: list[int]) -> list[int]:
+    def _recoveries_between(self, topic: _Topic, flaps: list[int]) -> list[int]:
         """Return the keys of the recoveries between `flaps` that end no other problem."""
-        recovery = subject[0], _recovery_of(subject[1]), subject[2]
-        others = [self._keys.get(each, []) for each in _ended_by(recovery) if each != subject]
+        recovery = topic._replace(code=self.vocabulary.end_of(topic.code))
+        others = [self._keys.get(each, []) for each in self._ended_by(recovery) if each != topic]
         numbers = [0, *self._keys.get(recovery, ())]
         between = numbers[bisect(numbers, flaps[0]) - 1 : bisect(numbers, flaps[-1])]
         return [
@@ -147,57 +135,31 @@ class KeptStory:
             if all(bisect(keys, previous) == bisect(keys, number) for keys in others)
         ]
 
-    def _remove(self, number: int) -> Record:
-        record = self._records.pop(number)
-        numbers = self._keys[_subject_of(record)]
+    def _remove(self, number: int) -> Episode:
+        episode = self._older.pop(number)
+        numbers = self._keys[_Topic.of(episode)]
         del numbers[bisect_left(numbers, number)]
         if not numbers:
-            del self._keys[_subject_of(record)]
-        return record
+            del self._keys[_Topic.of(episode)]
+        return episode
 
 
-def _recovery_of(what: str) -> str:
-    if clients := re.fullmatch(_CLIENTS_FAIL.format("(.*)"), what):
-        return _CLIENTS_REACH.format(clients[1])
-    return RECOVERIES.get(what, "")
-
-
-def _ended_by(recovery: _Subject) -> list[_Subject]:
-    actor, what, peers = recovery
-    if clients := re.fullmatch(_CLIENTS_REACH.format("(.*)"), what):
-        return [(actor, _CLIENTS_FAIL.format(clients[1]), peers)]
-    return [(actor, problem, peers) for problem, end in RECOVERIES.items() if end == what]
-
-
-def _begin_of(record: Record) -> float:
-    return _end_of(record) - record[TOOK]
-
-
-def _end_of(record: Record) -> float:
-    return record[AT] - record[WAITED]
-
-
-def _subject_of(record: Record) -> _Subject:
-    is_problem = record[KIND] == "problem"  # its outcome ends with figures that vary
-    outcome = "; ".join(record[OUTCOME].split("; ")[:2]) if is_problem else record[OUTCOME]
-    return record[ACTOR], record[TYPE], outcome
-
-
-def _continues(earlier: Record, record: Record) -> bool:
-    """Whether a record belongs to the same occurrence as an earlier one of its subject."""
-    gap_s = _begin_of(record) - _end_of(earlier)
-    if record[KIND] == "problem":
+def _continues(earlier: Episode, later: Episode) -> bool:
+    """Whether two episodes of one topic belong to the same occurrence."""
+    gap_s = later.since_s - earlier.until_s
+    if later.origin == "problem":
         return gap_s <= PAUSE_S
-    return record[KIND] == "decision" and record[BYTES] > 0 and gap_s <= STORY_GAP_S
+    return later.origin == "decision" and later.amount > 0 and gap_s <= STORY_GAP_S
 
 
-def _merged(earlier: Record, record: Record) -> Record:
-    """Merge two records. A problem keeps its latest figures."""
-    begin_s = min(_begin_of(earlier), _begin_of(record))
-    has_returned = not _continues(earlier, record)
-    last = record if has_returned or record[QUEUE_LEN] else earlier
-    last_ms = round((_begin_of(last) - begin_s) * 1000) + last[INCARNATION]
-    returns = earlier[QUEUE_LEN] + record[QUEUE_LEN] + has_returned
-    figures = returns, record[WAITED], _end_of(record) - begin_s, record[OUTCOME]
-    amount = earlier[BYTES] + record[BYTES]
-    return (*record[:INCARNATION], last_ms, *record[MESSAGE_ID:QUEUE_LEN], *figures, amount)
+def _merged(earlier: Episode, later: Episode) -> Episode:
+    """Merge two episodes. A problem keeps its latest detail."""
+    has_returned = not _continues(earlier, later)
+    last_since_s = later.since_s if has_returned else earlier.last_since_s
+    return attrs.evolve(
+        later,
+        since_s=min(earlier.since_s, later.since_s),
+        amount=earlier.amount + later.amount,
+        times=earlier.times + later.times - 1 + has_returned,
+        last_since_s=later.last_since_s or last_since_s,
+    )

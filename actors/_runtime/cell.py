@@ -180,7 +180,7 @@ class Cell(Recipient):
 
     def _keep_in_story(self) -> None:
         (record,) = self.trace.last_of(self.path, 1)
-        self.trace.kept.story.add(attrs.astuple(record))
+        self.trace.kept.add_to_story(attrs.astuple(record))
 
     def close(self) -> None:
         """Terminate permanently, and free the path."""

@@ -18,6 +18,7 @@ from actors._trace import Record, TraceRecord
 from actors._trace_files.clocks import check_of, last_check
 from actors._trace_files.compression import Content, compression_of
 from actors._trace_files.writer import FORMAT, VERSION
+from actors._vocabulary import Vocabulary
 
 READ_BYTES: Final = 64 << 10
 RECORD_BYTES_MAX: Final = 64 << 10  # size limit for one msgpack object
@@ -49,6 +50,8 @@ class TraceHeader:
     """False if the file is from a release that wrote no `key` records."""
     clock: ClockCheck = ClockCheck()  # noqa: RUF009 - it is immutable
     """How the clock was checked. `anchor_s` includes the correction."""
+    vocabulary: Vocabulary = attrs.field(factory=Vocabulary, eq=False, repr=False)
+    """What the codes in the records mean."""
 
     def corrected(self, check: ClockCheck) -> Self:
         """Return the header as it would be if the node had written it after this check."""
@@ -220,7 +223,9 @@ def _header_of(name: str, raw: Any) -> TraceHeader:
     if not -TIME_MAX_S < anchor_s < TIME_MAX_S:
         raise TraceFormatError(f"{name}: the anchor {anchor_s} is not a time")
     clock = check_of(raw.get("clock"), ClockCheck())
-    return TraceHeader(node, boot_id, anchor_s, raw.get("sample", 1) != 1, "keys" in raw, clock)
+    vocabulary = Vocabulary.of_json(raw.get("vocabulary", "{}"))
+    is_sampled = raw.get("sample", 1) != 1
+    return TraceHeader(node, boot_id, anchor_s, is_sampled, "keys" in raw, clock, vocabulary)
 
 
 def _is_record(raw: Any) -> bool:

@@ -381,5 +381,6 @@ def _header(trace: TraceLog) -> dict[str, Any]:
         "anchor_s": float(trace.anchor_s),
         "keys": True,
         "clock": trace.clock_check,
+        "vocabulary": trace.vocabulary.as_json(),
         "fields": list(FIELDS),
     }

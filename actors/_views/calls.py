@@ -6,10 +6,13 @@ import json
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
+import attrs
+
 from actors._calls.conditions import milliseconds
 from actors._calls.explanation import explain, explanation_of, fault_text
 from actors._calls.search import Source, records_of, span_of, worst_calls
 from actors._calls.structure import CallEvent, CallStructure, PeerExchange, PlaceWork
+from actors._episodes import episode_of
 from actors._fields import ACTOR, BYTES, CHAIN_ID, KIND, LEAVES_OUT, OUTCOME, TOOK, TYPE
 from actors._trace_files.entries import RECORD, Entry, Filter
 from actors._trace_files.writer import DROPPED
@@ -133,7 +136,8 @@ def tree(call: CallStructure) -> Iterator[str]:
     """Yield the steps as indented lines, followed by the explanation."""
     steps = _steps(call)
     for each in call.decisions:  # JSON output omits these, for backward compatibility
-        steps.append(_ShownStep(1, each.end_s, each, f"{each.record.type} {each.record.outcome}"))
+        episode = episode_of(each.place, attrs.astuple(each.record), call.vocabulary)
+        steps.append(_ShownStep(1, each.end_s, each, f"{episode.what} {','.join(episode.peers)}"))
     yield f"chain {call.chain:x} at {time_text(steps[0].at_s)}"
     for step in steps:
         since_ms = (step.at_s - steps[0].at_s) * 1000
@@ -226,8 +230,11 @@ def missing_failures(source: Source) -> Iterator[str]:
     """Yield warnings if failed calls were only counted, or if records were dropped."""
     calls = 0
     records = 0
-    for _, _, record in source():
-        if record[TYPE] == LEAVES_OUT:
+    for _, node, record in source():
+        if (
+            record[KIND] == "decision"
+            and episode_of(node, record, source.vocabulary).code == LEAVES_OUT
+        ):
             calls += record[BYTES]
         elif record[TYPE] == DROPPED and record[OUTCOME].isdecimal():
             records += int(record[OUTCOME][:20])

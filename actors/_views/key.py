@@ -15,6 +15,7 @@ import attrs
 
 from actors._calls.key_results import KeyHistoryRow, NodeAnswer, explain_misses
 from actors._calls.search import LINKS, RECORDS_MAX, Source, span_of
+from actors._episodes import episode_of
 from actors._fields import (
     ACTOR,
     CAUSE_ID,
@@ -61,7 +62,7 @@ def key_history(
     so far, and is extended with any others. Events before `since_s` are read too, because they
     explain misses.
     """
-    naming = _naming(source(), nodes, keys, warnings)
+    naming = _naming(source, nodes, keys, warnings)
     named = heapq.nlargest(RECORDS_MAX + 1, (x for x in naming if span_of(x[0])[0] <= until_s))
     named.reverse()
     if not named:
@@ -82,7 +83,7 @@ def key_history(
 
 
 def _naming(
-    entries: Iterable[Entry], loaded: set[str], keys: Sequence[bytes], warnings: list[str]
+    source: Source, loaded: set[str], keys: Sequence[bytes], warnings: list[str]
 ) -> Iterator[tuple[Entry, bytes]]:
     """Yield (entry, key) for each of `keys` that an entry names, and add any gaps to `warnings`.
 
@@ -92,7 +93,7 @@ def _naming(
     noted = {x.decode(errors="backslashreplace"): x for x in keys if len(x) < NOTED_KEY_BYTES}
     incomplete = set()
     peers = set()
-    for entry in entries:
+    for entry in source():
         _, node, record = entry
         if record[KIND] == KEY_KIND:
             names = tuple(record[OUTCOME].split(" "))
@@ -106,8 +107,10 @@ def _naming(
             incomplete.add(node)
         elif record[KIND] in {"read", "carry"} and record[OUTCOME]:
             peers.add(record[OUTCOME])  # any peer may have coordinated a call for this key
-        elif record[KIND] == "decision" and record[ACTOR].endswith("/peers"):
-            peers.update(filter(None, record[OUTCOME].split(",")))  # sampled files have no hops
+        elif record[KIND] == "decision":  # sampled files have no hops
+            episode = episode_of(node, record, source.vocabulary)
+            if episode.actor in source.vocabulary.peer_actors:
+                peers.update(episode.peers)
     if nodes := ", ".join(sorted(peers - loaded)):
         warnings.append(f"events may be missing: no trace file was loaded for {nodes}")
     if nodes := ", ".join(sorted(incomplete)):

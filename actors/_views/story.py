@@ -7,7 +7,6 @@ kept, so files can have any size.
 import datetime as dt
 import json
 import math
-import re
 import sys
 from collections import defaultdict, deque
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
@@ -16,12 +15,14 @@ from typing import Final
 
 import attrs
 
+from actors._episodes import STALL, Episode, episode_of
 from actors._fields import STORY_GAP_S, is_in_story
 from actors._retention.story import KeptStory
-from actors._trace import Kind, Record, TraceLog, TraceRecord
+from actors._trace import Kind, TraceRecord
 from actors._trace_files.boots import TracedBoot
 from actors._trace_files.entries import Entry, Filter
 from actors._views.lines import WALL_FROM, aligned, printable, time_text
+from actors._vocabulary import Vocabulary
 
 LINES: Final = 50
 EPISODES_MAX: Final = 100_000
@@ -29,51 +30,7 @@ NAMES_MAX: Final = 5
 NODES_GAP_S: Final = 0.5  # nodes that start or end further apart get separate lines
 HEADINGS: Final = ("since", "for s", "nodes", "actor", "decision")
 
-_STALLED: Final = "stands still"
 _STOPS: Final = "stops"
-_KIND_ENDS: Final = re.compile(r"[^a-z ]|(?<=clients reach)|(?<=clients cannot reach)")
-
-
-@attrs.define(kw_only=True)
-class Episode:
-    """One line of a story. `nodes` is in the order in which the nodes first made the decision.
-
-    `kind` is a code for programs: by default the words of `what` before any name, figure or comma.
-    `times` counts the occurrences of a flapping problem, and the last began at `last_since_s`.
-    """
-
-    since_s: float
-    until_s: float
-    nodes: list[str]
-    actor: str
-    what: str
-    peers: list[str] = attrs.field(factory=list)
-    amount: int = 0
-    kind: str = attrs.field()
-    detail: str = ""
-    times: int = 1
-    last_since_s: float | None = None
-
-    @kind.default
-    def _kind_of_phrase(self) -> str:
-        return "_".join(_KIND_ENDS.split(self.what, maxsplit=1)[0].split())
-
-    @property
-    def verdicts(self) -> list[tuple[str, str, str]]:
-        """The (actor, node, peer) of each verdict, which is a decision without an amount."""
-        if self.amount:
-            return []
-        return [(self.actor, node, peer) for node in self.nodes for peer in self.peers or [""]]
-
-    def add(self, other: "Episode") -> None:
-        """Merge another episode into this one."""
-        self.since_s = min(self.since_s, other.since_s)
-        self.until_s = max(self.until_s, other.until_s)
-        self.nodes += [each for each in other.nodes if each not in self.nodes]
-        self.peers += [each for each in other.peers if each not in self.peers]
-        self.amount += other.amount
-        if self.last_since_s is not None and other.last_since_s is not None:
-            self.last_since_s = max(self.last_since_s, other.last_since_s)
 
 
 @attrs.frozen
@@ -106,12 +63,14 @@ class _Lines:
         """Add an episode to the latest line with its key, or as a new line."""
         number = self._by_key.get(self._key(episode))
         if number is not None and self._may_join(number, episode):
-            self.kept[number - self.forgotten].add(episode)
+            self.kept[number - self.forgotten] = _joined(
+                self.kept[number - self.forgotten], episode
+            )
         else:
             number = self.forgotten + len(self.kept)
             self._by_key[self._key(episode)] = number
             self.kept.append(episode)
-        self._by_verdict.update(dict.fromkeys(episode.verdicts, number))
+        self._by_verdict.update(dict.fromkeys(_verdicts_of(episode), number))
         if len(self.kept) > EPISODES_MAX:
             key = self._key(self.kept.popleft())
             if self._by_key[key] == self.forgotten:
@@ -121,31 +80,54 @@ class _Lines:
     def _may_join(self, number: int, episode: Episode) -> bool:
         """Whether an episode is close to a line, and merging it would not reorder verdicts."""
         line = self.kept[number - self.forgotten]
-        if episode.what == _STALLED:  # merge only overlapping notes, which describe one stall
+        if episode.code == STALL:  # merge only overlapping notes, which describe one stall
             return episode.since_s <= line.until_s
         is_node_event = not (episode.actor or episode.amount or episode.detail)
         if episode.since_s > self._open_at(line) + (NODES_GAP_S if is_node_event else STORY_GAP_S):
             return False
-        return all(self._by_verdict.get(each, -1) < number for each in episode.verdicts)
+        return all(self._by_verdict.get(each, -1) < number for each in _verdicts_of(episode))
+
+
+def _verdicts_of(episode: Episode) -> list[tuple[str, str, str]]:
+    """Return the (actor, node, peer) of each verdict, which is a decision without an amount."""
+    if episode.amount:
+        return []
+    return [(episode.actor, node, peer) for node in episode.nodes for peer in episode.peers or [""]]
+
+
+def _joined(line: Episode, other: Episode) -> Episode:
+    return attrs.evolve(
+        line,
+        since_s=min(line.since_s, other.since_s),
+        until_s=max(line.until_s, other.until_s),
+        nodes=list(dict.fromkeys(line.nodes + other.nodes)),
+        peers=list(dict.fromkeys(line.peers + other.peers)),
+        amount=line.amount + other.amount,
+        last_since_s=line.last_since_s and max(line.last_since_s, other.last_since_s or 0.0),
+    )
 
 
 def gather(
-    entries: Iterable[Entry], count: int, since_s: float = -math.inf, until_s: float = math.inf
+    episodes: Iterable[Episode],
+    vocabulary: Vocabulary,
+    count: int,
+    since_s: float = -math.inf,
+    until_s: float = math.inf,
 ) -> Story:
-    """Return the last `count` lines between two times. Each node's entries must be in order.
+    """Return the last `count` lines between two times. Each node's episodes must be in order.
 
     Each node's repeats are merged first, as in its memory. Episodes are then merged across nodes,
     and finally across peers, but only if they have the same nodes and began at about the same time.
     A line is therefore true for every pair of its nodes and peers.
     """
-    kept = defaultdict[str, KeptStory](lambda: KeptStory(EPISODES_MAX, unmerged_max=0))
-    for node, raw in _with_failed_stops(entries):
-        episode = _episode_of(node, TraceRecord(*raw))
+    kept = defaultdict[str, KeptStory](lambda: KeptStory(vocabulary, EPISODES_MAX, unmerged_max=0))
+    for episode in episodes:
         if episode.until_s >= since_s and episode.since_s <= until_s:
-            kept[node].add(raw)
-    episodes = [_episode_of(node, TraceRecord(*raw)) for node in sorted(kept) for raw in kept[node]]
-    by_peers = _Lines(_key_of_peers, lambda line: line.until_s)
-    for episode in sorted(episodes, key=lambda each: each.since_s):
+            kept["" if episode.origin == Kind.FAULT else episode.nodes[0]].add(episode)
+    by_peers = _Lines(partial(_key_of_peers, vocabulary), lambda line: line.until_s)
+    for episode in sorted(
+        (x for node in sorted(kept) for x in kept[node]), key=lambda each: each.since_s
+    ):
         by_peers.add(episode)
     by_nodes = _Lines(_key_of_nodes, lambda line: line.since_s)
     for episode in sorted(by_peers.kept, key=lambda each: each.since_s):
@@ -155,8 +137,8 @@ def gather(
     return Story(lines[-count:], is_cut=is_cut or len(lines) > count)
 
 
-def _with_failed_stops(entries: Iterable[Entry]) -> Iterator[tuple[str, Record]]:
-    """Yield each story record with its node and wall-clock time, and reword unclean stops.
+def episodes_in(entries: Iterable[Entry], vocabulary: Vocabulary) -> Iterator[Episode]:
+    """Yield an episode for each story record, on the wall clock, and reword unclean stops.
 
     The other actors stop normally when a crash ends a node. Only the missing restart shows that.
     """
@@ -173,7 +155,7 @@ def _with_failed_stops(entries: Iterable[Entry]) -> Iterator[tuple[str, Record]]
             if record.type == _STOPS and crashed[node]:
                 record = attrs.evolve(record, type="exits after a crash")
             crashed[node].clear()
-        yield node, attrs.astuple(record)
+        yield episode_of(node, attrs.astuple(record), vocabulary)
 
 
 def ends_of(boots: Sequence[TracedBoot], wanted: Filter) -> Iterator[Entry]:
@@ -191,66 +173,19 @@ def ends_of(boots: Sequence[TracedBoot], wanted: Filter) -> Iterator[Entry]:
             yield boot.last_s, boot.node, record
 
 
-def kept_records(trace: TraceLog) -> list[TraceRecord]:
-    """Return the story records that a node has in memory."""
-    trace.kept.sift()
-    return [TraceRecord(*each) for each in trace.kept.story]
-
-
-def _key_of_peers(episode: Episode) -> Hashable:
-    # Keep nodes apart if their stalls differ in length, or if one succeeds the other as a leader.
-    if episode.what == _STALLED or episode.kind in {"leads_database", "stops_leading_database"}:
+def _key_of_peers(vocabulary: Vocabulary, episode: Episode) -> Hashable:
+    # Keep nodes apart if their stalls differ in length, or if one succeeds the other.
+    if episode.code == STALL or vocabulary.term(episode.code).is_exclusive:
         return _key_of_nodes(episode)
-    return episode.actor, episode.what, episode.detail, episode.times, tuple(episode.peers)
+    return _event_of(episode), tuple(episode.peers)
 
 
 def _key_of_nodes(episode: Episode) -> Hashable:
-    return episode.actor, episode.what, episode.detail, episode.times, frozenset(episode.nodes)
+    return _event_of(episode), bool(episode.peers), frozenset(episode.nodes)
 
 
-def _episode_of(node: str, record: TraceRecord) -> Episode:
-    is_instant = record.kind in {Kind.FAIL, Kind.RESTART}
-    at_s = record.at if is_instant else record.at - record.waited
-    if record.kind == Kind.FAULT:
-        return _of_fault(record, at_s)
-    actor = record.actor.removeprefix(f"/{node}").removeprefix("/")
-    since_s = at_s if is_instant else at_s - record.took
-    episode = partial(Episode, since_s=since_s, until_s=at_s, nodes=[node], actor=actor)
-    if record.queue_len and record.kind in {Kind.DECISION, Kind.PROBLEM}:
-        last_s = since_s + record.incarnation / 1000
-        episode = partial(episode, times=1 + record.queue_len, last_since_s=last_s)
-    match record.kind:
-        case Kind.DECISION:
-            peers = _names_in(record.outcome)
-            return episode(what=record.type, peers=peers, amount=record.bytes)
-        case Kind.PROBLEM:
-            what, _, rest = record.outcome.partition("; ")
-            names, _, detail = rest.partition("; ")
-            peers = _names_in(names)
-            return episode(kind=record.type, what=what, peers=peers, detail=detail)
-        case Kind.FAIL:
-            return episode(kind="actor_crashed", what="crashes", amount=1, detail=record.outcome)
-        case Kind.RESTART:
-            return episode(what="restarts this actor", amount=1)
-        case _:
-            return episode(what=_STALLED)
-
-
-def _names_in(text: str) -> list[str]:
-    return text.split(",") if text else []
-
-
-def _of_fault(record: TraceRecord, at_s: float) -> Episode:
-    """Convert a fault to an episode of the affected node, or of the message's sender."""
-    episode = partial(Episode, kind="fault", since_s=at_s)
-    verb, _, fault = record.outcome.partition(": ")
-    sender, _, receiver = record.actor.partition(">")
-    if receiver:
-        what = f"has background messages {verb} (fault: {fault})"
-        return episode(until_s=at_s, nodes=[sender], actor="", what=what, amount=1)
-    node, _, actor = record.actor.removeprefix("/").partition("/")
-    what = f"is {verb} (fault: {fault})"
-    return episode(until_s=at_s + record.took, nodes=[node], actor=actor, what=what)
+def _event_of(episode: Episode) -> Hashable:
+    return episode.actor, episode.code, episode.subject, episode.detail, episode.times
 
 
 def table(story: Story) -> Iterator[str]:
@@ -303,4 +238,4 @@ def _day_text(wall_s: float) -> str:
 
 def as_json_lines(story: Story) -> Iterator[str]:
     """Return one object for each line, with all its nodes and peers."""
-    return (json.dumps(attrs.asdict(each)) for each in story.episodes)
+    return (json.dumps(each.as_row()) for each in story.episodes)

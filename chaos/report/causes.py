@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
-from actors.calls import calls_in, files_as_source, has_no_cause, listed_calls, tree
+from actors.calls import Cause, calls_in, files_as_source, listed_calls, tree
 from chaos.history.result import Run
 
 FAILED_MAX: Final = 200
@@ -85,7 +85,7 @@ def _cause_of(call: ListedCall, faults: Sequence[str]) -> str:
     longest: str = call["why"].partition("; ")[0]
     if named := _faults_in(longest, faults):
         return f"delayed by a fault: {named[0]}"
-    return "the traces show no cause of delay" if has_no_cause(longest) else longest
+    return "the traces show no cause of delay" if call["cause"] == Cause.UNKNOWN else longest
 
 
 def _faults_in(explanation: str, faults: Sequence[str]) -> list[str]:

@@ -87,6 +87,7 @@ def _trace_of(life: Life, end_s: float) -> TraceLog:
         clock=trace.clock,
         boot_id=trace.boot_id,
         anchor_s=trace.anchor_s,
+        vocabulary=trace.vocabulary,
     )
     for record in life.ring if life.records is None else life.records:
         _, at_s, kind, actor, *_ = record

@@ -26,7 +26,6 @@ from actors import (
     SupervisorSpec,
     TraceLog,
 )
-from actors.tracing import Kind
 from cluster.assembly.gateway_actors import GatewayParts, gateway_spec
 from cluster.assembly.membership_actors import detector_spec, members_spec
 from cluster.assembly.repair_actors import repair_spec
@@ -60,6 +59,7 @@ from cluster.net.tls.certificates import Certificates, TrustInItself
 from cluster.process.descriptors import BUDGET_MAX, ConnectionBudget
 from cluster.process.trace_recording import last_lines, recording
 from cluster.redis.port.port import RespPort
+from cluster.services.decisions import record_decision
 from cluster.services.inboxes import ToHintQueue
 from cluster.services.journal.loading import LoadedJournal
 from cluster.services.loop_lag import LoopLag
@@ -70,6 +70,7 @@ from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 from cluster.services.messages.replicator import WaitIdle
 from cluster.services.messages.ring_keeper import WaitRingHeard
 from cluster.services.running_time import move_on_after_running
+from cluster.services.vocabulary import VOCABULARY, Decision
 
 M = TypeVar("M")
 
@@ -150,6 +151,7 @@ class Node:
             capacity=TRACE_RECORDS,
             boot_id=self.boot,
             anchor_s=environment.wall_ms() / 1000 - environment.now(),
+            vocabulary=VOCABULARY,
         )
         table = empty_table(config, found)
         self._wiring: Final = Wiring(
@@ -272,7 +274,7 @@ class Node:
                 threads=self._threads,
                 bytes_max=config.trace_max_bytes,
             ):
-                trace.add(Kind.DECISION.value, f"/{config.node_id}", "starts")
+                record_decision(trace, f"/{config.node_id}", Decision.STARTS)
                 await self.system.run(task_status=task_status)
         except (StartFailed, RestartLimit) as error:
             raise NodeFailed(_failure_message(error)) from error
@@ -457,7 +459,7 @@ class Node:
             self.has_old_journal |= known < self.boot
             self.is_rolled_back |= known == self.boot
         trace = self.system.trace
-        trace.add(Kind.DECISION.value, f"/{trace.node}", f"must exit: {reason}")
+        record_decision(trace, f"/{trace.node}", Decision.MUST_EXIT, subject=reason)
         self._failure = reason
         self.system.stop()
 

@@ -9,6 +9,7 @@ from cluster.core.telemetry.calls import OK, SLOW_S, Call
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.core.types import Level
 from cluster.services.node_context import NodeContext
+from cluster.services.vocabulary import VOCABULARY
 
 KEY_BYTES_MAX: Final = 100
 _LINK_FIELDS: Final = {"attempt": "message_id", "note": "bytes"}
@@ -44,7 +45,14 @@ def trace_of_calls(client: str, calls: Iterable[Call], anchor_s: float) -> Trace
     rows = [(*row, call.chain) for call in calls for row in _records(call)]
     rows.sort(key=lambda row: row[0])
     at = 0.0
-    trace = TraceLog(client, prefix=0, capacity=len(rows) + 1, clock=lambda: at, anchor_s=anchor_s)
+    trace = TraceLog(
+        client,
+        prefix=0,
+        capacity=len(rows) + 1,
+        clock=lambda: at,
+        anchor_s=anchor_s,
+        vocabulary=VOCABULARY,
+    )
     for at, kind, name, fields, chain in rows:  # noqa: B007 - the `clock` lambda reads `at`
         trace.add(kind, client, name, chain=chain, **fields)
     return trace

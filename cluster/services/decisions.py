@@ -1,9 +1,6 @@
 """Writes the decisions that actors make, and the node's problems, to the trace.
 
-`hypercache story` and `python -m actors --story` show them.
-
-A decision is a verb phrase with the node as its subject and peers as its object: n1 "keeps hints
-for" n3. Its amount is the number of items involved, in this case hints.
+`hypercache story` and `python -m actors --story` show them. `vocabulary` lists them all.
 """
 
 from collections.abc import Iterable, Sequence
@@ -12,9 +9,10 @@ from typing import Final, Never
 import attrs
 
 from actors import Context, Ref
+from actors.calls import story_outcome
 from actors.tracing import Kind, TraceLog
-from cluster.core.telemetry.problem import NodeProblem
 from cluster.services.timer import Timer
+from cluster.services.vocabulary import Decision, Problem
 
 NO_PEER: Final = ""
 """The peer argument for a decision that involves no peer."""
@@ -24,30 +22,47 @@ SUM_INTERVAL_S: Final = 1.0
 
 
 @attrs.frozen
-class Decision:
-    """A decision's phrase, peers and amount, as described in the module docstring."""
+class StoryEntry:
+    """A decision. `amount` counts the items involved, and `subject` completes its phrase."""
 
-    what: str
+    decision: Decision
     peers: Sequence[str] = ()
     amount: int = 0
+    subject: str = ""
+
+
+@attrs.frozen
+class NodeProblem:
+    """A current problem, with the evidence in `detail`. `lasted_s` is 0 if it is unknown."""
+
+    problem: Problem
+    detail: str
+    peers: Sequence[str] = ()
+    actor: str = ""
+    lasted_s: float = 0.0
 
 
 def record_decision(
     trace: TraceLog,
-    actor: Context[Never] | Ref[Never],
-    what: str,
+    actor: Context[Never] | Ref[Never] | str,
+    decision: Decision,
     peers: Iterable[str] = (),
     amount: int = 0,
+    *,
+    subject: str = "",
+    ago: float = 0.0,
 ) -> None:
-    """Trace an infrequent decision. Use `DecisionSums` for frequent ones."""
-    trace.add(Kind.DECISION.value, actor.path, what, outcome=",".join(peers), bytes=amount)
+    """Trace an infrequent decision of an actor or path. Use `DecisionSums` for frequent ones."""
+    path = actor if isinstance(actor, str) else actor.path
+    outcome = story_outcome(peers, subject)
+    trace.add(Kind.DECISION.value, path, decision.code, outcome=outcome, bytes=amount, ago=ago)
 
 
-def record_problem(trace: TraceLog, problem: NodeProblem) -> None:
+def record_problem(trace: TraceLog, found: NodeProblem) -> None:
     """Trace a current problem. Repeat this while it lasts; the story merges the records."""
-    path = f"/{trace.node}/{problem.actor}".rstrip("/")
-    outcome = f"{problem.what}; {','.join(problem.peers)}; {problem.detail}"
-    trace.add(Kind.PROBLEM.value, path, problem.kind, outcome=outcome, took=problem.lasted_s)
+    path = f"/{trace.node}/{found.actor}".rstrip("/")
+    outcome = story_outcome(found.peers, detail=found.detail)
+    trace.add(Kind.PROBLEM.value, path, found.problem.code, outcome=outcome, took=found.lasted_s)
 
 
 @attrs.frozen
@@ -72,21 +87,23 @@ class DecisionSums:
     def __init__(self, trace: TraceLog) -> None:
         self._trace: Final = trace
         self._timer: Final = Timer(SumsDue())
-        self._sums: Final[dict[tuple[str, str], _Sum]] = {}
-        """The sums by phrase and peer. `_timer` is set whenever this dict is not empty."""
+        self._sums: Final[dict[tuple[Decision, str, str], _Sum]] = {}
+        """The sums by decision, peer and subject. `_timer` is set whenever there are any."""
 
-    def add(self, ctx: Context[SumsDue], what: str, peer: str, amount: int) -> None:
+    def add(
+        self, ctx: Context[SumsDue], decision: Decision, peer: str, amount: int, subject: str = ""
+    ) -> None:
         """Trace a new decision, or add a repeat to its sum. An amount of 0 is ignored."""
         if not amount:
             return
-        if repeats := self._sums.get((what, peer)):
+        if repeats := self._sums.get((decision, peer, subject)):
             repeats.amount += amount
             repeats.last_at = ctx.now()
             return
         if not self._sums:
             self._timer.restart(ctx, SUM_INTERVAL_S)
-        self._sums[what, peer] = _Sum()
-        record_decision(self._trace, ctx, what, [peer], amount)
+        self._sums[decision, peer, subject] = _Sum()
+        record_decision(self._trace, ctx, decision, [peer], amount, subject=subject)
 
     def on_due(self, ctx: Context[SumsDue]) -> None:
         """Record the sums, and forget the decisions that were not repeated."""
@@ -98,14 +115,10 @@ class DecisionSums:
 
     def flush(self, ctx: Context[Never]) -> None:
         """Trace the sums immediately, for example when the work that they count has finished."""
-        for (what, peer), repeats in self._sums.items():
+        for (decision, peer, subject), repeats in self._sums.items():
             if repeats.amount:
-                self._trace.add(
-                    Kind.DECISION.value,
-                    ctx.path,
-                    what,
-                    outcome=peer,
-                    bytes=repeats.amount,
-                    ago=ctx.now() - repeats.last_at,
+                ago = ctx.now() - repeats.last_at
+                record_decision(
+                    self._trace, ctx, decision, [peer], repeats.amount, subject=subject, ago=ago
                 )
                 repeats.amount = 0

@@ -10,7 +10,7 @@ from actors.tracing import TraceLog
 from cluster.core.telemetry.metrics import Registry
 from cluster.core.telemetry.plugin_failures import PluginFailures
 from cluster.core.types import BootId, NodeId
-from cluster.services.decisions import Decision, record_decision
+from cluster.services.decisions import StoryEntry, record_decision
 from cluster.services.inboxes import NodeRefs
 from cluster.services.messages.peers import MembersChanged, PeerNews
 from cluster.services.messages.ring_keeper import RingChanged
@@ -78,7 +78,7 @@ class NodeContext:
         actor: Context[Never] | Ref[Never],
         level: str,
         text: str,
-        *decisions: Decision,
+        *decisions: StoryEntry,
         kind: str,
         peer: str = "",
         subject: str | None = None,
@@ -97,4 +97,6 @@ class NodeContext:
         self.log(level, text, peer=peer, depth=2)
         self.happened(kind, (peer or self.node_id) if subject is None else subject, text)
         for each in decisions:
-            record_decision(self.trace, actor, each.what, each.peers, each.amount)
+            record_decision(
+                self.trace, actor, each.decision, each.peers, each.amount, subject=each.subject
+            )

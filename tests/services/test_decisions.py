@@ -8,6 +8,8 @@ import trio
 from actors import ActorSystem, Behaviour, ChildSpec, SupervisorSpec
 from actors.testing import virtual
 from cluster.services.decisions import SUM_INTERVAL_S, DecisionSums, SumsDue
+from cluster.services.vocabulary import Decision
+from tests.kit.story import story_of
 
 
 class Deciding(Behaviour):
@@ -18,13 +20,12 @@ class Deciding(Behaviour):
         if isinstance(message, SumsDue):
             self.sums.on_due(ctx)
         else:
-            self.sums.add(ctx, "keeps hints for", *message)
+            self.sums.add(ctx, Decision.KEEPS_HINTS_FOR, *message)
 
 
 @pytest.mark.parametrize("seed", range(3))
 @virtual()
 async def test_amounts_add_up_in_few_records_and_the_timer_ends(seed):
-    """The trace record of a sum has the peer as its `outcome`, and the amount as its `bytes`."""
     rng = random.Random(seed)
     root = SupervisorSpec("", (ChildSpec("queue", lambda: Deciding(system.trace)),))
     system = ActorSystem("n1", root, rng=rng)
@@ -41,8 +42,8 @@ async def test_amounts_add_up_in_few_records_and_the_timer_ends(seed):
         await trio.sleep(10 * SUM_INTERVAL_S)
         system.stop()
     for peer, amount in amounts.items():
-        records = [each for each in system.trace.where(kind="decision") if each.outcome == peer]
-        assert sum(each.bytes for each in records) == amount
+        records = [each for each in story_of(system.trace) if each.peers == [peer]]
+        assert sum(each.amount for each in records) == amount
         assert len(records) <= end_s / SUM_INTERVAL_S + 3
-        assert records[-1].at - records[-1].waited <= end_s
+        assert records[-1].until_s <= end_s
     assert system.trace.where(kind="timer")[-1].at <= end_s + 2 * SUM_INTERVAL_S

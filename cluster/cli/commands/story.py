@@ -6,22 +6,31 @@ import math
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
-import attrs
-
-from actors.calls import ClockCheck, TimeOfDay, clock_warnings, episode_lines, gather, parse_time
+from actors.calls import (
+    ClockCheck,
+    Episode,
+    TimeOfDay,
+    clock_warnings,
+    episode_lines,
+    gather,
+    parse_time,
+)
 from cluster.cli.asking import EACH_BY_ITSELF, ask_all, find_members
 from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
 from cluster.core.messages.operations import FailureDetail
 from cluster.errors import ConfigError
-from cluster.management.control.story import story_entries
+from cluster.management.control.story import story_episodes
 from cluster.management.diagnosis.answers import Answer
 from cluster.parsing.values import between, duration_s, whole
+from cluster.services.vocabulary import VOCABULARY, Decision
 
 LIMIT: Final = 50
 LIMIT_MAX: Final = 100_000
-_ENDS_OF_RUNS: Final = frozenset({"notes an unclean restart of", "notes the clean shutdown of"})
+_ENDS_OF_RUNS: Final = frozenset(
+    {Decision.NOTES_AN_UNCLEAN_RESTART_OF.code, Decision.NOTES_THE_CLEAN_SHUTDOWN_OF.code}
+)
 
 _Moment: TypeAlias = Callable[[float, float], float]
 """Returns a wall-clock time, given the start of the period and the cluster's current time."""
@@ -59,14 +68,14 @@ async def _story(shell: Shell, arguments: argparse.Namespace) -> int:
     until_s = arguments.until(since_s, max(clocks_s)) if arguments.until else math.inf
     if since_s > until_s:
         raise ConfigError("story: --since is later than --until")
-    entries = (entry for body in bodies for entry in story_entries(body))
-    story = gather(entries, arguments.limit, since_s, until_s)
+    episodes = [episode for body in bodies for episode in story_episodes(body)]
+    story = gather(episodes, VOCABULARY, arguments.limit, since_s, until_s)
     # Without a period, only a node that is known to have run before has lost anything.
-    ended = {x["outcome"] for body in bodies for x in body["records"] if x["type"] in _ENDS_OF_RUNS}
+    ended = {peer for each in episodes if each.code in _ENDS_OF_RUNS for peer in each.peers}
     gaps = {}
     for answer in answers:
         needs_past = bool(arguments.since or arguments.until) or answer.member.id in ended
-        if gap := _gap_in(answer, since_s, needs_past=needs_past):
+        if gap := _gap_in(answer, episodes, since_s, needs_past=needs_past):
             gaps[answer.member.id] = gap
     for node, gap in gaps.items():
         shell.output.remark(f"{node} {gap}")
@@ -76,7 +85,7 @@ async def _story(shell: Shell, arguments: argparse.Namespace) -> int:
     if story.is_cut:
         shell.output.remark("earlier lines are omitted: see --limit N")
     if shell.output.as_json:
-        rows = [attrs.asdict(each) for each in story.episodes]
+        rows = [each.as_row() for each in story.episodes]
         shell.output.json(
             {"rows": rows, "is_cut": story.is_cut, "gaps": gaps, "warnings": warnings}
         )
@@ -88,7 +97,7 @@ async def _story(shell: Shell, arguments: argparse.Namespace) -> int:
     return DONE if bodies else UNAVAILABLE
 
 
-def _gap_in(answer: Answer, since_s: float, *, needs_past: bool) -> str:
+def _gap_in(answer: Answer, episodes: list[Episode], since_s: float, *, needs_past: bool) -> str:
     """Say why decisions of a member are missing; empty if the period is complete."""
     if answer.detail == FailureDetail.UNKNOWN_TOPIC:
         return "runs release 0.4.0 or earlier: its decisions are only in its trace file"
@@ -96,9 +105,9 @@ def _gap_in(answer: Answer, since_s: float, *, needs_past: bool) -> str:
         return f"does not answer, so its decisions are missing: {answer.error}"
     if (until_s := answer.body["dropped_until_s"]) is not None and until_s >= since_s:
         return f"no longer has its decisions from before {_utc_text(until_s)}"
-    for row in answer.body["records"]:
-        at_s = answer.body["anchor_s"] + row["at"]
-        if needs_past and row["type"] == "starts" and at_s > since_s:
+    starts = (x for x in episodes if x.code == Decision.STARTS.code and answer.member.id in x.nodes)
+    for at_s in (each.since_s for each in starts):
+        if needs_past and at_s > since_s:
             return f"started at {_utc_text(at_s)}: any earlier decisions are only in trace files"
     return ""
 

@@ -3,6 +3,8 @@
 from collections import deque
 from typing import Final
 
+LONG_SCRIPT_S: Final = 0.5
+"""A script that blocks its database for this long is a problem."""
 CRASHES_S: Final = 900.0
 """Window for counting a member's crashes."""
 LATE_PROBES_S: Final = 300.0

@@ -6,13 +6,14 @@ from math import inf
 from typing import Final
 
 from actors import Context
-from actors.calls import LEAVES_OUT, client_name
+from actors.calls import client_name
 from cluster.core.messages.operations import CallReport, chain_of, client_of
 from cluster.core.telemetry.calls import OK, REASON_CHARS_MAX, STEPS_MAX, Call
 from cluster.errors import ProtocolError
 from cluster.services.call_records import note_call
 from cluster.services.decisions import DecisionSums, SumsDue
 from cluster.services.node_context import NodeContext
+from cluster.services.vocabulary import Decision
 
 PER_SECOND_MAX: Final = 200
 TEXT_MAX: Final = 64
@@ -46,13 +47,15 @@ class CallReports:
         Its times are relative to `arrived_at`, since the report may have been queued for long.
         """
         now = self._node.environment.now()
-        self._sums.add(ctx, LEAVES_OUT, "", min(report.left_out, LEFT_OUT_MAX))
+        self._sums.add(
+            ctx, Decision.LEAVES_OUT_FAILED_CALLS, "", min(report.left_out, LEFT_OUT_MAX)
+        )
         if now >= self._second_ends_at:
             self._reports_left = PER_SECOND_MAX
             self._second_ends_at = now + 1.0
         if not self._reports_left:
             self._dropped.value += 1
-            self._sums.add(ctx, LEAVES_OUT, "", int(report.outcome != OK))
+            self._sums.add(ctx, Decision.LEAVES_OUT_FAILED_CALLS, "", int(report.outcome != OK))
             return
         self._reports_left -= 1
         sent = min(now, arrived_at)

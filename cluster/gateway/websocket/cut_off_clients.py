@@ -16,10 +16,10 @@ import attrs
 from actors import Context
 from cluster.services.decisions import DecisionSums, SumsDue, record_decision
 from cluster.services.node_context import NodeContext
+from cluster.services.vocabulary import Decision
 
 PER_SECOND_MAX: Final = 20
 """Rate limit for records that name a host. Further changes are only counted."""
-FURTHER: Final = "hears of further clients that lose or regain"
 
 
 @attrs.frozen
@@ -65,11 +65,11 @@ class CutOffClients:
             self._counts[host, peer] += 1
             if self._counts[host, peer] == 1:
                 self._publish_gauge(peer)
-                self._record(ctx, f"hears that clients cannot reach {peer} from", host, peer)
+                self._record(ctx, Decision.HEARS_THAT_CLIENTS_CANNOT_REACH, host, peer)
         for peer in sorted(before - peers):
             self._count_down(host, peer)
             if not self._counts[host, peer]:
-                self._record(ctx, f"hears that clients reach {peer} again from", host, peer)
+                self._record(ctx, Decision.HEARS_THAT_CLIENTS_REACH, host, peer)
 
     def left(self, connection: int) -> None:
         """Forget the client of a connection that has ended."""
@@ -89,12 +89,12 @@ class CutOffClients:
         if not self._counts[host, peer]:
             del self._counts[host, peer]
 
-    def _record(self, ctx: Context[SumsDue], what: str, host: str, peer: str) -> None:
+    def _record(self, ctx: Context[SumsDue], what: Decision, host: str, peer: str) -> None:
         if ctx.now() >= self._second_ends_at:
             self._records_left = PER_SECOND_MAX
             self._second_ends_at = ctx.now() + 1.0
         if self._records_left:
             self._records_left -= 1
-            record_decision(self._node.trace, ctx, what, [host])
+            record_decision(self._node.trace, ctx, what, [host], subject=peer)
         else:
-            self._sums.add(ctx, FURTHER, peer, 1)
+            self._sums.add(ctx, Decision.HEARS_OF_FURTHER_CLIENTS_THAT_LOSE_OR_REGAIN, peer, 1)

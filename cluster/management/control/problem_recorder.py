@@ -1,4 +1,4 @@
-"""Records a node's current problems in its story; `diagnosis.problems` selects them.
+"""Records a node's current problems in its story; `story_problems` selects them.
 
 Every review records each problem again. The story merges these records, so a problem's line ends
 when they do, even if the node is killed.
@@ -17,9 +17,9 @@ from cluster.gateway.topics import NUMBER_MAX
 from cluster.management.control.actor_health import STUCK_S
 from cluster.management.control.forwarding import AnswerTopic, ask_member
 from cluster.management.control.overview import survey_of
+from cluster.management.control.story_problems import problems_of
 from cluster.management.diagnosis.answers import ALIVE, Answer, SurveyedMember, ask_or_partial
 from cluster.management.diagnosis.node_answers import NodeAnswers
-from cluster.management.diagnosis.problems import problems_of
 from cluster.management.diagnosis.situation import Situation
 from cluster.services.decisions import record_problem
 from cluster.services.node_context import NodeContext
@@ -58,7 +58,7 @@ class ProblemRecorder:
             await self._ask_new_peers(own.nodes[0].members["members"])
         now, seen_at = self._node.environment.now(), {}
         for each in problems_of(own, self._before, [*self._peers.values()]):
-            subject = each.kind, each.actor, *each.peers
+            subject = each.problem.code, each.actor, *each.peers
             seen_at[subject] = now
             lasted_s = each.lasted_s or now - self._seen_at.get(subject, now)
             record_problem(self._node.trace, attrs.evolve(each, lasted_s=lasted_s))

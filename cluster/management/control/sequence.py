@@ -31,6 +31,7 @@ from cluster.gateway.topics import NUMBER_MAX, Topic
 from cluster.management.control.forwarding import AnswerTopic, ask_member
 from cluster.management.diagnosis.answers import ALIVE
 from cluster.services.node_context import NodeContext
+from cluster.services.vocabulary import VOCABULARY
 
 STRAGGLERS_S: Final = 0.02
 """How long owners that the answer did not need have for their part, before traces are gathered."""
@@ -222,7 +223,9 @@ def call_of(chain: int, traces: Sequence[_Row]) -> CallStructure:
         )
 
     holds = heapq.nlargest(HOLDS_MAX, entries("holds"), key=_length_of)
-    return CallStructure(chain, CallRecords(entries("records", "answers", "related"), holds))
+    return CallStructure(
+        chain, CallRecords(VOCABULARY, entries("records", "answers", "related"), holds)
+    )
 
 
 def _length_of(hold: tuple[float, str, Record]) -> float:

@@ -3,10 +3,13 @@
 from collections.abc import Mapping
 from typing import Any
 
-from actors.calls import kept_records
-from actors.tracing import Record, TraceLog
+import attrs
+
+from actors.calls import Episode, as_old_record, episodes_in
+from actors.tracing import TraceLog, TraceRecord
 from cluster.gateway.bodies import trace_row
 from cluster.management.control.sequence import record_of
+from cluster.services.vocabulary import VOCABULARY
 
 
 def story_body(trace: TraceLog) -> dict[str, Any]:
@@ -14,9 +17,11 @@ def story_body(trace: TraceLog) -> dict[str, Any]:
 
     `anchor_s` added to the times of the records is the wall clock. `dropped_until_s` is the wall
     clock up to which the node may have dropped records; None if it has all since its start.
+    `episodes` has the same events as `records`, with their codes.
     `now_s` is the current time, and `clock` the `ClockCheck` by which all these were corrected.
     """
-    records = kept_records(trace)
+    trace.kept.sift()
+    records = (TraceRecord(*as_old_record(trace.node, each)) for each in trace.kept.story)
     dropped_until = trace.kept.story.dropped_until
     return {
         "node": trace.node,
@@ -25,9 +30,13 @@ def story_body(trace: TraceLog) -> dict[str, Any]:
         "clock": list(trace.clock_check),
         "dropped_until_s": None if dropped_until is None else trace.anchor_s + dropped_until,
         "records": [*map(trace_row, records)],
+        "episodes": [*map(attrs.asdict, trace.kept.story)],
     }
 
 
-def story_entries(body: Mapping[str, Any]) -> list[tuple[float, str, Record]]:
-    """Return the records of such an answer, each with its wall clock and its node."""
-    return [(body["anchor_s"] + row["at"], body["node"], record_of(row)) for row in body["records"]]
+def story_episodes(body: Mapping[str, Any]) -> list[Episode]:
+    """Return the episodes of such an answer, on the wall clock."""
+    if "episodes" in body:
+        return [Episode(**each).shifted(body["anchor_s"]) for each in body["episodes"]]
+    entries = [(body["anchor_s"] + x["at"], body["node"], record_of(x)) for x in body["records"]]
+    return list(episodes_in(entries, VOCABULARY))  # from a node of release 0.9.0

@@ -3,11 +3,10 @@
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from cluster.management.diagnosis.findings import Finding, judged, named
+from cluster.management.diagnosis.findings import Check, Finding, judged, named
 from cluster.management.diagnosis.node_answers import age_text
 from cluster.management.diagnosis.situation import Situation
 
-CHECK: Final = "actors are healthy"
 _PROBLEMS: Final = {
     "stuck": ("is stuck", "save its /actors page and its log, then restart that node"),
     "slow": ("is slow", "its log names the slow messages; look for large values and long scripts"),
@@ -33,7 +32,7 @@ def check_actors(situation: Situation) -> Iterator[Finding]:
         advice += ", but only once other replicas are healthy: otherwise unsaved writes are lost"
     more = f", and {len(found) - 1} more" if found[1:] else ""
     yield judged(
-        CHECK,
+        Check.ACTORS,
         named(f"{node}: {problem_text(row)}" for node, row in found),
         f"check {node}: {advice} (docs/alerts/HyperCacheActorUnhealthy.md)",
         headline=f"Actor {worst['actor']} of {node} {predicate}{more}",

@@ -10,25 +10,11 @@ from typing import Final
 
 import attrs
 
-from cluster.management.diagnosis.actor_checks import CHECK as _ACTORS
-from cluster.management.diagnosis.findings import Finding
+from cluster.management.diagnosis.findings import Check, Finding
 from cluster.management.diagnosis.situation import Presence, Situation
 from cluster.parsing.values import host_of
 
-_CLIENTS: Final = "clients reach every member"
-_CPU: Final = "nodes are not overloaded"
-_DISTANCE: Final = "nodes are close to each other"
-_HEADROOM: Final = "the others can take the load of a node"
-_LINKS: Final = "every member reaches every other"
-_MEMBERS: Final = "members answer"
-_PACE: Final = "nodes answer quickly"
-_PROBES: Final = "probes are answered in time"
-_QUORUMS: Final = "keys can be read and written"
-_READY: Final = "nodes are ready"
-_REFUSALS: Final = "no requests are refused for overload"
-_RINGS: Final = "one ring on all nodes"
-_SUSPICIONS: Final = "no running node is taken for dead"
-_FAILURES: Final = ("requests succeed", "Redis clients wait for their writes")
+_FAILURES: Final = (Check.REQUESTS, Check.CLIENTS_WAIT)
 _ON_REQUEST_PATH: Final = ("failure_detector", "ordered", "peers", "peers/link", "replicator")
 
 
@@ -49,8 +35,8 @@ class _Rule:
 def with_causes(situation: Situation, findings: Sequence[Finding]) -> list[Finding]:
     """Return the findings with `caused_by` set. A root cause never has a cause itself."""
     problems = {each.check: each for each in findings if each.word != "ok"}
-    failures = [*_FAILURES]
-    if (ordered := problems.get("ordered databases")) and ordered.is_warning:  # else data is lost
+    failures: list[str] = [*_FAILURES]
+    if (ordered := problems.get(Check.ORDERED)) and ordered.is_warning:  # else data is lost
         failures.append(ordered.check)
     roots: dict[str, str] = {}
     sources = (_actor_rules, _outage_rules, _load_rules)
@@ -71,35 +57,39 @@ def _actor_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Rul
         for row in rows
         if row["problem"] != "crashed"
     ]
-    yield _Rule(_ACTORS, (_PACE,), [node for node, _ in stalled])
+    yield _Rule(Check.ACTORS, (Check.PACE,), [node for node, _ in stalled])
     if nodes := {node for node, actor in stalled if actor in _ON_REQUEST_PATH}:
-        yield _Rule(_ACTORS, (_CLIENTS,), nodes)
+        yield _Rule(Check.ACTORS, (Check.CLIENTS,), nodes)
         if all(nodes & {*each.nodes} for each in situation.late_places):
-            yield _Rule(_ACTORS, (_PROBES, _SUSPICIONS))
+            yield _Rule(Check.ACTORS, (Check.PROBES, Check.SUSPICIONS))
         if all(nodes & {*link} for link in situation.distant_links):
-            yield _Rule(_ACTORS, (_DISTANCE,))
+            yield _Rule(Check.ACTORS, (Check.DISTANCE,))
         if all(nodes & {each.source, each.target} for each in situation.cuts):
-            yield _Rule(_ACTORS, (_LINKS,))
+            yield _Rule(Check.ACTORS, (Check.LINKS,))
         if not situation.is_broken:
-            yield _Rule(_ACTORS, (_HEADROOM, *failures))
+            yield _Rule(Check.ACTORS, (Check.HEADROOM, *failures))
         if situation.survey.asker in nodes:
-            yield _Rule(_ACTORS, (_MEMBERS,), situation.that_are(Presence.HIDDEN))
+            yield _Rule(Check.ACTORS, (Check.MEMBERS,), situation.that_are(Presence.HIDDEN))
         if not situation.survey.statuses:
-            yield _Rule(_ACTORS, (_MEMBERS,))
+            yield _Rule(Check.ACTORS, (Check.MEMBERS,))
 
 
 def _outage_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Rule]:
     if situation.is_broken:
-        fault = _RINGS if situation.strays else _LINKS if situation.cuts else _MEMBERS
-        yield _Rule(fault, (_RINGS, _READY, _QUORUMS, *failures))
-    yield _Rule(_LINKS, (_MEMBERS,), situation.that_are(Presence.REFUSING))
-    yield _Rule(_LINKS, (_SUSPICIONS,))
-    yield _Rule(_LINKS, (_PROBES,), {end for x in situation.cuts for end in (x.source, x.target)})
-    yield _Rule(_MEMBERS, ("a change of the ring goes on", _PROBES), situation.missed)
+        fault = (
+            Check.RINGS if situation.strays else Check.LINKS if situation.cuts else Check.MEMBERS
+        )
+        yield _Rule(fault, (Check.RINGS, Check.READY, Check.QUORUMS, *failures))
+    yield _Rule(Check.LINKS, (Check.MEMBERS,), situation.that_are(Presence.REFUSING))
+    yield _Rule(Check.LINKS, (Check.SUSPICIONS,))
+    yield _Rule(
+        Check.LINKS, (Check.PROBES,), {end for x in situation.cuts for end in (x.source, x.target)}
+    )
+    yield _Rule(Check.MEMBERS, (Check.CHANGE, Check.PROBES), situation.missed)
     absent = {situation.address_of(each) for each in situation.missed}
     if all(each.member.address in absent for each in situation.survey.unreachable):
-        yield _Rule(_MEMBERS, ("targets answer",))
-    yield _Rule(_READY, (_QUORUMS,))
+        yield _Rule(Check.MEMBERS, (Check.TARGETS,))
+    yield _Rule(Check.READY, (Check.QUORUMS,))
 
 
 def _load_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Rule]:
@@ -109,15 +99,19 @@ def _load_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Rule
     hosts = {host_of(situation.address_of(each)) for each in current}
     hidden = situation.that_are(Presence.HIDDEN)
     on_busy_hosts = [each for each in hidden if host_of(situation.address_of(each)) in hosts]
-    yield _Rule(_CPU, (_MEMBERS, _PACE), [*current, *on_busy_hosts])
-    yield _Rule(_CPU, (_PROBES, _REFUSALS, _HEADROOM), [*recent, *on_busy_hosts])
+    yield _Rule(Check.CPU, (Check.MEMBERS, Check.PACE), [*current, *on_busy_hosts])
+    yield _Rule(
+        Check.CPU, (Check.PROBES, Check.REFUSALS, Check.HEADROOM), [*recent, *on_busy_hosts]
+    )
     if recent:  # a slow node also suspects healthy ones, and makes their requests time out
-        yield _Rule(_CPU, (_SUSPICIONS, *failures))
-    yield _Rule(_MEMBERS, (_PROBES,), hidden)
-    yield _Rule(_MEMBERS, (_HEADROOM,))  # only the nodes that answer count as capacity
-    yield _Rule(_REFUSALS, (_HEADROOM,))
-    yield _Rule(_PROBES, (_PACE,), {node for x in situation.late_places for node in x.nodes})
-    yield _Rule(_PROBES, (_SUSPICIONS,))
+        yield _Rule(Check.CPU, (Check.SUSPICIONS, *failures))
+    yield _Rule(Check.MEMBERS, (Check.PROBES,), hidden)
+    yield _Rule(Check.MEMBERS, (Check.HEADROOM,))  # only the nodes that answer count as capacity
+    yield _Rule(Check.REFUSALS, (Check.HEADROOM,))
+    yield _Rule(
+        Check.PROBES, (Check.PACE,), {node for x in situation.late_places for node in x.nodes}
+    )
+    yield _Rule(Check.PROBES, (Check.SUSPICIONS,))
 
 
 def by_cause(findings: Sequence[Finding]) -> dict[Finding, list[Finding]]:

@@ -10,6 +10,7 @@ from cluster.management.diagnosis.causes import with_causes
 from cluster.management.diagnosis.data_checks import check_data
 from cluster.management.diagnosis.findings import (
     WORDS,
+    Check,
     Finding,
     Survey,
     judged,
@@ -79,7 +80,7 @@ def _pace(situation: Situation) -> Finding:
     if slow.keys() <= set[str]().union(*situation.by_link("peer_round_trip_seconds", min)):
         advice = f"these nodes are not busy: check the load of {here}, and its distance and network"
     return judged(
-        "nodes answer quickly",
+        Check.PACE,
         named((f"{node_id} in {each * 1000:.0f} ms" for node_id, each in slow.items()), ", "),
         advice,
         f"in {max(took_s.values()) * 1000:.0f} ms at most",
@@ -100,7 +101,7 @@ def _clocks(answered: Sequence[Answer], nodes: Sequence[NodeAnswers]) -> Finding
     off = {node_id: off_ms for node_id, off_ms in own_ms.items() if abs(off_ms) > limit_ms}
     if off:
         return judged(
-            "clocks agree",
+            Check.CLOCKS,
             named(
                 f"{node_id} is {abs(ms):.0f} ms {'ahead of' if ms > 0 else 'behind'} most others"
                 for node_id, ms in off.items()
@@ -117,7 +118,7 @@ def _clocks(answered: Sequence[Answer], nodes: Sequence[NodeAnswers]) -> Finding
     seen = f"{spread_ms:.0f} ms apart at most (give or take {uncertainty_ms:.0f} ms)"
     is_off = spread_ms - uncertainty_ms > limit_ms
     wrong = f"{seen}: {_who_is_off(offsets, limit_ms)}" if is_off else ""
-    return judged("clocks agree", wrong, advice, seen, headline=headline)
+    return judged(Check.CLOCKS, wrong, advice, seen, headline=headline)
 
 
 def _who_is_off(offsets: Mapping[str, float], limit_ms: float) -> str:

@@ -25,6 +25,7 @@ from cluster.management.diagnosis.advice import (
 )
 from cluster.management.diagnosis.answers import Answer, database_text, memory_of, span_text
 from cluster.management.diagnosis.findings import (
+    Check,
     Finding,
     judged,
     named,
@@ -82,9 +83,7 @@ def _ordered(situation: Situation, answer: Answer) -> Finding:
             "FLUSHDB, and import a backup if you have one; --data-dir prevents this",
         )
     well = named(map(database_text, rows))
-    return judged(
-        "ordered databases", wrong, advice, well, headline=headline, is_warning=not damaged
-    )
+    return judged(Check.ORDERED, wrong, advice, well, headline=headline, is_warning=not damaged)
 
 
 def _scripts(situation: Situation) -> Iterator[Finding]:
@@ -93,7 +92,7 @@ def _scripts(situation: Situation) -> Iterator[Finding]:
     if seen := named(f"{node} has refused {count:.0f}" for node, count in counts.items() if count):
         advice = with_restarts(situation, "install it on all nodes (pip install lupa)")
         headline = "Scripts are refused because the `lua` extra is missing"
-        yield judged("scripts can run", seen, advice, headline=headline)
+        yield judged(Check.LUA, seen, advice, headline=headline)
 
 
 def _losses(situation: Situation) -> Finding:
@@ -357,7 +356,7 @@ def _certificates(nodes: Sequence[NodeAnswers]) -> Finding:
     least_s = min(left_s.values(), default=0.0)
     when = f"expires in {age_text(least_s)}" if least_s > 0 else "has expired"
     return judged(
-        "certificates last",
+        Check.CERTIFICATES,
         wrong,
         "renew them (docs/security.md#tls), which needs no restart; nodes and "
         "clients refuse a node whose certificate has expired",

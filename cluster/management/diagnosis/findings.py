@@ -1,5 +1,6 @@
 """Data of `hypercache doctor`: the answers of the nodes, and the findings of its checks."""
 
+import enum
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
@@ -9,11 +10,47 @@ from cluster.core.telemetry.history import Sample
 from cluster.management.diagnosis.answers import Answer
 
 
+class Check(enum.StrEnum):
+    """The checks that other modules refer to. Programs rely on the values, so never reword one."""
+
+    ACTORS = "actors are healthy"
+    BANDWIDTH = "links have enough bandwidth"
+    CERTIFICATES = "certificates last"
+    CHANGE = "a change of the ring goes on"
+    CLIENTS = "clients reach every member"
+    CLIENTS_WAIT = "Redis clients wait for their writes"
+    CLOCKS = "clocks agree"
+    COMPARISONS = "copies are compared"
+    CONNECTIONS = "there is room for connections"
+    CONTAINERS = "nodes fit into their containers"
+    CPU = "nodes are not overloaded"
+    DISTANCE = "nodes are close to each other"
+    EVENT_OPTIONS = "one setting for keyspace events"
+    HEADROOM = "the others can take the load of a node"
+    HINTS = "missed writes arrive"
+    LINKS = "every member reaches every other"
+    LUA = "scripts can run"
+    MEMBERS = "members answer"
+    OPTIONS = "nodes have the same options"
+    ORDERED = "ordered databases"
+    PACE = "nodes answer quickly"
+    PLUGINS = "plug-ins work"
+    PROBES = "probes are answered in time"
+    QUORUMS = "keys can be read and written"
+    READY = "nodes are ready"
+    REFUSALS = "no requests are refused for overload"
+    RELEASES = "one release"
+    REQUESTS = "requests succeed"
+    RINGS = "one ring on all nodes"
+    SUSPICIONS = "no running node is taken for dead"
+    TARGETS = "targets answer"
+
+
 @attrs.frozen
 class Finding:
     """The result of one check: whether it passed, what was seen, and advice if it did not."""
 
-    check: str
+    check: str = attrs.field(converter=str)
     """The name of the check, for programs: the same whatever the result, and in every release."""
     ok: bool
     seen: str
@@ -24,7 +61,7 @@ class Finding:
     """The result in a few words, for people: the problem, or what holds if there is none."""
     nodes: tuple[str, ...] = attrs.field(default=(), kw_only=True)
     """The affected nodes; empty if the check does not list them."""
-    caused_by: str = attrs.field(default="", kw_only=True)
+    caused_by: str = attrs.field(default="", converter=str, kw_only=True)
     """The check that found the probable root cause; empty if no other finding explains this one."""
 
     def about(self, nodes: Iterable[str]) -> "Finding":

@@ -10,7 +10,7 @@ from typing import Final
 from cluster.core.telemetry.history import SAMPLES_MAX
 from cluster.core.telemetry.load import BUSY_MAX, RECENT, busy_after_loss, load_of
 from cluster.management.diagnosis.advice import for_load, with_restarts
-from cluster.management.diagnosis.findings import Finding, judged, named, nodes_that
+from cluster.management.diagnosis.findings import Check, Finding, judged, named, nodes_that
 from cluster.management.diagnosis.node_answers import NodeAnswers
 from cluster.management.diagnosis.situation import Situation
 from cluster.parsing.values import size_text
@@ -41,7 +41,7 @@ def _refusals(situation: Situation) -> Finding:
     else:
         headline = "Overloaded nodes refused requests a few minutes ago"
     return judged(
-        "no requests are refused for overload",
+        Check.REFUSALS,
         named(f"{node_id} refused {count:,} in {when}" for node_id, count in shed.items()),
         for_load(situation, shed),
         "in the last ten minutes, by the nodes that count them",
@@ -61,7 +61,7 @@ def _shed_by_node(nodes: Sequence[NodeAnswers], samples: int) -> dict[str, int]:
 
 def _headroom(situation: Situation) -> Finding:
     """Check whether the other nodes would have the CPU time for the work of a failed one."""
-    check = "the others can take the load of a node"
+    check = Check.HEADROOM
     headline = "The cluster may be overloaded if a node fails"
     nodes = situation.nodes
     loads = {each.id: load_of(each.samples[-RECENT:]) for each in nodes}
@@ -119,7 +119,7 @@ def _containers(situation: Situation) -> Finding:
         if limit and resident > _share_max(node) * limit:
             seen[node.id] = f"{node.id} uses {size_text(resident)} of {size_text(limit)}"
     return judged(
-        "nodes fit into their containers",
+        Check.CONTAINERS,
         named(seen.values()),
         with_restarts(
             situation,

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from cluster.core.telemetry.recent import CRASHES_S, LATE_PROBES_S
 from cluster.management.diagnosis import advice
 from cluster.management.diagnosis.answers import ALIVE
-from cluster.management.diagnosis.findings import Finding, judged, named, nodes_that
+from cluster.management.diagnosis.findings import Check, Finding, judged, named, nodes_that
 from cluster.management.diagnosis.node_answers import age_text
 from cluster.management.diagnosis.situation import Situation
 
@@ -51,7 +51,7 @@ def _late_probes(situation: Situation) -> Iterator[Finding]:
         for each in places
     )
     remedy = advice.for_late_answers(situation)
-    check = "probes are answered in time"
+    check = Check.PROBES
     finding = judged(check, named(seen), remedy, headline=headline, is_warning=True)
     yield finding.about(node for each in places for node in each.nodes)
 
@@ -69,7 +69,7 @@ def _clients(situation: Situation) -> Iterator[Finding]:
     names = named(members, ", ")
     predicate = "cannot be reached by some clients"
     yield judged(
-        "clients reach every member",
+        Check.CLIENTS,
         named(f"{x} is unreachable for clients on {_hosts_text(hosts[x])}" for x in members),
         f"if this lasts, open the network from the clients to {names} (hypercache story names "
         "their hosts); "

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.core.telemetry.recent import QUEUED_PROBES_S
-from cluster.management.diagnosis.findings import Finding, judged, named
+from cluster.management.diagnosis.findings import Check, Finding, judged, named
 from cluster.management.diagnosis.node_answers import age_text
 from cluster.management.diagnosis.situation import Situation
 
@@ -28,7 +28,7 @@ def check_network(situation: Situation) -> Iterator[Finding]:
     if distant:
         in_all = set.intersection(*map(set, distant))
         yield judged(
-            "nodes are close to each other",
+            Check.DISTANCE,
             named(f"{a} to {b}: {s * 1000:.0f} ms round trip" for (a, b), s in distant.items()),
             f"if this distance is intended, adapt the timeouts ({GUIDE}), otherwise check the "
             "routes; do not restart any node",
@@ -42,7 +42,7 @@ def check_network(situation: Situation) -> Iterator[Finding]:
     if slow:
         span = age_text(QUEUED_PROBES_S)
         yield judged(
-            "links have enough bandwidth",
+            Check.BANDWIDTH,
             named(
                 f"{queued[link]:.0f} probes between {ends} waited behind large messages in {span}"
                 for ends, link in slow.items()

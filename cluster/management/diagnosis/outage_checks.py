@@ -13,6 +13,7 @@ from cluster.core.values import quorum
 from cluster.management.diagnosis import advice
 from cluster.management.diagnosis.answers import Answer, ring_text
 from cluster.management.diagnosis.findings import (
+    Check,
     Finding,
     grouped,
     judged,
@@ -49,7 +50,7 @@ def check_outage(situation: Situation) -> Iterator[Finding]:
 
 def _conflict(situation: Situation) -> Finding:
     return judged(
-        "one ring on all nodes",
+        Check.RINGS,
         grouped(_rings_by_node(situation)),
         advice.for_strays(situation),
         headline="Nodes have different rings",
@@ -61,7 +62,7 @@ def _rings(situation: Situation) -> Finding:
     rings = _rings_by_node(situation)
     distinct = set(rings.values())
     return judged(
-        "one ring on all nodes",
+        Check.RINGS,
         grouped(rings) if len(distinct) > 1 else "",
         _unless_caused(situation, "wait: a ring change is still propagating"),
         min(distinct, default="none yet"),
@@ -92,7 +93,7 @@ def _links(situation: Situation) -> Finding:
     elif situation.refusals:
         headline = "Nodes refuse each other"
     return judged(
-        "every member reaches every other",
+        Check.LINKS,
         named(map(_cut_text, situation.cuts)),
         advice.for_cuts(situation),
         "all that answer",
@@ -116,7 +117,7 @@ def _cut_text(cut: Cut) -> str:
 
 def _members(situation: Situation) -> Finding:
     """Check that all members answer, except those that are away and own no keys."""
-    check = "members answer"
+    check = Check.MEMBERS
     statuses = situation.survey.statuses
     if not statuses:
         wrong = "no member is known"
@@ -204,7 +205,7 @@ def _targets(situation: Situation) -> Finding:
     if not situation.survey.statuses:
         remedy = f"check --target, and list all nodes; if none answers, {starting}"
     return judged(
-        "targets answer",
+        Check.TARGETS,
         named(
             f"{target}: {_without_address(target, each.error)}"
             for target, each in unreachable.items()
@@ -243,7 +244,7 @@ def _change(situation: Situation) -> Finding:
         remedy = "wait: a change is cancelled when a joining node has been unreachable for 10 s"
     texts = ", ".join(dict.fromkeys(change["text"] for change in changes))
     return judged(
-        "a change of the ring goes on",
+        Check.CHANGE,
         f"{texts}: {problem}" if problem else "",
         _unless_caused(situation, remedy),
         f"under way: {texts}" if texts else "none is under way",
@@ -255,7 +256,7 @@ def _change(situation: Situation) -> Finding:
 def _ready(situation: Situation) -> Finding:
     waiting = [each for each in situation.nodes if not each.status["ready"]]
     return judged(
-        "nodes are ready",
+        Check.READY,
         named(f"{each.id}: {each.status['reason']}" for each in waiting),
         _for_waiting(situation),
         "all that answer",
@@ -287,7 +288,7 @@ def _for_waiting(situation: Situation) -> str:
 
 def _quorums(situation: Situation) -> Finding:
     """Check that every node finds a majority of the owners of every key."""
-    check = "keys can be read and written"
+    check = Check.QUORUMS
     remedy = _for_waiting(situation)
     if not situation.with_ring:
         wrong = "no key can be read or written: no node has a ring yet"

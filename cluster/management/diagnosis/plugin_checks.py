@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from cluster.management.diagnosis.findings import Finding, judged, named, nodes_that
+from cluster.management.diagnosis.findings import Check, Finding, judged, named, nodes_that
 from cluster.management.diagnosis.node_answers import age_text
 from cluster.management.diagnosis.situation import Situation
 
@@ -16,7 +16,7 @@ def check_plugins(situation: Situation) -> Iterator[Finding]:
         return
     ids = [node.id for node, _ in failures]
     yield judged(
-        "plug-ins work",
+        Check.PLUGINS,
         named(
             f"{node.id}: {row['error']} ({age_text(row['age_s'])} ago)" for node, row in failures
         ),

@@ -4,9 +4,9 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from cluster.core.telemetry.problem import LONG_SCRIPT_S
+from cluster.core.telemetry.recent import LONG_SCRIPT_S
 from cluster.management.diagnosis.advice import as_consequence, with_restarts
-from cluster.management.diagnosis.findings import Finding, judged, named, nodes_that
+from cluster.management.diagnosis.findings import Check, Finding, judged, named, nodes_that
 from cluster.management.diagnosis.node_answers import DAY_S, HOUR_S, NodeAnswers, age_text
 from cluster.management.diagnosis.situation import Situation
 from cluster.redis.core.refused_commands import ADVICE, RefusalReason
@@ -28,7 +28,7 @@ REFUSAL_CHECKS: Final = {
     RefusalReason.TOO_LARGE: ("Redis commands fit the limits", "Redis commands were too large"),
     RefusalReason.UNKNOWN: ("Redis commands are known", "Applications send unknown Redis commands"),
     RefusalReason.CLIENT_LEFT: (
-        "Redis clients wait for their writes",
+        Check.CLIENTS_WAIT,
         "Writes from disconnected Redis clients were dropped",
     ),
     RefusalReason.UNSUPPORTED: (

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 
 from cluster.config.redis_ports import PortKind
 from cluster.management.diagnosis.advice import with_restarts
-from cluster.management.diagnosis.findings import Finding, grouped, judged, named, nodes_that
+from cluster.management.diagnosis.findings import Check, Finding, grouped, judged, named, nodes_that
 from cluster.management.diagnosis.situation import Situation
 
 
@@ -45,7 +45,7 @@ def _options(situation: Situation) -> Iterator[Finding]:
             "there, which is the default after release 0.9.0"
         )
     yield judged(
-        "nodes have the same options",
+        Check.OPTIONS,
         "; ".join(f"{flag} is {_values_text(each)}" for flag, each in differing.items()),
         with_restarts(situation, advice, odd),
         headline=nodes_that(odd, "has different options", "have different options"),
@@ -75,7 +75,7 @@ def _event_options(situation: Situation) -> Iterator[Finding]:
             "SET, subscribers get only the events that a database's leader is set to send"
         )
         yield judged(
-            "one setting for keyspace events",
+            Check.EVENT_OPTIONS,
             grouped(options),
             with_restarts(situation, advice),
             headline="Nodes differ in --notify-keyspace-events",
@@ -115,7 +115,7 @@ def _releases(situation: Situation) -> Finding:
             + " than the rest"
         )
     return judged(
-        "one release",
+        Check.RELEASES,
         grouped(versions) if len(distinct) > 1 else "",
         with_restarts(situation, advice),
         min(distinct),

@@ -15,7 +15,7 @@ from cluster.management.diagnosis.advice import (
     with_restarts,
 )
 from cluster.management.diagnosis.answers import ALIVE
-from cluster.management.diagnosis.findings import Finding, judged, named, nodes_that
+from cluster.management.diagnosis.findings import Check, Finding, judged, named, nodes_that
 from cluster.management.diagnosis.node_answers import BUSY_SHARE, NodeAnswers, age_text
 from cluster.management.diagnosis.situation import Situation
 
@@ -68,7 +68,7 @@ def _failures(situation: Situation) -> Finding:
     if situation.is_broken:
         advice = as_consequence(situation)
     well = "among those that nodes coordinate"
-    return _warning("requests succeed", seen, advice, well, "Requests have failed")
+    return _warning(Check.REQUESTS, seen, advice, well, "Requests have failed")
 
 
 def _load(situation: Situation) -> Finding:
@@ -93,7 +93,7 @@ def _load(situation: Situation) -> Finding:
     headline = nodes_that(ids, "has been short of CPU time", "have been short of CPU time")
     well = "timers fire on time"
     passed = "Nodes have enough CPU time"
-    check = "nodes are not overloaded"
+    check = Check.CPU
     return _warning(check, seen, advice, well, headline, passed=passed).about(ids)
 
 
@@ -106,7 +106,7 @@ def _suspicions(situation: Situation) -> Finding:
     ]
     advice = for_late_answers(situation)
     headline = "Running nodes are often suspected of having failed"
-    check, passed = "no running node is taken for dead", "Failure detection is stable"
+    check, passed = Check.SUSPICIONS, "Failure detection is stable"
     return _warning(check, seen, advice, "few false suspicions", headline, passed=passed)
 
 
@@ -121,7 +121,7 @@ def _hints(situation: Situation) -> Finding:
     syncing = when_settled(situation, "hypercache sync repairs its replicas without hints")
     advice = f"look for a node that is full or slow, or whose clock is wrong; {syncing}"
     well = "no hints wait for reachable nodes"
-    return _warning("missed writes arrive", seen, advice, well, "Missed writes are not delivered")
+    return _warning(Check.HINTS, seen, advice, well, "Missed writes are not delivered")
 
 
 def _comparisons(situation: Situation) -> Finding:
@@ -133,7 +133,7 @@ def _comparisons(situation: Situation) -> Finding:
     ]
     advice = when_settled(situation, "hypercache sync compares them, and reports any errors")
     return _warning(
-        "copies are compared",
+        Check.COMPARISONS,
         seen,
         advice,
         "within the last 10 minutes",
@@ -156,7 +156,7 @@ def _connections(nodes: Sequence[NodeAnswers]) -> Finding:
         "(docs/operating/sizing.md#connections-and-open-files)"
     )
     headline = "Connection slots are running out"
-    return _warning("there is room for connections", seen, advice, "at all nodes", headline)
+    return _warning(Check.CONNECTIONS, seen, advice, "at all nodes", headline)
 
 
 def _pops(situation: Situation) -> Iterator[Finding]:

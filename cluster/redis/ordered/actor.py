@@ -17,9 +17,9 @@ from actors import Behaviour, Context, Ref, Reply
 from actors.calls import KeyEffect
 from cluster.core.messages.operations import FailureCode, Refused, Settled
 from cluster.core.messages.ordered import OrderedPart
-from cluster.core.reserved_keys import DATABASES
+from cluster.core.reserved_keys import DATABASES, database_label
 from cluster.core.telemetry.calls import SLOW_S
-from cluster.core.telemetry.problem import LONG_SCRIPT_S, NodeProblem
+from cluster.core.telemetry.recent import LONG_SCRIPT_S
 from cluster.core.telemetry.spans import TRACE_ID_BYTES, EndedSpan
 from cluster.errors import ClusterError, Draining, InvalidValue, Overloaded, Timeout, Unavailable
 from cluster.redis.core.event_setting import OFF, EventSetting
@@ -78,7 +78,7 @@ from cluster.redis.ordered import metrics
 from cluster.redis.ordered.coroutine import as_coroutine
 from cluster.redis.ordered.waiting_events import WaitingEvents
 from cluster.services.asking import ask
-from cluster.services.decisions import record_problem
+from cluster.services.decisions import NodeProblem, record_decision, record_problem
 from cluster.services.key_events import CHANGE, EXECUTED, trace_changes
 from cluster.services.messages.failure_detector import DegradedAlone
 from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
@@ -93,6 +93,7 @@ from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
 from cluster.services.subscriptions import FollowedPeers, FollowedRing
 from cluster.services.timer import Timer
+from cluster.services.vocabulary import Decision, Problem
 from cluster.wire.client_messages import FrameHeader
 
 KeyLister: TypeAlias = Callable[[bytes], Awaitable[Sequence[bytes]]]
@@ -234,6 +235,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             budget=self._budget,
             session=self._session_id,
             record=self._record,
+            record_leading=self._record_leading,
             record_changes=self._record_changes,
             record_flush=self._record_flush,
             note_execution=self._note_execution,
@@ -269,14 +271,18 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             prefix = name_of(database, b"")
             log.add(CHANGE, [prefix], outcome=EXECUTED, effect=KeyEffect.FLUSHED_PREFIX)
 
+    def _record_leading(self, database: int, leads: bool) -> None:
+        decision = Decision.LEADS_DATABASE if leads else Decision.STOPS_LEADING_DATABASE
+        record_decision(self._node.trace, self._path, decision, subject=database_label(database))
+
     def _note_execution(self, what: str, took_s: float) -> None:
         if took_s >= SLOW_S:
             self._node.trace.add("note", self._path, "Execution", outcome=what, took=took_s)
         if what == "script":
             self._longest_script.add(took_s)
             if took_s >= LONG_SCRIPT_S:
-                phrase, detail = "runs a long script", f"its database has waited {took_s:.1f} s"
-                problem = NodeProblem("long_script", phrase, detail, (), "ordered", took_s)
+                detail = f"its database has waited {took_s:.1f} s"
+                problem = NodeProblem(Problem.LONG_SCRIPT, detail, (), "ordered", took_s)
                 record_problem(self._node.trace, problem)
 
     def _emit_commit(self, parent: bytes, started: float) -> None:

@@ -58,6 +58,7 @@ from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
 from cluster.services.subscriptions import FollowedPeers, FollowedRing
 from cluster.services.timer import Timer
+from cluster.services.vocabulary import Decision
 
 CHECK_TIMEOUT_S: Final = 1.0
 """Timeout for getting root sums from the replicator. Sessions are blocked during that wait."""
@@ -342,16 +343,16 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         add = self._decisions.add
         if result.outcome in {"clean", "settled"}:  # no differences, or they went away
             if running.marked or running.syncs or node in self._in_doubt:
-                add(ctx, "finds partitions equal to those of", node, len(result.equal))
+                add(ctx, Decision.FINDS_PARTITIONS_EQUAL_TO_THOSE_OF, node, len(result.equal))
             self._in_doubt.discard(node)
             return
         self._in_doubt.add(node)
         if (hops := self._node.trace.hops) and (result.pulled or result.pushed):
             hops.lead(NO_SUBJECT, running.session.id, REPAIR, node)
-        add(ctx, "pulls newer records from", node, result.pulled)
-        add(ctx, "pushes newer records to", node, result.pushed)
+        add(ctx, Decision.PULLS_NEWER_RECORDS_FROM, node, result.pulled)
+        add(ctx, Decision.PUSHES_NEWER_RECORDS_TO, node, result.pushed)
         if result.outcome != "repaired":
-            add(ctx, f"ends comparisons early ({result.outcome}) with", node, amount=1)
+            add(ctx, Decision.ENDS_COMPARISONS_EARLY, node, amount=1, subject=result.outcome)
 
     def _on_compared(self, ctx: _Context, heard: DigestHeard) -> None:
         """Handle a peer's report of the partitions that its session found equal."""
@@ -466,7 +467,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             self._schedule.mark(node, wanted, ctx.now())
             added = self._schedule.marks - before
             self._metrics.marked.value += added
-            self._decisions.add(ctx, "marks partitions to compare with", node, added)
+            self._decisions.add(ctx, Decision.MARKS_PARTITIONS_TO_COMPARE_WITH, node, added)
 
     # ------------------------------------------------------------------ forced comparisons
 

@@ -16,7 +16,7 @@ from cluster.core.failure_detector.detector import Swim, SwimOutput
 from cluster.core.failure_detector.members import MemberChange, ObservedState, SwimSettings
 from cluster.core.messages.swim import Ack, Ping, SwimMessage
 from cluster.core.types import NodeId
-from cluster.services.decisions import Decision, record_decision
+from cluster.services.decisions import StoryEntry, record_decision
 from cluster.services.failure_detector.metrics import DetectorMetrics
 from cluster.services.inboxes import ToFailureDetector
 from cluster.services.messages.failure_detector import (
@@ -37,6 +37,7 @@ from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
 from cluster.services.subscriptions import FollowedRing
 from cluster.services.timer import Timer
+from cluster.services.vocabulary import Decision
 
 BUGGIFIED_LOSS_RATE: Final = 0.1
 """Fraction of incoming SWIM messages to drop when buggify simulates message loss."""
@@ -49,8 +50,8 @@ _DEGRADED_INTERVALS: Final = 2
 _DEGRADED: Final = "most peers answer this node late or not at all: clients prefer other nodes"
 _NOT_DEGRADED: Final = "peers answer this node in time again"
 _HEALTH_DECISIONS: Final = {
-    True: "redirects clients, as its peers answer late",
-    False: "stops redirecting clients",
+    True: Decision.REDIRECTS_CLIENTS,
+    False: Decision.STOPS_REDIRECTING_CLIENTS,
 }
 
 _LEVELS: Final = {ObservedState.ALIVE: "info", ObservedState.LEFT: "info"}
@@ -63,11 +64,11 @@ _TEXTS: Final = {
     ObservedState.LEFT: "has left: it was shut down cleanly",
 }
 _DECISIONS: Final = {
-    ObservedState.ALIVE: "declares alive",
-    ObservedState.UNREACHABLE: "needs other nodes to reach",
-    ObservedState.SUSPECT: "suspects",
-    ObservedState.DEAD: "declares dead",
-    ObservedState.LEFT: "notes the clean shutdown of",
+    ObservedState.ALIVE: Decision.DECLARES_ALIVE,
+    ObservedState.UNREACHABLE: Decision.NEEDS_OTHER_NODES_TO_REACH,
+    ObservedState.SUSPECT: Decision.SUSPECTS,
+    ObservedState.DEAD: Decision.DECLARES_DEAD,
+    ObservedState.LEFT: Decision.NOTES_THE_CLEAN_SHUTDOWN_OF,
 }
 
 
@@ -273,7 +274,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             and _has_crashed(before, verdict)
         ):
             self._metrics.crashes.add(node)
-            record_decision(self._node.trace, ctx, "notes an unclean restart of", [node])
+            record_decision(self._node.trace, ctx, Decision.NOTES_AN_UNCLEAN_RESTART_OF, [node])
         if state is ObservedState.UNREACHABLE:
             self._unannounced.add(node)
         elif before is not None or state is not ObservedState.ALIVE:  # `peers` logs a new member
@@ -283,7 +284,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._unannounced.discard(node)
         text = f"{node} {_TEXTS[state]}"
         level = _LEVELS.get(state, "warning")
-        decision = Decision(_DECISIONS[state], [node])
+        decision = StoryEntry(_DECISIONS[state], [node])
         self._node.announce(ctx, level, text, decision, kind="member", peer=node)
 
 

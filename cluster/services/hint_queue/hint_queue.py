@@ -31,6 +31,7 @@ from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
 from cluster.services.subscriptions import FollowedPeers, FollowedRing
 from cluster.services.timer import Timer
+from cluster.services.vocabulary import Decision
 
 SLICE_KEYS: Final = 250
 """Maximum number of hints to queue in one step. The remaining keys go back into the mailbox."""
@@ -234,16 +235,15 @@ class HintQueue(Behaviour[HintQueueMessage]):
         self._metrics.count(output.counts)
         add = self._decisions.add
         for node, count in output.counts.queued.items():
-            add(ctx, "keeps hints for", node, count)
+            add(ctx, Decision.KEEPS_HINTS_FOR, node, count)
         for _, node, keys in output.handed_over:
-            add(ctx, "passes to other owners the hints for", node, len(keys))
+            add(ctx, Decision.PASSES_TO_OTHER_OWNERS_THE_HINTS_FOR, node, len(keys))
         for node, count in output.counts.replayed.items():
-            add(ctx, "replays hints to", node, count)
+            add(ctx, Decision.REPLAYS_HINTS_TO, node, count)
         for node, count in output.counts.failed.items():
-            add(ctx, "fails to deliver batches of hints to", node, count)
+            add(ctx, Decision.FAILS_TO_DELIVER_BATCHES_OF_HINTS_TO, node, count)
         for (node, reason), count in output.counts.dropped_for.items():
-            what = f"drops hints ({reason}) for" if node else f"drops hints ({reason})"
-            add(ctx, what, node, count)
+            add(ctx, Decision.DROPS_HINTS, node, count, subject=reason)
 
     def _send_marks(self, output: HintOutput) -> None:
         """Ask anti-entropy to compare the partitions whose hints were dropped."""

@@ -43,7 +43,7 @@ from cluster.core.reserved_keys import any_reserved
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.unsaved import Portion
 from cluster.core.types import COUNTER_BITS
-from cluster.services.decisions import Decision
+from cluster.services.decisions import StoryEntry
 from cluster.services.inboxes import ToJournal
 from cluster.services.journal.contents import packed, packed_head
 from cluster.services.journal.files import VOID, JournalFiles, old_ending
@@ -51,6 +51,7 @@ from cluster.services.journal.history import JournalHistory
 from cluster.services.messages.journal import GetJournal, JournalStatus
 from cluster.services.messages.republish import Republish
 from cluster.services.node_context import NodeContext
+from cluster.services.vocabulary import Decision
 
 WRITTEN_AT_ONCE: Final = 1 << 20
 """Bytes that are handed to the disk together."""
@@ -523,9 +524,11 @@ class Journal(Behaviour[ToJournal]):
             f"--data-dir: {reason}: the node continues, and saves all changes once the disk "
             "works again"
         )
-        decision = "finds its disk full" if self._is_full else "finds its disk failing"
+        decision = (
+            Decision.FINDS_ITS_DISK_FULL if self._is_full else Decision.FINDS_ITS_DISK_FAILING
+        )
         if self._failures == 1:
-            self._node.announce(ctx, "error", text, Decision(decision), kind="journal")
+            self._node.announce(ctx, "error", text, StoryEntry(decision), kind="journal")
         else:
             self._node.log("error", text)
 
@@ -533,5 +536,5 @@ class Journal(Behaviour[ToJournal]):
         if self._failures:
             self._failures, self._is_full = 0, False
             text = "--data-dir: the disk works again, and everything is saved"
-            decision = Decision("saves to its disk again")
+            decision = StoryEntry(Decision.SAVES_TO_ITS_DISK_AGAIN)
             self._node.announce(ctx, "info", text, decision, kind="journal")

@@ -49,7 +49,7 @@ from cluster.net.handshake import dial_handshake
 from cluster.net.interface import Connection
 from cluster.net.tcp.counters import counters_of
 from cluster.services.asking import ask
-from cluster.services.decisions import Decision
+from cluster.services.decisions import StoryEntry
 from cluster.services.inboxes import ToPeers
 from cluster.services.messages.link import (
     CheckConnection,
@@ -68,6 +68,7 @@ from cluster.services.peers.liveness import ConnectionCheck, ProgressReporter
 from cluster.services.peers.outbox import Outbox
 from cluster.services.peers.traffic import Traffic
 from cluster.services.timer import AT_ONCE_S, Timer
+from cluster.services.vocabulary import Decision
 from cluster.wire.codec import Codec
 from cluster.wire.credentials import Credential
 from cluster.wire.handshake import Hello, Welcome
@@ -403,7 +404,7 @@ class Link(Behaviour[LinkMessage]):
         self._backoffs.clear()
         text = f"{self._address} answers, and accepts this node"
         if self._is_refusal_told:
-            self._announce(ctx, "info", text, "completes the handshake with")
+            self._announce(ctx, "info", text, Decision.COMPLETES_THE_HANDSHAKE_WITH)
         elif self._is_failure_logged:
             self._options.node.log("info", text, peer=self._address)
         self._reason = ""
@@ -438,9 +439,9 @@ class Link(Behaviour[LinkMessage]):
         """Send a notice on the control lane: there are few, and none may be lost."""
         self._peers.tell_control(message)
 
-    def _announce(self, ctx: _Context, level: str, text: str, what: str) -> None:
+    def _announce(self, ctx: _Context, level: str, text: str, what: Decision) -> None:
         node, peer = self._options.node, self._address
-        decision = Decision(what, [peer])
+        decision = StoryEntry(what, [peer])
         node.announce(ctx, level, text, decision, kind="link", peer=peer, subject=node.node_id)
 
     def _on_ended(self, ctx: _Context, message: _Ended) -> None:
@@ -476,7 +477,7 @@ class Link(Behaviour[LinkMessage]):
         reason = f"cannot connect to {self._address}: {type(error).__name__}: {error}"
         if not self._is_failure_logged:
             self._is_failure_logged = True
-            self._announce(ctx, "error", reason, "meets an unforeseen error in dialling")
+            self._announce(ctx, "error", reason, Decision.MEETS_AN_UNFORESEEN_ERROR_IN_DIALLING)
         return reason
 
     def _on_duplicate_id(self, error: DuplicateNodeIdError) -> None:
@@ -509,7 +510,7 @@ class Link(Behaviour[LinkMessage]):
             self._tell_peers(LinkFails(self._address, reason, cause))
         if cause.is_refusal and not self._is_refusal_told:
             self._is_failure_logged = self._is_refusal_told = True
-            self._announce(ctx, "warning", reason, "fails the handshake with")
+            self._announce(ctx, "warning", reason, Decision.FAILS_THE_HANDSHAKE_WITH)
         elif not self._is_failure_logged and ctx.now() - self._failing_since >= TELL_AFTER_S:
             self._is_failure_logged = True
             text = f"no node answers at {self._address}: {reason}; this node keeps trying"

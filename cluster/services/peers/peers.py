@@ -54,6 +54,7 @@ from cluster.services.peers.dial_failures import DialFailures
 from cluster.services.peers.link import Link, LinkOptions, weigh
 from cluster.services.subscriptions import FollowedRing
 from cluster.services.timer import Timer
+from cluster.services.vocabulary import Decision
 from cluster.wire.messages import MembersUpdate
 
 OUTBOX_MESSAGES: Final = 4096
@@ -404,7 +405,7 @@ class Peers(Behaviour[PeersMessage]):
             is_shutdown = has_left or self._node.is_stopping()  # of either end
             # Without a ring, the node's return would not be recorded.
             if self._ring.view is not None and not is_shutdown:
-                record_decision(self._node.trace, ctx, "cannot reach", [node])
+                record_decision(self._node.trace, ctx, Decision.CANNOT_REACH, [node])
             self._transitions.labels("unreachable").value += 1
             why = "its link is down, or it does not answer"
             self._node.peer_changes.publish(PeerDown(node, boot, why, has_left))
@@ -412,7 +413,7 @@ class Peers(Behaviour[PeersMessage]):
             self._up[node] = _peer_up(self._accepted[node], boot, self._links[address])
             self._node.log("info", f"{node} can be reached", peer=node)
             if self._ring.view is not None:  # else this node starts, and meets all others
-                record_decision(self._node.trace, ctx, "reaches", [node])
+                record_decision(self._node.trace, ctx, Decision.REACHES, [node])
             self._transitions.labels("alive").value += 1
             self._node.peer_changes.publish(self._up[node])
         if output.up or output.down or self._ring.view is None:

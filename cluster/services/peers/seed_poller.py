@@ -17,11 +17,12 @@ from cluster.core.telemetry.plugin_failures import PluginKind
 from cluster.parsing.plugin_errors import described
 from cluster.parsing.values import host_fixed_port
 from cluster.plugins import SeedSource
-from cluster.services.decisions import Decision
+from cluster.services.decisions import StoryEntry
 from cluster.services.messages.peers import SeedsFound
 from cluster.services.node_context import NodeContext
 from cluster.services.peers.seed_resolver import LOOK_UP
 from cluster.services.timer import AT_ONCE_S, Timer
+from cluster.services.vocabulary import Decision
 
 ANSWER_TIMEOUT_S: Final = 10.0
 THREADS_MAX: Final = 4
@@ -135,7 +136,9 @@ class SeedPoller(Behaviour[SeedPollerMessage]):
             self._node.log("warning", text)
             return
         self._is_failing = True
-        self._node.announce(ctx, "warning", text, Decision("cannot look up", [name]), kind="seed")
+        self._node.announce(
+            ctx, "warning", text, StoryEntry(Decision.CANNOT_LOOK_UP, [name]), kind="seed"
+        )
 
 
 def _answer_of(source: SeedSource, own: str) -> SeedsFound | _Failure:

@@ -14,10 +14,11 @@ import attrs
 
 from actors import Behaviour, Context, Outcome
 from cluster.core.backoff import ExponentialBackoff
-from cluster.services.decisions import Decision
+from cluster.services.decisions import StoryEntry
 from cluster.services.messages.peers import SeedStandsFor
 from cluster.services.node_context import NodeContext
 from cluster.services.timer import AT_ONCE_S, Timer
+from cluster.services.vocabulary import Decision
 
 LookUp = Callable[[str], Awaitable[Sequence[str]]]
 """Takes `name:port`. Returns the addresses of the machines behind it: the name itself if it is an
@@ -97,4 +98,6 @@ class SeedResolver(Behaviour[SeedResolverMessage]):
             self._node.log("warning", text)
             return
         self._failing.add(name)
-        self._node.announce(ctx, "warning", text, Decision("cannot look up", [name]), kind="seed")
+        self._node.announce(
+            ctx, "warning", text, StoryEntry(Decision.CANNOT_LOOK_UP, [name]), kind="seed"
+        )

@@ -18,8 +18,9 @@ from cluster.core.storage.memory.container import ContainerLimit, is_filling_up,
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.sizing import MIB, MachineMemory, Spare
 from cluster.core.telemetry.metrics import Counter
-from cluster.services.decisions import Decision
+from cluster.services.decisions import StoryEntry
 from cluster.services.node_context import NodeContext
+from cluster.services.vocabulary import Decision
 
 INTERVAL_S: Final = 0.1
 NEAR_INTERVAL_S: Final = 0.02
@@ -127,7 +128,7 @@ class MemoryWatch:
                 f"{spare.limit_bytes // MIB} MiB. At {spare.reserve_bytes // MIB} MiB this node "
                 "refuses writes: delete something, give it more memory, or allow --eviction lfu"
             )
-            self._warn(text, "finds its memory running out")
+            self._warn(text, Decision.FINDS_ITS_MEMORY_RUNNING_OUT)
 
     def _charge_overhead(self, limit: MemoryLimit, resident_bytes: int) -> None:
         """Leave less room for records as the process nears its planned memory, and warn once."""
@@ -139,8 +140,8 @@ class MemoryWatch:
                 "--memory-max: it holds fewer records while that lasts. If values have become "
                 "larger, a restart frees the memory of the small ones; this line is logged once"
             )
-            self._warn(text, "holds fewer records, as its process is too large")
+            self._warn(text, Decision.HOLDS_FEWER_RECORDS)
 
-    def _warn(self, text: str, what: str) -> None:
+    def _warn(self, text: str, what: Decision) -> None:
         node = self._node
-        node.announce(node.refs.replicator, "warning", text, Decision(what), kind="memory")
+        node.announce(node.refs.replicator, "warning", text, StoryEntry(what), kind="memory")

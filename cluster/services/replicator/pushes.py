@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Final, Never
 
 from actors import Context, Ref, TraceLog
+from actors.calls import story_outcome
 from actors.tracing import Kind
 from cluster.core.messages.operations import NOT_REFUSED
 from cluster.core.replicator.common.output import Effects
@@ -17,15 +18,18 @@ from cluster.core.types import NodeId, partition_of, partition_shift
 from cluster.services.hops import begin_delivery, name_of, write_ids
 from cluster.services.messages.replicator import Deliver, Delivered, Missed, UncertainWrites
 from cluster.services.node_context import NodeContext
+from cluster.services.vocabulary import Decision
 
 
 def record_missed(node: NodeContext, ctx: Context[Never], output: Effects) -> None:
     """Add the owners that missed a write to that write's trace."""
-    what = "gives up writing to" if node.refs.hint_queue is None else "asks for a hint for"
+    has_hints = node.refs.hint_queue is not None
+    what = Decision.ASKS_FOR_A_HINT_FOR if has_hints else Decision.GIVES_UP_WRITING_TO
     for owner, missed in output.missed.items():
+        outcome = story_outcome([owner])
         for chain in missed.chains:
             node.trace.add(
-                Kind.DECISION.value, ctx.path, what, chain=chain, cause=chain, outcome=owner
+                Kind.DECISION.value, ctx.path, what.code, chain=chain, cause=chain, outcome=outcome
             )
 
 

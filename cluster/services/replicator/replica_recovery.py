@@ -23,7 +23,7 @@ from cluster.core.replicator.dispatch import Dispatcher
 from cluster.core.replicator.recovery.loaded_replicas import MAJORITY_WAIT_S
 from cluster.core.replicator.recovery.recovery import PullVerdict
 from cluster.core.ring.ring import RingView
-from cluster.services.decisions import Decision, DecisionSums, SumsDue, record_decision
+from cluster.services.decisions import DecisionSums, StoryEntry, SumsDue, record_decision
 from cluster.services.key_events import trace_records
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.rebalancer import (
@@ -52,6 +52,7 @@ from cluster.services.replicator.internal_messages import (
     VoidCheckDue,
 )
 from cluster.services.timer import Timer
+from cluster.services.vocabulary import Decision
 from cluster.wire.messages import ToPeer
 
 BUGGIFIED_LATE_S: Final = 0.3
@@ -216,7 +217,7 @@ class ReplicaRecovery:
                 f"{node} has not started again with the others: a majority of the owners "
                 "continues without it, and it pulls its replicas from them when it returns"
             )
-            decision = Decision("goes on without the disk of", [node])
+            decision = StoryEntry(Decision.GOES_ON_WITHOUT_THE_DISK_OF, [node])
             self._node.announce(ctx, "warning", text, decision, kind="loss", peer=node)
 
     # ------------------------------------------------------------------ the ring
@@ -245,7 +246,7 @@ class ReplicaRecovery:
         if quarantined := len(self.recovery.stray_writes.aside) - quarantined_before:
             self._report_quarantined(ctx, quarantined)
         if dropped := self.recovery.counters.copies_dropped - dropped_before:
-            what = "drops partitions that it no longer owns"
+            what = Decision.DROPS_PARTITIONS_THAT_IT_NO_LONGER_OWNS
             record_decision(self._node.trace, ctx, what, amount=dropped)
         self._view = view
         if view.void:
@@ -265,14 +266,14 @@ class ReplicaRecovery:
             f"{count} records are quarantined: this node may have accepted them while it ran as a "
             "separate cluster, and forwards them only if that is proven"
         )
-        decision = Decision("sets aside possible stray writes", amount=count)
+        decision = StoryEntry(Decision.SETS_ASIDE_POSSIBLE_STRAY_WRITES, amount=count)
         self._node.announce(ctx, "warning", text, decision, kind="recovery")
 
     def release_stray_writes(self, ctx: Context[RecoveryTimer]) -> None:
         """Forward the quarantined records, now that they are proven to be stray writes."""
         if count := len(self.recovery.stray_writes.aside):
             text = f"this node has run as a separate cluster, and is forwarding {count} records"
-            decision = Decision("passes on stray writes", amount=count)
+            decision = StoryEntry(Decision.PASSES_ON_STRAY_WRITES, amount=count)
             self._node.announce(ctx, "info", text, decision, kind="recovery")
             self.recovery.stray_writes.release()
             self._plan_stray_writes(ctx)
@@ -421,8 +422,8 @@ class ReplicaRecovery:
         """Record a verdict on pulled replicas in the log, trace and metrics."""
         self._log_fences(ctx)
         add = self.decisions.add
-        add(ctx, "accepts pulled partitions as complete", peer="", amount=len(verdict.whole))
-        add(ctx, "may have lost writes in partitions", peer="", amount=len(verdict.lost))
+        add(ctx, Decision.ACCEPTS_PULLED_PARTITIONS_AS_COMPLETE, peer="", amount=len(verdict.whole))
+        add(ctx, Decision.MAY_HAVE_LOST_WRITES_IN_PARTITIONS, peer="", amount=len(verdict.lost))
         has_more_to_pull = self.voting.recovering_bits or self.voting.unsynced
         if not has_more_to_pull:
             self.decisions.flush(ctx)
@@ -540,7 +541,7 @@ class ReplicaRecovery:
             f"{peer} has continued without the last writes of this node: its replicas of these "
             "partitions are pulled again, so that those writes do not come back"
         )
-        decision = Decision("discards copies in favour of those of", [peer])
+        decision = StoryEntry(Decision.DISCARDS_COPIES_IN_FAVOUR_OF_THOSE_OF, [peer])
         self._node.announce(ctx, "warning", text, decision, kind="recovery", peer=peer)
 
     def _report_too_large(self, ctx: Context[RecoveryTimer]) -> None:
@@ -548,7 +549,7 @@ class ReplicaRecovery:
             "the replicas on the disk do not fit, and are quarantined; the other owners have room "
             "and keep all values: give this node their --memory-max"
         )
-        decision = Decision("discards copies that do not fit into its memory")
+        decision = StoryEntry(Decision.DISCARDS_COPIES_THAT_DO_NOT_FIT_INTO_ITS_MEMORY)
         self._node.announce(ctx, "warning", text, decision, kind="memory")
 
     def _pull_discarded(self, ctx: Context[RecoveryTimer]) -> None:

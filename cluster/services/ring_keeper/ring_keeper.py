@@ -34,7 +34,7 @@ from cluster.core.ring_keeper.ring_agreement import PeerVote, RingPeer
 from cluster.core.ring_keeper.ring_machine import RingMachine
 from cluster.core.types import CoreError
 from cluster.services.background_work import run_in_slices
-from cluster.services.decisions import Decision
+from cluster.services.decisions import StoryEntry
 from cluster.services.inboxes import ToRingKeeper
 from cluster.services.messages.front_door import Bound
 from cluster.services.messages.link import Outgoing
@@ -62,6 +62,7 @@ from cluster.services.ring_keeper.idle_warning import IdleWarning
 from cluster.services.ring_keeper.metrics import RingKeeperMetrics
 from cluster.services.subscriptions import FollowedPeers, header_of
 from cluster.services.timer import Timer
+from cluster.services.vocabulary import Decision
 from cluster.wire.client_messages import RingRequest, RingState
 
 WAITING_S: Final = 10.0
@@ -396,7 +397,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._metrics.conflicts.value += 1
         if conflict.is_new:
             peer = conflict.node
-            decision = Decision("refuses the conflicting ring of", [peer])
+            decision = StoryEntry(Decision.REFUSES_THE_CONFLICTING_RING_OF, [peer])
             self._node.announce(ctx, "error", conflict.text, decision, kind="ring", peer=peer)
 
     def _member_count(self) -> int:
@@ -438,11 +439,11 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         for member in sorted(view.void - self._void):
             self._metrics.voided.value += 1
             text = void_text(member)
-            decision = Decision("no longer counts on the memory or disk of", [member])
+            decision = StoryEntry(Decision.NO_LONGER_COUNTS_ON_THE_MEMORY_OR_DISK_OF, [member])
             self._node.announce(ctx, "warning", text, decision, kind="ring", peer=member)
         for member in sorted(filter(view.member, self._void - view.void)):
             text = f"{member} is no longer void, and recovers its replicas"
-            decision = Decision("counts again on", [member])
+            decision = StoryEntry(Decision.COUNTS_AGAIN_ON, [member])
             self._node.announce(ctx, "info", text, decision, kind="ring", peer=member)
         self._void = view.void
 
@@ -460,23 +461,19 @@ def _for_wire(message: RingNews | RingQuery) -> RingState | RingRequest:
     )
 
 
-def _decisions_of(view: RingView) -> list[Decision]:
+def _decisions_of(view: RingView) -> list[StoryEntry]:
     """Return the `story` entries for a new ring. For a change, they list the affected members."""
-    adopts = f"adopts ring {view.epoch}"
+    epoch = str(view.epoch)
     members = [each.id for each in view.members]
     if not view.is_changing:
-        return [Decision(f"{adopts} of", members)]
+        return [StoryEntry(Decision.ADOPTS_RING, members, subject=epoch)]
     target = [each.id for each in view.target]
     void_after = {each.id for each in view.target if each.is_void}
     differences = {
-        "adds": [each for each in target if each not in members],
-        "removes": [each for each in members if each not in target],
-        "voids the copies of": sorted(void_after - view.void),
-        "gives copies back to": sorted(view.void.intersection(target) - void_after),
+        Decision.BEGINS_TO_ADD: [each for each in target if each not in members],
+        Decision.BEGINS_TO_REMOVE: [each for each in members if each not in target],
+        Decision.BEGINS_TO_VOID: sorted(void_after - view.void),
+        Decision.BEGINS_TO_REINSTATE: sorted(view.void.intersection(target) - void_after),
     }
-    found = [
-        Decision(f"{adopts}, a change that {verb}", nodes)
-        for verb, nodes in differences.items()
-        if nodes
-    ]
-    return found or [Decision(f"{adopts}, a change that moves copies among", members)]
+    found = [StoryEntry(what, nodes, subject=epoch) for what, nodes in differences.items() if nodes]
+    return found or [StoryEntry(Decision.BEGINS_TO_REWEIGH, members, subject=epoch)]

@@ -2,16 +2,21 @@
 
 import random
 
-import attrs
 import pytest
 
+from actors._old_phrases import with_old_terms
 from actors._retention.story import RECORDS_MAX, UNMERGED_MAX
-from actors._views.story import gather
-from actors.calls import kept_records
+from actors._views.story import episodes_in, gather
 from actors.tracing import TraceLog
 
 VERDICTS = ("suspects", "declares dead", "declares alive")
 SUMS = ("keeps hints for", "replays hints to")
+OLD = with_old_terms([])
+
+
+def kept(trace):
+    trace.kept.sift()
+    return list(trace.kept.story)
 
 
 class Nodes:
@@ -20,18 +25,14 @@ class Nodes:
         self.traces = [TraceLog(name, prefix=0, clock=lambda: self.now) for name in names]
 
     def kept_story(self, *period):
-        entries = [
-            (record.at, trace.node, attrs.astuple(record))
-            for trace in self.traces
-            for record in kept_records(trace)
-        ]
-        return gather(entries, 10_000, *period).episodes
+        episodes = [each for trace in self.traces for each in kept(trace)]
+        return gather(episodes, OLD, 10_000, *period).episodes
 
     def whole_story(self, *period):
         entries = [
             (record[1], trace.node, record) for trace in self.traces for record in trace.raw()
         ]
-        return gather(sorted(entries), 10_000, *period).episodes
+        return gather(episodes_in(sorted(entries), OLD), OLD, 10_000, *period).episodes
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -69,7 +70,7 @@ def test_the_oldest_records_are_dropped_and_their_time_is_known():
     for _ in range(RECORDS_MAX + 3):
         nodes.now += 10
         trace.add("decision", "/n1/hints", "keeps hints for", outcome="n3", bytes=2)
-    assert len(kept_records(trace)) == RECORDS_MAX
+    assert len(kept(trace)) == RECORDS_MAX
     assert trace.kept.story.dropped_until == 30, "the time of the third record"
 
 
@@ -81,6 +82,6 @@ def test_a_night_of_flapping_takes_two_records_per_problem():
         trace.add("decision", "/n1/peers", "cannot reach", outcome="n3")
         trace.add("decision", "/n1/peers", "reaches", outcome="n3")
         trace.add("problem", "/n1", "slow_disk", outcome=f"has a slow disk; ; {number} ms", took=1)
-    assert len(kept_records(trace)) <= UNMERGED_MAX + 5, "two are for the unfinished outage"
+    assert len(kept(trace)) <= UNMERGED_MAX + 5, "two are for the unfinished outage"
     told = [(each.kind, each.times) for each in nodes.kept_story()]
     assert told == [("slow_disk", RECORDS_MAX), ("cannot_reach", RECORDS_MAX), ("reaches", 1)]

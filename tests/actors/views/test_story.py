@@ -12,6 +12,7 @@ from collections import Counter
 
 import pytest
 
+from actors._old_phrases import with_old_terms
 from actors._views import story
 from tests.actors.kit.trace_files import add, log, run, save
 
@@ -22,6 +23,11 @@ def record(at_s, node, what, peer="", amount=0, *, kind="decision", actor="", ch
     """Return the node and a raw trace record, by default of a decision of its hint queue."""
     path = actor or f"/{node}/hint_queue"
     return node, (0, at_s, kind, path, 0, 0, 0, chain, what, 0, 0.0, took, peer, amount)
+
+
+def lines_of(entries):
+    vocabulary = with_old_terms([])
+    return story.gather(story.episodes_in(entries, vocabulary), vocabulary, 1000).episodes
 
 
 @pytest.fixture
@@ -75,7 +81,7 @@ def test_lines_say_what_the_records_say(seed):
         amounts[what] += amount
         if not amount:
             verdicts.setdefault((node, peer), []).append(what)
-    lines = story.gather(entries, 1000).episodes
+    lines = lines_of(entries)
     assert len(lines) < len(entries)
     for what, amount in amounts.items():
         assert sum(each.amount for each in lines if each.what == what) == amount
@@ -254,7 +260,7 @@ def test_only_frequent_occurrences_share_a_line_that_dates_the_last(show, kind, 
         for after, took in steps
     ]
     records.append(record(starts[-1] + 6, "n1", "reaches", "n3"))
-    rows = story.gather([(raw[1], node, raw) for node, raw in records], 50).episodes
+    rows = lines_of([(raw[1], node, raw) for node, raw in records])
     assert [(x.since_s, x.times, x.last_since_s) for x in rows[:-1]] == expected
     if starts[-1] == 20:
         assert show(*records)[-2].endswith("00:00:20.000")

@@ -7,7 +7,6 @@ import pytest
 import trio
 
 from actors.__main__ import main
-from actors.calls import kept_records
 from actors.testing import virtual
 from actors.tracing import TraceRecord, write_ring
 from cluster.core.messages.operations import FailureCode
@@ -78,7 +77,7 @@ async def test_peers_remember_a_crash_after_the_restart_but_not_a_clean_stop():
         await trio.sleep(3)
         cluster["n2"].crash("replicator")
         await cluster["n2"].ended.wait()
-        assert "cannot reach" not in [x.type for x in kept_records(cluster["n2"].node.system.trace)]
+        assert "cannot_reach" not in kept_codes(cluster["n2"].node.system.trace)
         cluster.bury("n2")
         await cluster.start("n2", seeds=("n1",))
         await cluster.stop("n3")
@@ -99,7 +98,7 @@ async def test_a_clean_shutdown_is_not_a_network_failure():
         await cluster.stop("n3")
         await trio.sleep(10)
         rows = json.loads((await SimulatedShell(cluster).run("story", "--json")).out)["rows"]
-    assert "cannot reach" not in [each.type for each in kept_records(trace)]
+    assert "cannot_reach" not in kept_codes(trace)
     kinds = [x["kind"] for x in rows if x["peers"] == ["n3"] and x["kind"] != "reaches"]
     assert kinds == ["notes_the_clean_shutdown_of"]
 
@@ -188,3 +187,8 @@ async def test_a_node_that_started_after_the_period_began_is_named(flags, named)
         for node, at_s in {"n1": 0, "n2": 0, "n3": 600}.items()
     ]
     assert list(json.loads((await run(*bodies, flags=flags)).out)["gaps"]) == named
+
+
+def kept_codes(trace):
+    trace.kept.sift()
+    return [each.code for each in trace.kept.story]

@@ -4,8 +4,12 @@ from types import SimpleNamespace
 
 from actors.tracing import TraceLog
 from cluster.core.telemetry.metrics import Registry
-from cluster.gateway.websocket.cut_off_clients import FURTHER, PER_SECOND_MAX, CutOffClients
+from cluster.gateway.websocket.cut_off_clients import PER_SECOND_MAX, CutOffClients
 from cluster.services.decisions import DecisionSums
+from cluster.services.vocabulary import Decision
+from tests.kit.story import story_of
+
+FURTHER = Decision.HEARS_OF_FURTHER_CLIENTS_THAT_LOSE_OR_REGAIN
 
 
 class Door:
@@ -22,7 +26,7 @@ class Door:
         """Return the decisions that follow from a request for the ring."""
         before = len(self.trace)
         self.clients.heard(self.ctx, connection, f"{host}:{connection}", unreached, {"n2"})
-        return [f"{each.type} {each.outcome}" for each in self.trace.records()][before:]
+        return [f"{x.what} {x.peers[0]}" for x in story_of(self.trace)[before:] if x.peers]
 
 
 def test_the_first_and_the_last_client_of_a_host_are_told():
@@ -61,4 +65,4 @@ def test_many_hosts_are_only_counted():
         door.hear(number, f"web-{number}", "n2")
     door.sums.flush(door.ctx)
     assert len(door.trace) == PER_SECOND_MAX + 2
-    assert sum(each.bytes for each in door.trace.where(type=FURTHER)) == 30
+    assert sum(each.bytes for each in door.trace.where(type=FURTHER.code)) == 30

@@ -10,7 +10,7 @@ from actors import introspection
 from cluster.core.identity.identity import UNRESTRICTED
 from cluster.core.messages.operations import FailureDetail
 from cluster.errors import Timeout
-from cluster.management.diagnosis.actor_checks import CHECK
+from cluster.management.diagnosis.findings import Check
 from cluster.services.hint_queue.hint_queue import HintQueue
 from tests.chaos.kit.playing import play
 from tests.cli.kit.simulated_shell import SimulatedShell
@@ -164,6 +164,6 @@ def test_no_actor_is_blamed_for_load_or_for_the_machine(name):
                 await world.sleep(0.2)
                 assert problems(world) == []
             findings = await doctor(SimulatedShell(world.cluster), "n1")
-            assert CHECK not in {each["check"] for each in findings}
+            assert Check.ACTORS not in {each["check"] for each in findings}
 
     play(scenario, options=OPTIONS | {"sync_interval_s": 1.0})

@@ -22,4 +22,4 @@ async def test_the_story_has_one_line_for_a_failure_and_one_for_its_end(code, st
         await trio.sleep(5)
         decisions = cluster["n1"].node.system.trace.where(kind="decision")
         told = [each.type for each in decisions if each.actor.endswith("/journal")]
-        assert told == [f"finds its disk {state}", "saves to its disk again"]
+        assert told == [f"finds_its_disk_{state}", "saves_to_its_disk_again"]

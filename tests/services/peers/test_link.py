@@ -43,6 +43,7 @@ from cluster.wire.codec import Codec
 from cluster.wire.formats.limits import FrameLimits
 from cluster.wire.handshake import LocalNode, Reject, judge
 from cluster.wire.messages import MembersUpdate
+from tests.kit.story import story_of
 from tests.services.context import context_of
 
 LIMITS = FrameLimits(frame_bytes_max=4096)
@@ -350,9 +351,9 @@ async def test_a_refusal_after_a_silence_and_its_end_are_in_log_events_and_story
         _, refused, accepted = (text for _, text in world.log)
         assert "not today" in refused
         assert world.events == [("link", "n1", refused), ("link", "n1", accepted)]
-        assert [(each.type, each.outcome) for each in world.trace.where(kind="decision")] == [
-            ("fails the handshake with", PEER),
-            ("completes the handshake with", PEER),
+        assert [(each.code, *each.peers) for each in story_of(world.trace)] == [
+            ("fails_the_handshake_with", PEER),
+            ("completes_the_handshake_with", PEER),
         ]
 
 

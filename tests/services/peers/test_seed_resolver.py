@@ -17,6 +17,7 @@ from cluster.services.messages.link import LinkIsSelf
 from cluster.services.messages.peers import SeedStandsFor
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.peers.seed_resolver import LOOK_UP, SeedResolver
+from tests.kit.story import story_of
 from tests.services.context import context_of
 from tests.services.peers.test_peers import World, ring
 
@@ -74,8 +75,8 @@ async def test_a_lookup_that_fails_in_any_way_leaves_the_other_names():
         text = "--seed one:1 cannot be looked up: RuntimeError: can't start new thread"
         assert log[0] == ("warning", text)
         assert events == [("seed", "n1", text)]
-        [decision] = context.trace.where(kind="decision")
-        assert (decision.type, decision.outcome) == ("cannot look up", "one:1")
+        [decision] = story_of(context.trace)
+        assert (decision.code, *decision.peers) == ("cannot_look_up", "one:1")
         await trio.sleep(30)
         assert SeedStandsFor("one:1", ["one:1"]) in peers.messages
 

@@ -8,11 +8,12 @@ from actors.calls import gather
 from actors.testing import virtual
 from chaos.history.result import Verdict
 from chaos.runner.scenario import Scenario, run_simulated
-from cluster.management.control.story import story_body, story_entries
+from cluster.management.control.story import story_body, story_episodes
 from cluster.redis.core.ordered.databases import OrderedDatabases
 from cluster.redis.core.ordered.leading.execution import Executor
 from cluster.redis.core.ordered.leading.leader import _Term
 from cluster.redis.core.ordered.transactions import LeaderProbe, WakePops
+from cluster.services.vocabulary import VOCABULARY
 from tests.redis.port.ordered.kit import counted, ordered
 from tests.redis.port.ports import say
 
@@ -231,7 +232,7 @@ async def test_the_story_has_each_leader_and_a_long_script(monkeypatch):
         assert await link.receive() == 1
         [first] = leaders(cluster)
         stories = [story_body(cluster[name].node.system.trace) for name in cluster.names]
-    lines = gather([entry for body in stories for entry in story_entries(body)], 100).episodes
+    lines = gather([x for body in stories for x in story_episodes(body)], VOCABULARY, 100).episodes
     assert [(each.kind, each.nodes) for each in lines if each.actor == "ordered"] == [
         ("leads_database", [first]),
         ("long_script", [first]),

@@ -29,7 +29,6 @@ from itertools import count
 from math import inf
 from typing import Final
 
-from cluster.core.reserved_keys import database_label
 from cluster.core.types import NODE_ID_CHARS_MAX, NodeId, Stamp, hash_of
 from cluster.redis.core.commands.answers import OK, ErrorCause, Problem, WrittenError, encoded
 from cluster.redis.core.ordered.answers import stored
@@ -227,7 +226,7 @@ class DatabaseLeader:
                 if node != self._host.node:
                     self._host.outbox.send(node, self._database, TookOver())
             self._host.outbox.log("info", f"this node leads ordered database {self._database}")
-            self._host.record_decision(f"leads database {database_label(self._database)}")
+            self._host.record_leading(self._database, True)
             self._term = _Term(
                 self._scheduler,
                 self._host,
@@ -248,7 +247,7 @@ class DatabaseLeader:
             "info", f"this node does not lead ordered database {self._database}: {why}"
         )
         if self._term is not None:
-            self._host.record_decision(f"stops leading database {database_label(self._database)}")
+            self._host.record_leading(self._database, False)
         self.has_ended, self.failure = True, why
         self._shared.tracer.end(self._flow)
         waiting = [] if self._term is None else self._term.end()

@@ -85,6 +85,7 @@ class OrderedHost:
         record: adds kind, type, chain, linked chain, node and duration to its trace.
         record_changes: traces a database's `KeyRows.changed`, given the wall clock.
         record_flush: traces that a database was emptied.
+        record_leading: traces whether the node now leads a database.
         note_execution: reports how long a sliced "script" or "command" has run so far.
         emit_commit: ends the span of a commit, given the context of its parent and its start.
         event_setting: the keyspace events that are wanted while no setting is stored.
@@ -113,15 +114,12 @@ class OrderedHost:
     record: Callable[[str, str, int, int, NodeId, float], None] = lambda *_: None
     record_changes: Callable[[int, Mapping[bytes, int | None], int], None] = lambda *_: None
     record_flush: Callable[[int], None] = lambda _: None
+    record_leading: Callable[[int, bool], None] = lambda *_: None
     note_execution: Callable[[str, float], None] = lambda *_: None
     emit_commit: Callable[[bytes, float], None] = lambda *_: None
     event_setting: EventSetting = OFF
     on_events: Callable[[int, EventsCommitted], None] = lambda *_: None
     outbox: OrderedOutbox = attrs.field(factory=OrderedOutbox, init=False)
-
-    def record_decision(self, what: str) -> None:
-        """Add a line to the story."""
-        self.record("decision", what, 0, 0, "", 0.0)
 
     def record_wait(self, chain: int, what: str, since: float) -> None:
         """Trace the end of a wait."""

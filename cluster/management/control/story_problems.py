@@ -15,12 +15,14 @@ from typing import Final, TypeAlias
 import attrs
 
 from cluster.core.telemetry.history import percentile
-from cluster.core.telemetry.problem import NodeProblem
 from cluster.management.diagnosis.checks import diagnose
+from cluster.management.diagnosis.findings import Check
 from cluster.management.diagnosis.node_answers import BUSY_SHARE, WINDOW, NodeAnswers
 from cluster.management.diagnosis.redis_checks import REFUSAL_CHECKS
 from cluster.management.diagnosis.setup_checks import check_setup
 from cluster.management.diagnosis.situation import DISTANT_S, SYNC_S_MAX, Situation
+from cluster.services.decisions import NodeProblem
+from cluster.services.vocabulary import Problem
 
 _Evidence: TypeAlias = Callable[[NodeAnswers, NodeAnswers], bool]
 """Whether a problem occurred between a node's previous report and its current one."""
@@ -28,12 +30,10 @@ _Evidence: TypeAlias = Callable[[NodeAnswers, NodeAnswers], bool]
 
 @attrs.frozen
 class _Rule:
-    """How to record a check's finding. `preposition` introduces the other affected nodes."""
+    """How to record a check's finding."""
 
-    kind: str
-    what: str
+    problem: Problem
     is_current: _Evidence = lambda _before, _now: True
-    preposition: str = "with"
 
 
 def _grows(metric: str, **labels: str) -> _Evidence:
@@ -52,40 +52,29 @@ def _lacks_cpu(before: NodeAnswers, now: NodeAnswers) -> bool:
 
 
 _REFUSED: Final = "resp_refused_total"
-_OPTIONS: Final = _Rule("options_differ", "has different options", preposition="from")
-_RULES: Final = {
-    "keys can be read and written": _Rule(
-        "quorum_lost", "lacks a quorum", lambda _, now: now.has_ring
-    ),
-    "probes are answered in time": _Rule(
-        "late_probes", "gets late answers", _grows("member_recent_late_probes"), "from"
-    ),
-    "nodes are close to each other": _Rule("long_round_trip", "has long round trips", _was_distant),
-    "links have enough bandwidth": _Rule(
-        "low_bandwidth", "has too little bandwidth", _grows("member_recent_queued_probes")
-    ),
-    "nodes are not overloaded": _Rule("short_of_cpu", "is short of CPU time", _lacks_cpu),
-    "no requests are refused for overload": _Rule(
-        "overloaded", "refuses requests", lambda _, now: any(x.shed for x in now.samples[-1:])
-    ),
-    "requests succeed": _Rule(
-        "requests_fail", "sees requests fail", _grows("quorum_failures_total")
-    ),
-    "scripts can run": _Rule("no_lua", "refuses scripts", _grows("scripts_without_lua_total")),
-    "clocks agree": _Rule("wrong_clock", "has a wrong clock"),
-    "plug-ins work": _Rule("plugin_fails", "has a failing plug-in"),
-    "nodes fit into their containers": _Rule("container_full", "is near its memory limit"),
-    "there is room for connections": _Rule("connections_full", "is near its connection limit"),
-    "missed writes arrive": _Rule("hints_stuck", "cannot deliver hints"),
-    "copies are compared": _Rule("not_compared", "does not compare its replicas"),
-    "certificates last": _Rule("certificate_expires", "needs a new certificate"),
+_RULES: Final[dict[str, _Rule]] = {
+    Check.QUORUMS: _Rule(Problem.QUORUM_LOST, lambda _, now: now.has_ring),
+    Check.PROBES: _Rule(Problem.LATE_PROBES, _grows("member_recent_late_probes")),
+    Check.DISTANCE: _Rule(Problem.LONG_ROUND_TRIP, _was_distant),
+    Check.BANDWIDTH: _Rule(Problem.LOW_BANDWIDTH, _grows("member_recent_queued_probes")),
+    Check.CPU: _Rule(Problem.SHORT_OF_CPU, _lacks_cpu),
+    Check.REFUSALS: _Rule(Problem.OVERLOADED, lambda _, now: any(x.shed for x in now.samples[-1:])),
+    Check.REQUESTS: _Rule(Problem.REQUESTS_FAIL, _grows("quorum_failures_total")),
+    Check.LUA: _Rule(Problem.NO_LUA, _grows("scripts_without_lua_total")),
+    Check.CLOCKS: _Rule(Problem.WRONG_CLOCK),
+    Check.PLUGINS: _Rule(Problem.PLUGIN_FAILS),
+    Check.CONTAINERS: _Rule(Problem.CONTAINER_FULL),
+    Check.CONNECTIONS: _Rule(Problem.CONNECTIONS_FULL),
+    Check.HINTS: _Rule(Problem.HINTS_STUCK),
+    Check.COMPARISONS: _Rule(Problem.NOT_COMPARED),
+    Check.CERTIFICATES: _Rule(Problem.CERTIFICATE_EXPIRES),
     **{
-        check: _Rule(f"redis_{reason}", "refuses Redis commands", _grows(_REFUSED, reason=reason))
+        check: _Rule(Problem[f"REDIS_{reason.name}"], _grows(_REFUSED, reason=reason))
         for reason, (check, _) in REFUSAL_CHECKS.items()
     },
-    "nodes have the same options": _OPTIONS,
-    "one setting for keyspace events": attrs.evolve(_OPTIONS, what="has different event options"),
-    "one release": _Rule("releases_differ", "runs a different release", preposition="from"),
+    Check.OPTIONS: _Rule(Problem.OPTIONS_DIFFER),
+    Check.EVENT_OPTIONS: _Rule(Problem.EVENT_OPTIONS_DIFFER),
+    Check.RELEASES: _Rule(Problem.RELEASES_DIFFER),
 }
 """By the name of the check."""
 
@@ -102,9 +91,9 @@ def problems_of(
     """
     for row in chain(*own.actor_problems.values()):
         if row["problem"] != "crashed":  # a crash has a trace record of its own
-            kind, what = f"actor_{row['problem']}", f"is {row['problem']}"
+            problem = Problem.ACTOR_STUCK if row["problem"] == "stuck" else Problem.ACTOR_SLOW
             detail = f"mailbox {row['mailbox']}"
-            yield NodeProblem(kind, what, detail, actor=row["actor"], lasted_s=row["oldest_s"])
+            yield NodeProblem(problem, detail, actor=row["actor"], lasted_s=row["oldest_s"])
     for node in own.nodes:  # there is none if an essential actor does not answer
         yield from _disk_problems(own, node)
         setup = check_setup(attrs.evolve(own, nodes=[node, *peers]))
@@ -112,16 +101,15 @@ def problems_of(
             rule = _RULES.get(finding.check)
             if rule and finding.word != "ok" and rule.is_current(before, node):
                 others = [each for each in finding.nodes if each != node.id]
-                what = f"{rule.what} {rule.preposition}" if others else rule.what
-                yield NodeProblem(rule.kind, what, finding.seen, others)
+                yield NodeProblem(rule.problem, finding.seen, others)
 
 
 def _disk_problems(own: Situation, node: NodeAnswers) -> Iterator[NodeProblem]:
     """One check covers all disk problems. The journal records failures itself."""
     latest_s = max((percentile(each.syncs, 0.5) or 0 for each in node.samples[-1:]), default=0)
     if own.slow_disks and latest_s > SYNC_S_MAX:
-        yield NodeProblem("slow_disk", "has a slow disk", own.slow_disks[node.id])
+        yield NodeProblem(Problem.SLOW_DISK, own.slow_disks[node.id])
     if own.late_disks and not own.failing_disks:
         behind_s = node.metric("journal_behind_seconds")
         detail = f"nothing saved for {behind_s:.0f} s"
-        yield NodeProblem("disk_behind", "has a hanging disk", detail, lasted_s=behind_s)
+        yield NodeProblem(Problem.DISK_BEHIND, detail, lasted_s=behind_s)

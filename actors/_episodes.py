@@ -1,0 +1,151 @@
+"""Converts the trace records that belong in the story to episodes, which have named fields."""
+
+import json
+from collections.abc import Iterable
+from functools import partial
+from typing import Any, Final
+
+import attrs
+
+from actors._fields import (
+    ACTOR,
+    AT,
+    BYTES,
+    INCARNATION,
+    KIND,
+    OUTCOME,
+    QUEUE_LEN,
+    TOOK,
+    TYPE,
+    WAITED,
+    Record,
+)
+from actors._old_phrases import code_and_subject
+from actors._vocabulary import Vocabulary
+
+STALL: Final = "stands_still"
+_INTERNAL: Final = frozenset({"origin", "code", "subject"})
+
+
+@attrs.frozen(kw_only=True)
+class Episode:
+    """An event in the story, or several that share a line.
+
+    Attributes:
+        nodes: In the order in which they first made the decision.
+        what: The phrase for people. Nothing may depend on it.
+        kind: The code for programs. Related codes may share one.
+        times: How often a flapping problem occurred. The last time began at `last_since_s`.
+        origin: The kind of its trace record.
+        subject: The variable part of the phrase, such as a number.
+    """
+
+    since_s: float
+    until_s: float
+    nodes: list[str]
+    actor: str
+    what: str
+    peers: list[str] = attrs.field(factory=list)
+    amount: int = 0
+    kind: str
+    detail: str = ""
+    times: int = 1
+    last_since_s: float | None = None
+    origin: str
+    code: str = attrs.field(default=attrs.Factory(lambda self: self.kind, takes_self=True))
+    subject: str = ""
+
+    def shifted(self, by_s: float) -> "Episode":
+        """Return the episode on another clock."""
+        last_s = None if self.last_since_s is None else self.last_since_s + by_s
+        since_s, until_s = self.since_s + by_s, self.until_s + by_s
+        return attrs.evolve(self, since_s=since_s, until_s=until_s, last_since_s=last_s)
+
+    def as_row(self) -> dict[str, Any]:
+        """Return the fields that `--json` prints."""
+        return attrs.asdict(self, filter=lambda field, _: field.name not in _INTERNAL)
+
+
+def story_outcome(peers: Iterable[str] = (), subject: str = "", detail: str = "") -> str:
+    """Return the `outcome` of a decision or problem whose `type` is a code of the vocabulary."""
+    fields = {"peers": [each for each in peers if each], "subject": subject, "detail": detail}
+    return json.dumps({name: value for name, value in fields.items() if value})
+
+
+def episode_of(node: str, record: Record, vocabulary: Vocabulary) -> Episode:
+    """Convert a decision, problem, fault, crash, restart or stall."""
+    origin = record[KIND]
+    if origin == "fault":
+        return _of_fault(record)
+    actor = record[ACTOR].removeprefix(f"/{node}").removeprefix("/")
+    episode = partial(Episode, nodes=[node], actor=actor, origin=origin)
+    instant = partial(episode, since_s=record[AT], until_s=record[AT], amount=1)
+    if origin == "fail":
+        return instant(kind="actor_crashed", what="crashes", detail=record[OUTCOME])
+    if origin == "restart":
+        return instant(kind="restarts_this_actor", what="restarts this actor")
+    until_s = record[AT] - record[WAITED]
+    since_s = until_s - record[TOOK]
+    if origin == "note":
+        return episode(since_s=since_s, until_s=until_s, kind=STALL, what="stands still")
+    fields = _named_fields(record, vocabulary) or _old_fields(record, since_s)
+    return episode(since_s=since_s, until_s=until_s, amount=record[BYTES], **fields)
+
+
+def _named_fields(record: Record, vocabulary: Vocabulary) -> dict[str, Any] | None:
+    """Decode a record that has a code and a `story_outcome`; None if it has not."""
+    try:
+        fields = {"peers": [], "subject": "", "detail": ""} | json.loads(record[OUTCOME])
+        peers = list(map(str, fields["peers"]))
+    except (ValueError, TypeError, RecursionError):
+        return None
+    code, subject = record[TYPE], str(fields["subject"])
+    term = vocabulary.term(code)
+    return {
+        "code": code,
+        "kind": term.kind or code,
+        "what": term.text(subject, has_peers=bool(peers)),
+        "subject": subject,
+        "peers": peers,
+        "detail": str(fields["detail"]),
+    }
+
+
+def _old_fields(record: Record, since_s: float) -> dict[str, Any]:
+    """Decode a record that has a phrase, and that an old node may have merged with others."""
+    fields: dict[str, Any]
+    if record[KIND] == "problem":
+        what, names, detail = (*record[OUTCOME].split("; ", 2), "", "")[:3]
+        fields = {"kind": record[TYPE], "subject": what, "detail": detail}
+    else:
+        what, names = record[TYPE], record[OUTCOME]
+        fields = dict(zip(("kind", "subject"), code_and_subject(what), strict=True))
+    if repeats := record[QUEUE_LEN]:
+        fields |= {"times": 1 + repeats, "last_since_s": since_s + record[INCARNATION] / 1000}
+    return fields | {"what": what, "peers": names.split(",") if names else []}
+
+
+def as_old_record(node: str, episode: Episode) -> Record:
+    """Return a record with a phrase, which `episode_of` and release 0.9.0 read as this episode."""
+    kind, name, outcome = "decision", episode.what, ",".join(episode.peers)
+    if episode.detail:
+        kind, name, outcome = "problem", episode.kind, f"{name}; {outcome}; {episode.detail}"
+    last_ms = round(((episode.last_since_s or episode.since_s) - episode.since_s) * 1000)
+    return (
+        0, episode.until_s, kind, f"/{node}/{episode.actor}".rstrip("/"), last_ms, 0, 0, 0,
+        name, episode.times - 1, 0.0, episode.until_s - episode.since_s, outcome, episode.amount,
+    )  # fmt: skip
+
+
+def _of_fault(record: Record) -> Episode:
+    """Convert a fault to an episode of the affected node, or of the message's sender."""
+    at_s = record[AT] - record[WAITED]
+    episode = partial(Episode, origin="fault", kind="fault", subject=record[OUTCOME], since_s=at_s)
+    verb, _, fault = record[OUTCOME].partition(": ")
+    sender, _, receiver = record[ACTOR].partition(">")
+    if receiver:
+        what = f"has background messages {verb} (fault: {fault})"
+        return episode(until_s=at_s, nodes=[sender], actor="", what=what, amount=1)
+    node, _, actor = record[ACTOR].removeprefix("/").partition("/")
+    what = f"is {verb} (fault: {fault})"
+    return episode(until_s=at_s + record[TOOK], nodes=[node], actor=actor, what=what)

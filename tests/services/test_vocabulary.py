@@ -1,0 +1,120 @@
+"""The table of decisions: its codes are stable, and its phrases change nothing but text."""
+
+import json
+
+import attrs
+import msgpack
+import pytest
+
+from actors.__main__ import main
+from actors._episodes import episode_of
+from actors._old_phrases import code_and_subject
+from actors.calls import as_old_record, gather
+from actors.tracing import TraceLog, write_ring
+from cluster.management.control.story import story_body, story_episodes
+from cluster.services.decisions import NodeProblem, record_decision, record_problem
+from cluster.services.vocabulary import VOCABULARY, Decision, Problem
+
+CONFUSING = "cannot reach; reaches, 7 {0} (it stalled): {}"
+REWORDED = attrs.evolve(
+    VOCABULARY,
+    terms={code: attrs.evolve(term, phrase=CONFUSING) for code, term in VOCABULARY.terms.items()},
+)
+
+
+def eventful_trace(vocabulary):
+    """Return a trace with a flapping link, a brief complaint, and every decision and problem."""
+    now = 0.0
+    trace = TraceLog("n1", prefix=0, clock=lambda: now, vocabulary=vocabulary)
+    steps = [Decision.CANNOT_REACH, Decision.REACHES] * 5
+    steps += [Decision.HEARS_THAT_CLIENTS_CANNOT_REACH, Decision.HEARS_THAT_CLIENTS_REACH]
+    for decision in steps:
+        now += 1
+        record_decision(trace, "/n1/peers", decision, ["n3"])
+    for decision in Decision:
+        now += 10
+        record_decision(trace, "/n1/other", decision, ["n2"], subject="7")
+    for problem in Problem:
+        for _ in range(2):
+            now += 1
+            record_problem(trace, NodeProblem(problem, f"at; {now}", ["n2"], lasted_s=1))
+    trace.add("wait", "/n1/resp", "disk", chain=5, took=1)
+    trace.add("call", "/n1/resp", "SET", chain=5, outcome="ok", took=1)
+    return trace
+
+
+def shown(capsys, path, *flags):
+    assert main([str(path), *flags, "--json"]) == 0
+    return [json.loads(line) for line in capsys.readouterr().out.splitlines()]
+
+
+def test_rewording_changes_only_the_text(tmp_path, capsys):
+    results = []
+    for vocabulary in (VOCABULARY, REWORDED):
+        trace = eventful_trace(vocabulary)
+        write_ring(trace, tmp_path / "n1")
+        rows = shown(capsys, tmp_path / "n1", "--story", "1000")
+        live = gather(story_episodes(story_body(trace)), vocabulary, 1000).episodes
+        assert [each.as_row() for each in live] == rows
+        call, *_ = shown(capsys, tmp_path / "n1", "--slow")
+        texts = [row.pop("what") for row in rows], call.pop("why")
+        results.append((rows, call, texts))
+    (rows, call, texts), (new_rows, new_call, new_texts) = results
+    assert (new_rows, new_call) == (rows, call)
+    assert [(x["kind"], x["times"]) for x in rows[:3]] == [
+        ("cannot_reach", 5),
+        ("reaches", 1),
+        ("starts", 1),
+    ]
+    assert len(rows) == 2 + len(Decision) + len(Problem)
+    assert (call["cause"], texts[1]) == ("disk", "waited 1000 ms for the disk of n1")
+    assert all("{0}" in each for each in (*new_texts[0], new_texts[1]))
+
+
+def test_a_decision_ends_only_known_decisions():
+    ended = [code for term in VOCABULARY.terms.values() for code in term.ends]
+    assert len(ended) == len({*ended})
+    assert {*ended} <= {each.code for each in Decision}
+
+
+@pytest.mark.parametrize(
+    ("phrase", "decision", "subject"),
+    [
+        ("adopts ring 7 of", Decision.ADOPTS_RING, "7"),
+        ("evicts records, as its memory is full", Decision.EVICTS_RECORDS, ""),
+        ("hears that clients cannot reach db from", Decision.HEARS_THAT_CLIENTS_CANNOT_REACH, "db"),
+        ("hears that clients reach db again from", Decision.HEARS_THAT_CLIENTS_REACH, "db"),
+        ("leads database 16", Decision.LEADS_DATABASE, "16"),
+        ("leaves out failed calls, as there are too many", Decision.LEAVES_OUT_FAILED_CALLS, ""),
+    ],
+)
+def test_an_old_phrase_has_the_code_of_today(phrase, decision, subject):
+    assert code_and_subject(phrase) == (decision.code, subject)
+
+
+def test_old_and_new_nodes_share_a_line():
+    old = TraceLog("n1", prefix=0, clock=lambda: 1.0)
+    old.add("decision", "/n1/peers", "cannot reach", outcome="n3")
+    old_body = story_body(old)
+    del old_body["episodes"]
+    new = TraceLog("n2", prefix=0, clock=lambda: 1.0, vocabulary=REWORDED)
+    record_decision(new, "/n2/peers", Decision.CANNOT_REACH, ["n3"])
+    episodes = story_episodes(old_body) + story_episodes(story_body(new))
+    (line,) = gather(episodes, VOCABULARY, 10).episodes
+    assert (line.kind, line.nodes, line.peers) == ("cannot_reach", ["n1", "n2"], ["n3"])
+
+
+def test_the_last_release_reads_the_same_lines_from_the_records():
+    for episode in gather(
+        story_episodes(story_body(eventful_trace(VOCABULARY))), VOCABULARY, 1000
+    ).episodes:
+        read = episode_of("n1", as_old_record("n1", episode), VOCABULARY)
+        assert read.as_row() == episode.as_row() | {"kind": read.kind}
+
+
+@pytest.mark.parametrize("text", [7, "[", "[]", '{"terms": {"a": {"phrase": 1}}}', '{"x": 1}'])
+def test_a_damaged_vocabulary_is_a_bad_file(tmp_path, capsys, text):
+    header = {"format": "actors-trace", "version": 1, "node": "n1", "boot_id": 1, "anchor_s": 0.0}
+    (tmp_path / "n1").write_bytes(msgpack.packb(header | {"vocabulary": text}))
+    assert main([str(tmp_path / "n1"), "--story"]) == 2
+    assert "not a trace file" in capsys.readouterr().err
