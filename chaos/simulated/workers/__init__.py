@@ -19,7 +19,7 @@ descriptions   describes requests, queries and results
 The boundary:
 boundary       decides what may leave the simulation
 connections    leads connections to a declared service, the simulated Redis or an error
-descriptors    `select`, `poll` and `epoll` for simulated sockets
+host_patches   patches that apply to fixtures too
 databases      the addresses of databases
 escapes        what `boundary` reports
 

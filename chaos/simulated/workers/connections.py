@@ -7,16 +7,13 @@ drivers are checked where Python calls them.
 
 import _socket
 import asyncio
-import inspect
 import ipaddress
 import socket
 import ssl
 import sys
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cache, partial
-from importlib import import_module
-from types import ModuleType
+from functools import partial
 from typing import Any, Final
 
 from chaos.errors import NotPossible
@@ -24,7 +21,6 @@ from chaos.simulated.workers.boundary import (
     Host,
     add_audit_hook,
     check_connection,
-    current_host,
     has_redis,
     is_allowed,
     is_ours,
@@ -34,57 +30,16 @@ from chaos.simulated.workers.boundary import (
     rules_of,
 )
 from chaos.simulated.workers.databases import libpq_addresses
-from chaos.simulated.workers.descriptors import simulate_descriptors
+from chaos.simulated.workers.host_patches import SharedPatches, installed, intercept
 from chaos.simulated.workers.loop import Loop
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.private_names import expected_names
 from chaos.simulated.workers.process import Process
+from chaos.simulated.workers.redis.descriptors import simulate_descriptors
 from chaos.simulated.workers.redis.streams import RedisSocket, RedisTransport
 from chaos.simulated.workers.redis.wire import open_wire
 
 _TRANSFERS: Final = ("send", "sendall", "sendfile", "recv", "recv_into", "recvfrom")
-
-
-class SharedPatches:
-    """Patches that fixtures and runs both need. They stay until their last user has ended."""
-
-    def __init__(self, apply: Callable[[Patches], None]) -> None:
-        self._apply, self._patches, self._users = apply, Patches(), 0
-
-    def __call__(self, user: Patches) -> None:
-        """Apply the patches, at least until `user` is closed."""
-        self._users += 1
-        user.callback(self._release)
-        if self._users == 1:
-            self._apply(self._patches)
-
-    def _release(self) -> None:
-        self._users -= 1
-        if not self._users:
-            self._patches.close()
-
-
-def intercept(patches: Patches, owner: Any, name: str, instead: Callable[..., Any]) -> None:
-    """Like `Patches.redirect`, but also in fixtures: call `instead(host, original, ...)`."""
-    original = getattr(owner, name)
-    is_class_method = isinstance(inspect.getattr_static(owner, name), classmethod)
-    original = original.__func__ if is_class_method else original
-
-    def call(*args: Any, **kwargs: Any) -> Any:
-        __tracebackhide__ = True
-        host = current_host()
-        return instead(host, original, *args, **kwargs) if host else original(*args, **kwargs)
-
-    patches.set(owner, name, classmethod(call) if is_class_method else call)
-
-
-@cache
-def installed(name: str) -> ModuleType | None:
-    """Import a module now, since the application may do so later. None if that is impossible."""
-    try:
-        return import_module(name)
-    except ImportError:
-        return None
 
 
 @SharedPatches

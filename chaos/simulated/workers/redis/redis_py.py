@@ -8,8 +8,8 @@ from typing import Any
 
 from chaos.errors import NotPossible
 from chaos.simulated.workers.boundary import Host, rules_of
-from chaos.simulated.workers.connections import SharedPatches, installed, intercept
 from chaos.simulated.workers.escapes import REDIS_CLIENTS
+from chaos.simulated.workers.host_patches import SharedPatches, installed, intercept
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.redis.pools import separate_pools
 

@@ -12,9 +12,9 @@ from weakref import WeakKeyDictionary
 import attrs
 
 from chaos.errors import NotPossible
-from chaos.simulated.workers.descriptors import new_descriptor, wait_for
 from chaos.simulated.workers.loop_bridge import in_trio
 from chaos.simulated.workers.origins import called_from_here
+from chaos.simulated.workers.redis.descriptors import new_descriptor, wait_for
 from chaos.simulated.workers.redis.wire import Wire, WorkerWire
 
 PEER: Final = ("127.0.0.1", 6379)
