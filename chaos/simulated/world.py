@@ -53,7 +53,7 @@ from chaos.world.base import (
 )
 from chaos.world.faults import MS, FaultHandle, NetworkFault
 from chaos.world.gauges import FRAMES, work_of
-from chaos.world.names import EVERYONE, Selection
+from chaos.world.names import EVERYONE, Selection, needs_nodes
 from chaos.world.workers import Errors
 from cluster.client import Cache
 from cluster.client.entry import Stamp
@@ -220,7 +220,7 @@ class SimulatedWorld(World):
         return self.open_random_faults(kinds, left_out, max_ttl)
 
     def pause(self, node: str) -> FaultHandle:
-        """Pause a node or worker. Of a scenario's own client, only the traffic is held."""
+        """Pause a node or worker. Of a Redis server or another client, the traffic is held."""
         if node not in self.clients and node not in self.redis_servers:
             return super().pause(node)
         worker = self.supervisor.workers.get(node)
@@ -781,6 +781,8 @@ def checked_options(nodes: int, options: Mapping[str, Any]) -> dict[str, Any]:
     """
     if not 0 <= nodes <= NODES_MAX:
         raise ScenarioError(f"a simulated cluster has 0 to {NODES_MAX} nodes, not {nodes}")
+    if options and not nodes:
+        raise needs_nodes(f"the node option {min(options)}")
     known = {each.field: each for each in options_of(Config)}
     unknown = sorted(set(options) - set(known))
     if unknown:

@@ -143,7 +143,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
         return self._rule(text, ((left_rest, right_rest), (right_rest, left_rest)), kind="cut")
 
     def isolate(self, node: str) -> FaultHandle:
-        """Isolate a node or worker from all other nodes and clients."""
+        """Isolate a node, Redis server or worker from all other nodes and clients."""
         alone = self.select(self.node(node))
         rest = Selection((EVERYONE,), without=frozenset((node,)))
         return self._rule(f"isolate {node}", ((alone, rest), (rest, alone)), kind="cut")
@@ -165,7 +165,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
         return self._stalling(f"pause {node}", lambda: self._unpause(node), node)
 
     def resume(self, node: str) -> None:
-        """End every pause of this node or worker."""
+        """End every pause of this node, Redis server or worker."""
         self._end_pauses_of(self.node(node))
 
     def _end_pauses_of(self, node: str) -> None:

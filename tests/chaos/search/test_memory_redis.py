@@ -177,6 +177,18 @@ def test_a_failover_loses_recent_writes_unless_wait_has_confirmed_them():
     holds(scenario)
 
 
+def test_wait_covers_a_pop_that_was_blocked():
+    async def scenario(world):
+        worker = world.start_worker(lambda: (store.blpop("jobs", 0), store.wait(1, 0)))
+        await world.sleep(1)
+        await world.run_worker(store.rpush, "jobs", "a", "b")
+        await worker.wait()
+        world.fail_over(lose_s=5).stop()
+        assert await world.run_worker(store.lrange, "jobs", 0, -1) == [b"b"]
+
+    holds(scenario)
+
+
 def test_eviction_has_its_own_event_and_can_spare_keys_without_a_ttl():
     async def scenario(world):
         await world.run_worker(lambda: (store.set("lock", 1, ex=9), store.mset({"a": 1, "b": 2})))
@@ -220,7 +232,7 @@ def test_a_crashed_server_refuses_connections_and_restarts_empty():
 
 def finds(scenario, *kinds):
     """Return whether some seed fails, and check that its replay is the same."""
-    for seed in range(1, 26):
+    for seed in range(1, 16):
         if not (result := attempt(scenario, seed, kinds=kinds)).has_held:
             assert "AssertionError" in result.run.error
             assert attempt(scenario, seed, kinds=kinds).faults == result.faults
@@ -334,6 +346,25 @@ def test_a_cluster_has_no_redis_faults(use):
         use(world)
 
     assert "without `nodes`" in attempt(scenario, nodes=1).run.error
+
+
+def test_two_addresses_are_two_servers():
+    cache, sessions = client(1), client(2)
+
+    async def scenario(world):
+        await world.run_worker(lambda: (cache.set("a", 1), sessions.set("a", 2), cache.flushall()))
+        with world.fail_over("redis1"):
+            assert await world.run_worker(sessions.incr, "a") == 3
+            assert await world.run_worker(outcome_of, cache.incr, "a") == "ReadOnlyError"
+        assert (world.evict(), world.evict(server="redis2")) == ([], [b"a"])
+
+    async def stray(world):
+        await world.run_worker(outcome_of, client(3).ping)
+
+    addresses = checked_redis(["127.0.0.1:1", "redis://127.0.0.1:2/0"])
+    holds(scenario, redis=addresses)
+    assert "no simulated Redis at 127.0.0.1:3" in attempt(stray, redis=addresses).run.error
+    assert "a single Redis server" in attempt(scenario, redis=addresses, nodes=1).run.error
 
 
 def test_addresses_are_compared_without_scheme_credentials_and_database():

@@ -21,7 +21,7 @@ from tests.chaos.kit.applications import holds
 PROGRAM = shutil.which(os.environ.get("REDIS_SERVER", "redis-server"))
 pytestmark = [pytest.mark.nightly, pytest.mark.skipif(not PROGRAM, reason="needs redis-server")]
 
-REFUSED = re.compile("OOM|READONLY|LOADING")
+REFUSED = re.compile("(OOM|READONLY|LOADING).*|ERR WAIT cannot be used with replica instances")
 SESSIONS = [
     "set a 2; get a; del list; expire a 100; incr n; publish news 1; ping; echo 1",
     "lmove list other left left; lpop list; blpop list 0.01; brpoplpush list other 0.01",
@@ -53,7 +53,7 @@ LEFT_OUT = {"auth", "quit", "sentinel", "waitaof"}
 def replies(port, session):
     """Send commands on one connection, and return the replies with the errors' original text."""
     connection = redis.Connection(
-        host="127.0.0.1", port=port, protocol=2, parser_class=VerbatimErrors
+        host="127.0.0.1", port=port, protocol=2, driver_info=None, parser_class=VerbatimErrors
     )
     found = []
     for command in session.split("; "):
@@ -79,7 +79,7 @@ def refusals(port):
         if name not in LEFT_OUT and Trait.SUBSCRIBES not in command.traits:
             arguments = SUBCOMMANDS.get(name) or "0.5 " * (abs(command.arity) - 1)
             [reply] = replies(port, f"{name} {arguments}")
-            found[name] = reply if isinstance(reply, str) and REFUSED.match(reply) else None
+            found[name] = (error := REFUSED.match(str(reply))) and error[0]
     return found
 
 

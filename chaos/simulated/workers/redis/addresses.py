@@ -36,7 +36,7 @@ def server_of(addresses: Addresses, address: str) -> int:
     if (address := _normalized(address)) not in addresses:
         raise NotPossible(
             f"there is no simulated Redis at {address}, only at {', '.join(addresses)}: add the "
-            "address to the test's `redis` list"
+            "address to the test's `redis` list, or declare it with `allow_real`"
         )
     return addresses.index(address)
 

@@ -15,7 +15,7 @@ from cluster.config.redis_ports import PortKind
 from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.access.access_control import AccessControl
 from cluster.gateway.access.identity_file import Identities
-from cluster.redis.core.commands.answers import OK, Answer, Problem, encoded
+from cluster.redis.core.commands.answers import OK, Answer, ErrorCause, Problem, encoded
 from cluster.redis.core.commands.cell import CommandError
 from cluster.redis.core.commands.table import RedisCommand, Trait
 from cluster.redis.core.event_setting import is_on
@@ -46,6 +46,7 @@ SETTINGS: Final = {"appendonly": "no", "maxclients": "10000", "proto-max-bulk-le
 SENTINEL: Final = "mymaster", {PortKind.ORDERED: "127.0.0.1:6379"}
 COPIES: Final = 2
 """The primary and its replica."""
+_WAIT_AT_REPLICA: Final = "ERR {} cannot be used with replica instances."
 _IN_INFO: Final = {
     Refusal.READONLY: (b"\nrole:master", b"\nrole:slave"),
     Refusal.LOADING: (b"\nloading:0", b"\nloading:1"),
@@ -90,10 +91,16 @@ class MemoryConnection(RespConnection):
         super().__init__(*arguments, repeats=_PlainErrors())  # type: ignore[misc]  # they end before it
         self._server: Final = server
         self._wrote_at_s = -math.inf
+        """When its last write ended, which is what WAIT waits for. Infinite during a write."""
+
+    async def answer(self, requests: Sequence[Sequence[bytes]] = ()) -> None:
+        """See `RespConnection.answer`."""
+        await super().answer(requests)
+        self._wrote_at_s = min(self._wrote_at_s, self._server.environment.now())
 
     def _refusal(self, command: RedisCommand, words: Sequence[bytes]) -> Problem | None:
         if command.is_write:
-            self._wrote_at_s = self._server.environment.now()
+            self._wrote_at_s = math.inf
         is_queued = self._transaction.is_open and Trait.UNQUEUED not in command.traits
         return super()._refusal(command, words) or self._server.refusal_of(
             command, words, is_queued=is_queued
@@ -111,6 +118,8 @@ class MemoryConnection(RespConnection):
         return answer
 
     async def _wait(self, name: str, arguments: Sequence[bytes], services: Services) -> Answer:
+        if Refusal.READONLY in self._server.refusals:
+            return Problem(_WAIT_AT_REPLICA.format(name.upper()), cause=ErrorCause.CLUSTER)
         durability = _Durability(
             services.ordered.node, services.store, services.reports.refusals, self._client,
             may_block=services.may_block,
