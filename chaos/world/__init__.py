@@ -101,7 +101,7 @@ class World(Application, RedisFaults, OpenLoads, Changes, Settling):
     # ------------------------------------------------------------------ node lifecycle
 
     async def crash(self, node: str) -> None:
-        """Kill a node, Redis server or worker like SIGKILL, without cleanup. Memory is lost."""
+        """Kill a node, Redis server or worker like SIGKILL: no cleanup, and memory is lost."""
         if self.node(node) in self._stopping:
             self._stopping.remove(node)
             self._to_state(node, CRASHED)
@@ -140,7 +140,7 @@ class World(Application, RedisFaults, OpenLoads, Changes, Settling):
         self._end_faults_of(node)
 
     async def restart(self, node: str) -> None:
-        """Restart a node or Redis server without its old memory, or run a worker's function again."""
+        """Restart a node or Redis server without its memory, or run a worker's function again."""
         self.node(node, CRASHED, STOPPED, FAILED)
         await self.confirmed()
         self._to_state(node, STARTING)

@@ -15,6 +15,8 @@ from chaos.simulated.workers.redis.addresses import checked_redis, default_nodes
 from cluster.client.blocking import connect
 from tests.chaos.kit import applications
 
+pytestmark = pytest.mark.slow
+
 holds = partial(applications.holds, redis=True, nodes=0)
 attempt = partial(applications.attempt, redis=True, nodes=0)
 
@@ -240,7 +242,6 @@ def finds(scenario, *kinds):
     return False
 
 
-@pytest.mark.slow
 def test_a_failover_is_a_default_fault():
     async def scenario(world, kinds):
         sha = await world.run_worker(store.script_load, "return redis.call('incr', KEYS[1])")
@@ -252,7 +253,6 @@ def test_a_failover_is_a_default_fault():
     assert not finds(scenario, "nodes", "network", "oom")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kinds", "ttl_s", "waits", "is_found"),
     [
