@@ -14,6 +14,7 @@ from chaos.history.result import Verdict
 from chaos.simulated.workers.redis.addresses import checked_redis, default_nodes, server_of
 from cluster.client.blocking import connect
 from tests.chaos.kit import applications
+from tests.chaos.search.test_pytest import run_pytest
 
 pytestmark = pytest.mark.slow
 
@@ -365,6 +366,32 @@ def test_two_addresses_are_two_servers():
     holds(scenario, redis=addresses)
     assert "no simulated Redis at 127.0.0.1:3" in attempt(stray, redis=addresses).run.error
     assert "a single Redis server" in attempt(scenario, redis=addresses, nodes=1).run.error
+
+
+PROJECT = """
+import pytest, redis, chaos
+
+URLS = ["redis://127.0.0.1:1", "redis://127.0.0.1:2/5"]
+cache, sessions = map(redis.from_url, URLS)
+
+@pytest.fixture
+def filled():
+    sessions.set("a", "kept")
+    cache.set("a", "flushed")
+    cache.flushall()
+    cache.set("b", 1)
+
+@chaos.test(redis=URLS, seeds=2, intended=["no_faults", "no_writes"])
+async def test_fixtures_reach_their_servers(world, filled):
+    assert not world.nodes
+    assert await world.run_worker(sessions.mget, "a", "b") == [b"kept", None]
+    assert await world.run_worker(cache.mget, "a", "b") == [None, b"1"]
+"""
+
+
+def test_fixtures_write_to_their_own_servers(tmp_path):
+    (tmp_path / "test_app.py").write_text(PROJECT)
+    assert "1 passed" in (output := run_pytest(tmp_path)), output
 
 
 def test_addresses_are_compared_without_scheme_credentials_and_database():

@@ -32,7 +32,7 @@ from chaos.simulated.workers.redis.memory_server import MemoryServer
 from chaos.simulated.workers.redis.refusals import Refusal
 from chaos.simulated.workers.redis.sockets import RedisEndpoint
 from chaos.simulated.workers.redis.tcp import RETRANSMIT_S, Direction, ServerEnd
-from chaos.simulated.workers.threads import block_on, on_loop
+from chaos.simulated.workers.threads import on_loop
 from cluster.config.redis_ports import PortKind
 from cluster.core.messages.operations import Effect
 from cluster.core.types import MS_PER_S
@@ -209,7 +209,6 @@ class RelayedConnection(RedisEndpoint):
 
     def __init__(self, server: RedisServer, process: Process) -> None:
         super().__init__()
-        self.address = ""
         self.unanswered: Final = dict[SentCommand, None]()
         self.answered: Final = list[SentCommand]()
         self._server: Final = server
@@ -227,7 +226,11 @@ class RelayedConnection(RedisEndpoint):
 
     async def connect(self, timeout_s: float | None) -> None:
         """Open the connection, or raise what a socket would."""
-        host, client = self._server.host_for(self.address), self.process.name
+        try:
+            host, client = self._server.host_for(self.address), self.process.name
+        except NotPossible:
+            self.is_closed = True
+            raise
         cluster = self._server.simulation.cluster
         rng = self.process.local(Direction, lambda: random_stream(cluster.seed, f"redis/{client}"))
         self._to_server = Direction(cluster, rng, client, host)
@@ -249,10 +252,6 @@ class RelayedConnection(RedisEndpoint):
         """Send `SentCommand` objects."""
         self.unanswered.update((each, None) for each in commands if not each.is_handshake)
         self._to_server.send(partial(self._relay_commands, [*commands]))
-
-    def wait(self, timeout_s: float | None) -> None:
-        """See `RedisEndpoint.wait`."""
-        block_on(self.process, partial(self._until, lambda: self.is_readable, timeout_s))
 
     async def readable(self) -> None:
         """See `RedisEndpoint.readable`."""
