@@ -1,6 +1,7 @@
 """The tests in the guide for Redis users find their bugs, and pass after the fixes."""
 
 import re
+import socket
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,18 @@ FILES = {
     name: code.replace("redis.example.com", "127.0.0.1:1")
     for code, name in re.findall(r"```python\n(# (\S+)\n.*?)```", GUIDE, re.DOTALL)
 }
+CELERY = FILES.pop("test_invoices.py")
+
+
+@pytest.mark.nightly
+def test_the_celery_example_finds_a_lost_task(tmp_path):
+    with socket.socket() as held:
+        held.bind(("127.0.0.1", 0))
+        code = CELERY.replace("127.0.0.1:1", "{}:{}".format(*held.getsockname()))
+        (tmp_path / "test_invoices.py").write_text(code)
+        out = run_pytest(tmp_path)
+    assert ("assert [] == [7]" in out, "was killed" in out) == (True, True), out
+    assert "replay differed" not in out
 
 
 def test_the_examples_fail_as_shown_and_the_fix_holds(tmp_path):

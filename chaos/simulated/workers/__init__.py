@@ -9,6 +9,7 @@ private_names  the private names of other projects, and the check that they exis
 clocks         gives workers, the scenario and fixtures one clock
 signals        gives each process its own signal handlers and alarm
 exits          runs or drops the exit handlers and finalizers of a process
+process_globals gives each process its own values of a library's globals
 watchdog       interrupts code that never gives control back
 
 Fault points and reports:
@@ -42,6 +43,7 @@ Clients and databases:
 clients        gives each process its own clients, on the simulated network
 asyncio_client does the same for the asyncio client
 redis          the simulated Redis, and its clients
+celery         separates the state of Celery's workers, and makes their ids repeatable
 django         schedules ORM queries, and rolls back the transactions of killed processes
 postgres       simulates lock waits and deadlocks
 queries        records Django's queries for reports

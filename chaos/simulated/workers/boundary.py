@@ -43,6 +43,7 @@ NO_FORK: Final = (
 )
 
 _THREAD: Final = "use of real {}", "Start them in the worker, with `threading`"
+_SOCKET_PAIR: Final = socket.socketpair.__code__
 _getaddrinfo: Final = _socket.getaddrinfo
 _blocks: Final[list[set[str]]] = []
 """The services of each open `allow_real` block."""
@@ -225,7 +226,7 @@ def _send_to(host: Host, _: object, address: object) -> None:
 def is_socket_pair() -> bool:
     """Whether the caller is Windows' `socketpair`, which connects over TCP."""
     stack = traceback.walk_stack(sys._getframe())  # noqa: SLF001 - documented
-    return any(each.f_code is socket.socketpair.__code__ for each, _ in stack)
+    return any(each.f_code is _SOCKET_PAIR for each, _ in stack)
 
 
 def _spawn(host: Host, program: Any, *_: object) -> None:

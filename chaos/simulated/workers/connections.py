@@ -35,9 +35,10 @@ from chaos.simulated.workers.loop import Loop
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.private_names import expected_names
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.redis.descriptors import simulate_descriptors
+from chaos.simulated.workers.redis.descriptors import own_pairs, simulate_descriptors
 from chaos.simulated.workers.redis.streams import RedisSocket, RedisTransport
 from chaos.simulated.workers.redis.wire import open_wire
+from chaos.simulated.workers.threads import current_worker_thread
 
 _TRANSFERS: Final = ("send", "sendall", "sendfile", "recv", "recv_into", "recvfrom")
 
@@ -51,6 +52,7 @@ def guard_connections(patches: Patches) -> None:
     replace(socket.socket, "connect", partial(_connect, None))
     replace(socket.socket, "connect_ex", partial(_connect, 0))
     replace(socket.socket, "accept", _accept)
+    replace(socket, "socketpair", _create_pair)
     for name in _TRANSFERS if sys.platform == "win32" else (*_TRANSFERS, "sendmsg"):
         replace(socket.socket, name, _transfer)
     for name in ("send", "read", "write"):
@@ -127,10 +129,21 @@ def _accept(host: Host, accept: Callable[[Any], Any], listener: Any) -> Any:
     return end, address
 
 
+def _create_pair(host: Host, create: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+    pair = create(*args, **kwargs)
+    if current_worker_thread() is not None and isinstance(host, Process):
+        for end in pair:
+            own_pairs(host).sockets[end.fileno()] = end
+            host.simulation.after_run.callback(end.close)
+    return pair
+
+
 def _transfer(host: Host, transfer: Callable[..., Any], end: Any, *args: Any, **kwargs: Any) -> Any:
     __tracebackhide__ = True
     with suppress(OSError):  # it is not connected
-        if peer := end.getpeername():
+        if end.fileno() in own_pairs(host):
+            own_pairs(host).wake()
+        elif peer := end.getpeername():
             check_connection(host, name_of(peer))
             loop = asyncio._get_running_loop()  # noqa: SLF001 - documented
             if isinstance(loop, Loop) and transfer.__name__.startswith("send"):

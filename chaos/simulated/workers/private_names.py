@@ -112,6 +112,13 @@ PRIVATE_NAMES: Final = (
     Names("valkey.asyncio:Connection", "_reader _writer _parser"),
     Names("valkey.asyncio:ConnectionPool", "_available_connections _in_use_connections"),
     Names("valkey.asyncio:BlockingConnectionPool", "_available_connections"),
+    Names("celery:Celery", "_pool _backend_cache"),
+    Names("celery:Task", "__trace__"),
+    Names("celery._state", "_task_join_will_block default_app _get_active_apps"),
+    Names("celery.app.amqp:AMQP", "_producer_pool _event_dispatcher"),
+    Names("celery.app.log:Logging", "_setup"),
+    Names("celery.app.trace", "_localized"),
+    Names("kombu.asynchronous.hub", "_current_loop"),
     Names("_time_machine", "patch_if_needed", before=(2, 18)),
     Names("_time_machine", "patch unpatch", since=(2, 18)),
 )

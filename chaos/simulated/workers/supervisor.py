@@ -254,7 +254,7 @@ class WorkerSupervisor:
         self.patches: Final = Patches()
         self.is_active = False
         self.redis: RedisServer | None = None
-        self._has_django = False
+        self._has_django = self._has_celery = False
         self._unfinished: list[Process] = []
 
     def activate(self) -> None:
@@ -282,6 +282,11 @@ class WorkerSupervisor:
 
             self._has_django = True
             simulate_django(self.patches)
+        if "celery" in sys.modules and self.redis is not None and not self._has_celery:
+            from chaos.simulated.workers.celery import simulate_celery  # noqa: PLC0415 - optional
+
+            self._has_celery = True
+            simulate_celery(self.patches, self.simulation)
 
     def simulate_redis(self, addresses: Addresses = True) -> None:
         """Send Redis connections to in-memory servers, or to the ordered port of the nodes."""

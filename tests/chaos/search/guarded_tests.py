@@ -137,7 +137,7 @@ def prepared():
 
 @simulated
 async def test_passes_on_the_simulated_redis(world, prepared, flushed_afterwards):
-    secure = library.from_url("rediss://:secret@redis.invalid")
+    secure = library.from_url(f"rediss://:secret@localhost:{listener.getsockname()[1]}")
     local = library.from_url("unix:///nonexistent/redis.sock")
 
     def work():
