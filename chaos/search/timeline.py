@@ -92,14 +92,14 @@ def _relevant(calls: Sequence[Visit], faults: Sequence[InjectedFault]) -> Iterat
     """Yield the calls on the keys and tables that one caller has changed and another one used.
 
     Failed calls count too, with their keys, since a retry conflicts with its original. So does
-    everything that a cancelled task has sent.
+    everything from a worker with a cancelled call, whose connection others may reuse.
     """
     users = defaultdict[str, set[tuple[str, int]]](set)
     for client, point in calls:
         for subject in point.subjects:
             users[subject].add((client, point.caller))
     hit = {each.call for each in faults}
-    cancelled = {(c, point.caller) for c, point in calls if point.result.startswith("cancelled")}
+    cancelled = {client for client, point in calls if point.result.startswith("cancelled")}
     shared = {
         subject
         for _, point in calls
@@ -114,7 +114,7 @@ def _relevant(calls: Sequence[Visit], faults: Sequence[InjectedFault]) -> Iterat
         if is_shared and is_write(point):
             writers.add(client)
         is_commit = point.call in COMMITS and client in writers
-        if is_shared or is_commit or _is_unanswered(point) or (client, point.caller) in cancelled:
+        if is_shared or is_commit or _is_unanswered(point) or client in cancelled:
             yield client, point
 
 

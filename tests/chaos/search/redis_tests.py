@@ -115,7 +115,7 @@ def cart_service(is_fixed):
 
 
 @both
-@simulated
+@chaos.test(redis=True, nodes=3)
 async def test_cart_in_fastapi(world, is_fixed):
     def call(method, url):
         with suppress(ClusterError), TestClient(cart_service(is_fixed)) as client:
