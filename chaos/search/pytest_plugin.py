@@ -61,8 +61,8 @@ def pytest_configure(config: "pytest.Config") -> None:
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_setupnodes() -> None:
     """Give the workers a hash seed that a replay command can name."""
-    os.environ[HASH_SEED] = _hash_seed or str(hash(HASH_SEED) % 2**32)  # as random as ours
-    os.environ.update({} if _hash_seed else {IS_OURS: "1"})
+    if not os.environ.get(HASH_SEED, "").isdecimal():
+        os.environ.update({HASH_SEED: str(hash(HASH_SEED) % 2**32), IS_OURS: "1"})  # still random
 
 
 @pytest.hookimpl(trylast=True)

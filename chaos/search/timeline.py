@@ -56,7 +56,7 @@ def conflicts(points: Sequence[Visit], faults: Sequence[InjectedFault]) -> list[
         is_routine = patterns[pattern] >= ROUTINE_MIN
         is_poll = not has_written(point) or (is_routine and _is_idle_script(point))
         call = pattern if is_poll else (client, point.call, point.result, point.place)
-        if (row := shown.get((call, state(point)))) is not None:
+        if (is_poll or is_routine) and (row := shown.get((call, state(point)))) is not None:
             row.count, row.until_s = row.count + 1, point.at_s
             continue
         via = f" via {point.library}" if point.library not in ("", point.place) else ""

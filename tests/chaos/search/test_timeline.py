@@ -39,6 +39,11 @@ def test_polls_are_merged_until_a_write_changes_their_key():
     ]
 
 
+def test_a_repeated_write_is_no_poll():
+    calls = ["c1 SET k 1 -> OK", "c1 SET k 1 -> OK", "c2 GET k -> 1"]
+    assert report(*calls) == calls
+
+
 def test_scripts_that_find_nothing_are_polls():
     race = ["c1 EVALSHA queue fetch 7 -> [a]", "c2 EVALSHA queue fetch 8 -> [a]"]
     rows = report(*polls("EVALSHA queue fetch"), *race, *polls("EVALSHA queue fetch"))
