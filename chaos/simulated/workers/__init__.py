@@ -4,6 +4,7 @@ supervisor     starts, kills and restarts the workers of a world
 process        a group of tasks that can be paused and killed
 threads        runs blocking code in threads, one at a time
 patches        redirects randomness and trio's threads while a simulation runs
+swaps          prepares patches once, and applies them for each run
 in_place       replaces C functions, including stored references to them
 private_names  the private names of other projects, and the check that they exist
 clocks         gives workers, the scenario and fixtures one clock

@@ -19,13 +19,13 @@ import time
 import uuid  # noqa: TID251 - only to reset its state
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import partial
+from functools import cache, partial
 from importlib import import_module
-from types import BuiltinFunctionType, FrameType
+from types import BuiltinFunctionType, FrameType, ModuleType
 from typing import Any, Final
 
 from chaos.simulated.cluster import WALL_START_MS
-from chaos.simulated.workers.in_place import replace_builtin, replace_in_class
+from chaos.simulated.workers.in_place import is_replaced, replace_builtin, replace_in_class
 from chaos.simulated.workers.patches import Patches, current_process, is_application
 from chaos.simulated.workers.points import IN_SLEEP, is_importing, is_users, point_here
 from chaos.simulated.workers.private_names import check_support, expected_names
@@ -129,29 +129,43 @@ def _start(patches: Patches) -> _Clock:
         _replace_all(replaced)
 
     # time-machine rewrites the same C functions, and would crash the process if it found ours.
-    with suppress(ImportError):
-        machine = import_module("_time_machine")
+    if (machine := _time_machine()) is not None:
         for name in expected_names("_time_machine"):
             patches.set(machine, name, partial(with_originals, getattr(machine, name)))
     _replace_all(replaced)
     return _active[-1]
 
 
+@cache  # a failed import is slow
+def _time_machine() -> ModuleType | None:
+    with suppress(ImportError):
+        return import_module("_time_machine")
+    return None
+
+
 def _replace_all(patches: Patches) -> None:
+    if isinstance(vars(_CLASSES[0])["now"], _ClassReader):  # since the fixtures; they may add mocks
+        _replace_readers(patches, dt.datetime, dt.date)
+        return
+    patches.reuse(_replace_readers, dt.datetime, dt.date)
+    for each in _stored_functions():
+        simulated = partial(_DATETIME[each.__name__], each.__self__)
+        replace_builtin(patches, each, partial(_Reader, simulated))
+
+
+def _replace_readers(patches: Patches, *classes: type) -> None:
     for name, simulated in _TIME.items():
-        function = getattr(time, name, None)
-        if type(function) is BuiltinFunctionType:
-            replace_builtin(patches, function, partial(_Reader, simulated))
-        elif function is not None:  # a mock
+        if sys.platform == "win32" and name.startswith("clock_gettime"):
+            continue
+        if type(function := getattr(time, name)) is not BuiltinFunctionType:  # a mock
             patches.set(time, name, _Reader(simulated, function))
-    is_first = not isinstance(vars(_CLASSES[0])["now"], _ClassReader)
-    for owner in {*_CLASSES, dt.datetime, dt.date}:  # freezegun puts subclasses there
+        elif not is_replaced(function):
+            patches.depend_on(time, name)
+            replace_builtin(patches, function, partial(_Reader, simulated))
+    for owner in {*_CLASSES, *classes}:  # freezegun puts subclasses there
         for name in _DATETIME.keys() & vars(owner).keys():
             if not isinstance(vars(owner)[name], _ClassReader):
                 replace_in_class(patches, owner, name, _ClassReader(owner, name))
-    for each in _stored_functions() if is_first else ():
-        simulated = partial(_DATETIME[each.__name__], each.__self__)
-        replace_builtin(patches, each, partial(_Reader, simulated))
 
 
 class _Reader:

@@ -18,7 +18,7 @@ import trio
 from chaos.simulated.workers.boundary import record_real_thread
 from chaos.simulated.workers.exits import exit_handlers
 from chaos.simulated.workers.green_threads import detect_green_threads
-from chaos.simulated.workers.locks import simulate_locks
+from chaos.simulated.workers.locks import release_all, simulate_locks
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.points import is_importing
 from chaos.simulated.workers.pools import Pools
@@ -45,8 +45,13 @@ _started: Final[dict[int, WorkerThread]] = {}
 def simulate_threading(patches: Patches) -> None:
     """Redirect threads and their locks."""
     detect_green_threads(patches)
-    simulate_locks(patches)
+    patches.callback(release_all)
     patches.callback(_started.clear)
+    patches.reuse(_redirect_threads)
+
+
+def _redirect_threads(patches: Patches) -> None:
+    simulate_locks(patches)
     table: list[tuple[object, str, Callable[..., Any]]] = [
         (threading.Thread, "start", _start),
         (threading.Thread, "join", _join),

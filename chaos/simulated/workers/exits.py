@@ -14,8 +14,8 @@ import sys
 import traceback
 import weakref
 from collections.abc import Callable
-from contextlib import ExitStack
 from functools import partial
+from itertools import compress
 from multiprocessing import util
 from types import AsyncGeneratorType, CoroutineType, FrameType, FunctionType, GeneratorType
 from typing import Any, Final
@@ -23,7 +23,8 @@ from typing import Any, Final
 from chaos.errors import NotPossible
 from chaos.simulated.workers.patches import Patches, caller_frame
 from chaos.simulated.workers.points import NOT_THE_USERS, is_importing, is_users
-from chaos.simulated.workers.process import Process
+from chaos.simulated.workers.process import Process, Simulation
+from chaos.simulated.workers.threads import is_unwinding
 
 _FRAMES: Final = {
     GeneratorType: "gi_frame",
@@ -72,6 +73,12 @@ def simulate_exits(patches: Patches) -> None:
     patches.redirect_builtin(atexit, "unregister", _unregister)
     patches.redirect(weakref.finalize, "__init__", _create_weak)
     patches.redirect(util.Finalize, "__init__", _create_prioritized)
+    patches.redirect(sys, "unraisablehook", _report_unraisable)
+
+
+def _report_unraisable(_: Process, report: Callable[[Any], None], unraisable: Any) -> None:
+    if not is_unwinding():  # otherwise a killed worker's `__del__` has failed, as it must
+        report(unraisable)
 
 
 def _register(process: Process, register: Any, function: Any, /, *args: Any, **kwargs: Any) -> Any:
@@ -124,35 +131,37 @@ class Leftovers:
     New objects are in the garbage collector's youngest generation until its next pass.
     """
 
-    def __init__(self, after_run: ExitStack) -> None:
+    def __init__(self, simulation: Simulation) -> None:
+        self._simulation: Final = simulation
         self._older: Final = {id(each): each for each in _with_cleanup(gc.get_objects(0))}
         self._new: Final = set[int]()
         gc.callbacks.append(self._note)
-        after_run.callback(self._disarm)
+        simulation.after_run.callback(self._disarm)
 
     def _note(self, phase: str, _: object = None) -> None:
         if phase == "start":
             self._new.update(map(id, _with_cleanup(gc.get_objects(0))))
 
     def _disarm(self) -> None:
-        gc.callbacks.remove(self._note)
-        has_collected = bool(self._new)
-        self._note("start")
-        new = self._new - self._older.keys()
-        with Patches() as patches:  # the processes have ended, so their requests fail
-            patches.set(sys, "unraisablehook", lambda _: None)
-            if new:
-                gc.collect(0)  # garbage still gets to release real resources
-                for each in _with_cleanup(gc.get_objects(None if has_collected else 1)):
-                    if id(each) in new:
-                        _mark_finalized(each)
+        with Patches() as patches:
+            patches.callback(gc.callbacks.remove, self._note)
+            patches.set(sys, "unraisablehook", lambda _: None)  # the requests of ended workers fail
+            if self._simulation.known_services:  # let garbage close its real connections
+                gc.collect()
+            is_young = not self._new
+            if not is_young:
+                self._note("start")
+            for each in _with_cleanup(gc.get_objects(0 if is_young else None)):
+                if id(each) not in self._older and (is_young or id(each) in self._new):
+                    _mark_finalized(each)
             self._older.clear()
 
 
 def _with_cleanup(objects: list[Any]) -> list[Any]:
     """Return the application's objects that have a `__del__`, and its unfinished generators."""
-    kinds = {kind for kind in set(map(type, objects)) if kind in _FRAMES or _has_del(kind)}
-    found = [each for each in objects if type(each) in kinds]
+    types = list(map(type, objects))
+    kinds = {kind for kind in set(types) if kind in _FRAMES or _has_del(kind)}
+    found = compress(objects, map(kinds.__contains__, types))
     return [each for each in found if type(each) not in _FRAMES or _is_suspended(each)]
 
 

@@ -57,9 +57,8 @@ _producers: Final[dict[object, set[Process]]] = {}
 
 def simulate_locks(patches: Patches) -> None:
     """Replace the methods that block, and those that end a wait."""
-    patches.callback(_release_all)
     for owner, methods in _METHODS.items():
-        for name in methods.keys() & vars(owner).keys():
+        for name in methods:
             replace_in_class(patches, owner, name, methods[name])
     for name in ("acquire", "release", "_release_save", "_acquire_restore"):
         patches.set(threading.Condition, name, _StoredMethod(name))
@@ -87,7 +86,7 @@ def _is_held_elsewhere(process: Process, holders: Any) -> bool:
     return is_held
 
 
-def _release_all(process: Process | None = None) -> None:
+def release_all(process: Process | None = None) -> None:
     """Release the plain locks of one process, or at the end of the run, everything."""
     for lock, holders in _holders.copy().items():
         for each in [each for each in holders if process in (each, None)]:
@@ -124,7 +123,7 @@ def _acquire(lock: Any, blocking: bool = True, timeout: float = -1) -> bool:
         _holders[lock][process] = current_worker_thread()
         return True
 
-    process.local(_acquire, partial(process.at_exit.callback, _release_all, process))
+    process.local(_acquire, partial(process.at_exit.callback, release_all, process))
     return wait_until(
         process, lock, attempt, timeout_s, lambda: _holders.get(lock, {}).get(process)
     )

@@ -14,6 +14,7 @@ import sys
 from collections.abc import Hashable
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import suppress
+from functools import partial
 from itertools import count
 from typing import Any, Final, NoReturn
 from warnings import catch_warnings
@@ -157,9 +158,22 @@ class Loop(asyncio.SelectorEventLoop):
             return
         if error is not None and getattr(future, "is_work", type(future) is not asyncio.Future):
             error.add_note(f"unhandled in worker {self.process.name}: {context['message']}")
-            self.process.simulation.refuse(error)
+            self._fail(error)
         else:
             super().default_exception_handler(context)
+
+    def _fail(self, error: Exception) -> None:
+        """Fail the run, or restart the worker. A finalizer may call this, so it must not wait."""
+        process, thread = self.process, current_worker_thread()
+
+        async def restart() -> None:
+            if not process.restarts_after(error):
+                process.simulation.refuse(error)
+
+        if not process.is_declared(error):
+            process.simulation.refuse(error)
+        elif thread is not None and process.is_alive:
+            thread.deferred.append(partial(process.spawn, restart))
 
     def run_forever(self) -> None:
         """Run until `stop` is called, or the run is over."""
@@ -199,7 +213,9 @@ class Loop(asyncio.SelectorEventLoop):
             if not is_interrupted:
                 message = "Task exception was never retrieved"
                 self.call_exception_handler({"message": message, "exception": error})
-            elif not world.supervisor.workers[name].will_restart:
+            elif not (
+                world.supervisor.workers[name].will_restart or self.process.is_declared(error)
+            ):
                 remedy = f"{name} ended before it retrieved this error. Handle it in the task."
                 self.process.simulation.warn_unretrieved("a task", error, remedy)
         self._is_checked = True

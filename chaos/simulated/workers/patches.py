@@ -8,7 +8,6 @@ import os
 import sys
 import threading
 from collections.abc import Callable
-from contextlib import ExitStack
 from contextvars import copy_context
 from functools import partial, update_wrapper
 from types import BuiltinFunctionType, FrameType, ModuleType
@@ -26,6 +25,7 @@ from chaos.simulated.workers.points import (
     point_here,
 )
 from chaos.simulated.workers.process import OWNER, Process
+from chaos.simulated.workers.swaps import Swaps
 from chaos.simulated.workers.threads import WorkerThread, current_worker_thread
 
 KEEP_ORIGINALS: Final = NOT_THE_USERS - {"trio"}
@@ -69,16 +69,8 @@ class _Redirected:
         return self._simulated(process, self._original, *args, **kwargs)
 
 
-class Patches(ExitStack):
+class Patches(Swaps):
     """Replacements that are undone on exit."""
-
-    def set(self, owner: object, name: str, value: object) -> None:
-        """Replace or add an attribute."""
-        if name in vars(owner):
-            self.callback(setattr, owner, name, vars(owner)[name])
-        else:
-            self.callback(delattr, owner, name)
-        setattr(owner, name, value)
 
     def redirect(self, owner: object, name: str, simulated: Callable[..., Any]) -> None:
         """Replace a function, method or property with `simulated(process, original, ...)`."""
@@ -99,6 +91,7 @@ class Patches(ExitStack):
         """Like `redirect` for a C function, including the references that were stored earlier."""
         function = getattr(owner, name)
         if type(function) is BuiltinFunctionType:
+            self.depend_on(owner, name)
             replace_builtin(self, function, partial(_Redirected, simulated=simulated))
         else:  # a mock
             self.redirect(owner, name, simulated)
@@ -114,9 +107,13 @@ class Patches(ExitStack):
                         self.set(module, alias, replacements[id(value)])
 
 
-def simulate_runtime(patches: Patches, scenario: Process) -> None:
-    """Redirect the standard library and trio."""
+def enter_simulation(patches: Patches, scenario: Process) -> None:
+    """Make the replacements act in the calling thread, which runs the event loop."""
     patches.set(_loop_thread, "scenario", scenario)
+
+
+def simulate_runtime(patches: Patches) -> None:
+    """Redirect the standard library and trio."""
     patches.redirect_builtin(os, "urandom", _urandom)
     table: list[tuple[object, str, Callable[..., Any]]] = [
         (trio, "sleep", _trio_sleep),

@@ -58,6 +58,13 @@ class Pools:
 def simulate_pools(patches: Patches, simulation: Simulation) -> None:
     """Redirect the pools, and warn of the exceptions that no code takes from their futures."""
     patches.callback(_report_unread, simulation)
+    patches.reuse(_redirect_pools)
+    logger = logging.getLogger("concurrent.futures")
+    logger.addFilter(_is_not_unwinding)
+    patches.callback(logger.removeFilter, _is_not_unwinding)
+
+
+def _redirect_pools(patches: Patches) -> None:
     patches.redirect(ThreadPoolExecutor, "submit", _submit)
     patches.redirect(ThreadPoolExecutor, "shutdown", _use)
     patches.redirect(Future, "set_exception", _set_exception)
@@ -65,9 +72,6 @@ def simulate_pools(patches: Patches, simulation: Simulation) -> None:
         patches.redirect(Future, name, _read)
     patches.redirect(Future, "cancel", _cancel)
     patches.redirect(Future, "add_done_callback", _add_callback)
-    logger = logging.getLogger("concurrent.futures")
-    logger.addFilter(_is_not_unwinding)
-    patches.callback(logger.removeFilter, _is_not_unwinding)
 
 
 def _use(process: Process, use: Any, pool: Any, /, *args: Any, **kwargs: Any) -> Any:

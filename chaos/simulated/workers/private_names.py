@@ -99,6 +99,7 @@ PRIVATE_NAMES: Final = (
     Names("redis:Connection", "_sock _parser _socket_read_size"),
     Names("redis:ConnectionPool", "_available_connections _in_use_connections"),
     Names("redis:ConnectionPool", "_created_connections"),
+    Names("redis:ConnectionPool", "_connection_kwargs", since=(7,)),
     Names("redis:BlockingConnectionPool", "_connections pool"),
     Names("redis.asyncio:Connection", "_reader _writer _parser", since=(4, 2)),
     Names("redis.asyncio:ConnectionPool", "_available_connections", since=(4, 2)),

@@ -113,8 +113,9 @@ class Process:
         threads: the `WorkerThread`s that have been started and have not ended.
         main: the thread that runs the worker's function, and later waits for the other threads.
         last_stacks: where its threads were waiting when the run ended.
-        restarts_after: crashes the process if the test has declared that an uncaught error does
-            so, and returns whether it has.
+        is_declared: whether the test has declared that an uncaught error restarts the worker.
+        restarts_after: crashes and restarts it after such an error, and returns whether it has.
+        is_async: whether its trio tasks run the application's code.
         held: the tasks that are paused on their own, once per pause.
     """
 
@@ -126,13 +127,15 @@ class Process:
         self.name: Final = name
         self.environment: Final = environment
         self.entropy: Final = random_stream(seed, "urandom").randbytes
-        self.random_state = random_stream(seed, "random").getstate()
+        self._random_state = random_stream(seed, "random").getstate()
+        self._outer_random_state: tuple[Any, ...] | None = None
         self.at_exit: Final = ExitStack()
         self.threads: Final[list[Any]] = []
         self.main: Any = None
         self.last_stacks: Final[list[str]] = []
+        self.is_declared: Callable[[BaseException], bool] = lambda _: False
         self.restarts_after: Callable[[BaseException], bool] = lambda _: False
-        self.has_reached_point = False
+        self.has_reached_point = self.is_async = False
         self.ended: Final = trio.Event()
         self.held: Final[list[trio.lowlevel.Task]] = []
         self.is_alive = True
@@ -155,6 +158,19 @@ class Process:
         context = Context() if context is None else context
         context.run(OWNER.set, self)
         context.run(lambda: self.simulation.nursery.start_soon(function, name=self.name))
+
+    def enter_random(self) -> None:
+        """Give the `random` module this process's state, before the application's code runs."""
+        if self._outer_random_state is None:
+            self._outer_random_state = random.getstate()
+            random.setstate(self._random_state)
+
+    def leave_random(self) -> None:
+        """Undo `enter_random` after a task's step. Both are slow, so most steps skip them."""
+        if self._outer_random_state is not None:
+            self._random_state = random.getstate()
+            random.setstate(self._outer_random_state)
+            self._outer_random_state = None
 
     def reach(self, point: Point) -> bool:
         """Like `Simulation.reach`, but only for a living worker."""
@@ -252,9 +268,8 @@ class _Gate:
             process.parked.append(trio.lowlevel.current_task())
             wait = trio.lowlevel.wait_task_rescheduled(lambda _: trio.lowlevel.Abort.FAILED)  # noqa: ASYNC105 - started below
             return wait.send(None)
-        # Swapping the state of `random` is slow, and a driver has generators of its own.
-        if outer_state := None if self._is_driver else random.getstate():
-            random.setstate(process.random_state)
+        if process.is_async and not self._is_driver:  # a driver has generators of its own
+            process.enter_random()
         self._watchdog.step = object()
         try:
             return self._coroutine.send(wake_up)
@@ -263,6 +278,4 @@ class _Gate:
             raise WorkerHung(process.name, stack) from None
         finally:
             self._watchdog.step = None
-            if outer_state:
-                process.random_state = random.getstate()
-                random.setstate(outer_state)
+            process.leave_random()

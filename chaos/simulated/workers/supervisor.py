@@ -21,7 +21,7 @@ from chaos.simulated.workers.concurrency import shut_down, simulate_threading, t
 from chaos.simulated.workers.connections import guard_connections
 from chaos.simulated.workers.event_loops import simulate_asyncio
 from chaos.simulated.workers.exits import Leftovers, exit_handlers, simulate_exits
-from chaos.simulated.workers.patches import Patches, simulate_runtime
+from chaos.simulated.workers.patches import Patches, enter_simulation, simulate_runtime
 from chaos.simulated.workers.pools import simulate_pools
 from chaos.simulated.workers.private_names import check_support
 from chaos.simulated.workers.process import OWNER, Gates, Process, Simulation
@@ -32,7 +32,7 @@ from chaos.simulated.workers.signals import signals_of, simulate_signals
 from chaos.simulated.workers.threads import WorkerThread, on_loop
 from chaos.simulated.workers.watchdog import Hung, Watchdog
 from chaos.simulated.workers.world_calls import serve_world_calls
-from chaos.world import Worker
+from chaos.world import Worker, World
 from chaos.world.workers import Errors
 from cluster.client.drivers.limits import FRAME_BYTES_MAX
 from cluster.environment import SimulatedEnvironment, random_stream
@@ -86,6 +86,7 @@ class SimulatedWorker(Worker):
         self.unnoticed_exit_s = None
         if self._ended.is_set():
             self._ended = trio.Event()
+        process.is_declared = partial(_consists_of, kinds=self._restart_on)
         process.restarts_after = partial(self._restart_after, process)
         process.spawn(partial(self._live, process), self._new_context())
 
@@ -155,6 +156,7 @@ class SimulatedWorker(Worker):
             await trio.sleep(self._simulation.start_delay_s(self.name))
         main = WorkerThread(process, partial(self._main, process), self._new_context())
         if inspect.iscoroutine(result := await main.serve()):
+            process.is_async = True
             try:
                 result = await signals_of(process).interruptible(result)
             except BaseException as error:
@@ -191,7 +193,7 @@ class SimulatedWorker(Worker):
 
     def _restart_after(self, process: Process, error: BaseException) -> bool:
         """See `Process.restarts_after`. Call this in the event loop's thread."""
-        if not process.is_alive or not _consists_of(error, self._restart_on):
+        if not process.is_alive or not process.is_declared(error):
             return False
         if len(self.lives) == 1 and not process.has_reached_point and not self._has_faults():
             return False  # it has failed to start
@@ -240,6 +242,13 @@ def _consists_of(error: BaseException, kinds: Errors) -> bool:
     return isinstance(error, kinds) and not isinstance(error, AssertionError)
 
 
+def _simulate_stateless(patches: Patches, world: type[World]) -> None:
+    simulate_runtime(patches)
+    serve_world_calls(patches, world)
+    simulate_signals(patches)
+    simulate_exits(patches)
+
+
 class WorkerSupervisor:
     """The workers of one run.
 
@@ -265,17 +274,15 @@ class WorkerSupervisor:
             scenario = Process(self.simulation, "the scenario")
             self.patches.push(scenario.at_exit)
             trio.lowlevel.add_instrument(Gates(self.patches.enter_context(Watchdog())))
-            simulate_runtime(self.patches, scenario)
+            enter_simulation(self.patches, scenario)
             simulate_clock(self.patches, self.simulation.seen_s)
             simulate_threading(self.patches)
             simulate_pools(self.patches, self.simulation)
-            serve_world_calls(self.patches, self.simulation.world)
+            self.patches.reuse(_simulate_stateless, type(self.simulation.world))
             simulate_asyncio(self.patches)
-            simulate_signals(self.patches)
-            simulate_exits(self.patches)
-            Leftovers(self.simulation.after_run)
+            Leftovers(self.simulation)
             simulate_clients(self.patches)
-            detect_escapes(self.patches)
+            self.patches.reuse(detect_escapes)
             guard_connections(self.patches)
         if "django.conf" in sys.modules and not self._has_django:
             from chaos.simulated.workers.django import simulate_django  # noqa: PLC0415 - optional

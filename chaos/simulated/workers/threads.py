@@ -198,6 +198,7 @@ class WorkerThread(threading.Thread):
             except BaseException:
                 self._unwind()
                 raise
+            self.process.enter_random()
             _put(self._replies, level.error or reply)
             level.error = None
             request = self._next_request()

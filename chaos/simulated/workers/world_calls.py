@@ -15,9 +15,9 @@ from chaos.world.faults import FaultHandle
 IN_CALLING_THREAD: Final = {"at_worker_exit", "now_s"}
 
 
-def serve_world_calls(patches: Patches, world: World) -> None:
+def serve_world_calls(patches: Patches, world: type[World]) -> None:
     """Run the world's synchronous methods in the event loop's thread, since they may use trio."""
-    for name, method in inspect.getmembers(type(world), inspect.isfunction):
+    for name, method in inspect.getmembers(world, inspect.isfunction):
         is_public = not name.startswith("_") and name not in IN_CALLING_THREAD
         if is_public and not inspect.iscoroutinefunction(method):
             patches.redirect(world, name, _call)

@@ -1,8 +1,11 @@
 """The simulator fails by name if another project lacks something that it relies on."""
 
+import ast
 import asyncio
+import re
 import sysconfig
 import time
+from pathlib import Path
 
 import pytest
 
@@ -48,3 +51,34 @@ def test_a_run_fails_by_name(monkeypatch):
 def test_a_free_threaded_interpreter_is_refused(monkeypatch):
     monkeypatch.setitem(sysconfig.get_config_vars(), "Py_GIL_DISABLED", 1)
     assert "free-threaded" in attempt(sleeping).run.error
+
+
+def private_names_in(path):
+    """Return the private names that a file defines, and those that it uses."""
+    defined, used = set(), set()
+    for node in ast.walk(ast.parse(path.read_text())):
+        match node:
+            case (
+                ast.FunctionDef(name=name)
+                | ast.AsyncFunctionDef(name=name)
+                | ast.ClassDef(name=name)
+            ):
+                defined.add(name)
+            case ast.Name(name, ast.Store()) | ast.Attribute(ast.Name("self"), name, ast.Store()):
+                defined.add(name)
+            case ast.Attribute(attr=name) | ast.keyword(arg=str(name)) | ast.Constant(str(name)):
+                used.update(re.findall(r"^_[A-Za-z]\w*$", name))
+    return defined, used
+
+
+@pytest.mark.slow
+def test_the_table_has_every_private_name_that_the_workers_use():
+    workers = Path(private_names.__file__).parent
+    known = {"_getframe", "_current_frames", "_exit", "_asdict", "_replace", "_pytest"}
+    for row in private_names.PRIVATE_NAMES:
+        known.update(re.split("[ .:]", f"{row.owner} {row.names}"))
+    for folder in ("chaos/simulated", "cluster/client", "cluster/redis/port"):
+        for path in (workers.parents[2] / folder).rglob("*.py"):
+            known |= private_names_in(path)[0]
+    used = {name for path in workers.rglob("*.py") for name in private_names_in(path)[1]}
+    assert {name for name in used - known if not name.startswith("_chaos_")} == set()

@@ -60,8 +60,13 @@ def test_exit_handlers_run_in_the_simulation(work):
 
 
 def test_the_exit_handlers_of_a_killed_worker_and_of_the_test_never_run():
+    class Lease:
+        def __del__(self):
+            time.sleep(1)
+            log.append("released")
+
     async def scenario(world):
-        worker = world.start_worker(lambda: (register(log, kept), time.sleep(9)))
+        worker = world.start_worker(lambda: (register(log, kept), Lease(), time.sleep(9)))
         register(log, kept)
         await world.sleep(1)
         await world.crash(worker.name)
@@ -74,7 +79,8 @@ def test_the_exit_handlers_of_a_killed_worker_and_of_the_test_never_run():
 
 
 @pytest.mark.parametrize("collect", [gc.collect, time.time])
-def test_what_outlives_a_run_is_freed_without_its_cleanup_code(collect):
+@pytest.mark.parametrize("services", [[], ["git"]])
+def test_what_outlives_a_run_is_freed_without_its_cleanup_code(collect, services):
     class Lease:
         def __init__(self, name):
             self.name, self.cycle = name, self
@@ -96,6 +102,7 @@ def test_what_outlives_a_run_is_freed_without_its_cleanup_code(collect):
         time.sleep(1)
 
     async def scenario(world):
+        world.allow_real(*services)
         await world.run_worker(work)
 
     log, kept = [], [Lease("older")]
@@ -103,7 +110,7 @@ def test_what_outlives_a_run_is_freed_without_its_cleanup_code(collect):
     reference = weakref.ref(kept[1])
     kept.clear()
     gc.collect()
-    assert (log, reference()) == ([("garbage", True), ("older", False)], None)
+    assert (log, reference()) == ([("garbage", True)] * len(services) + [("older", False)], None)
 
 
 def test_the_first_thread_is_the_main_one_until_the_function_returns():
@@ -240,7 +247,20 @@ async def fail_in_a_task(fail):
         nursery.start_soon(task)
 
 
-@pytest.mark.parametrize("call", [lambda fail: fail(), fail_in_a_thread, fail_in_a_task])
+def fail_in_an_abandoned_task(fail):
+    async def task():
+        fail()
+
+    async def main():
+        asyncio.create_task(task())  # noqa: RUF006
+        await asyncio.sleep(1)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    "call", [lambda fail: fail(), fail_in_a_thread, fail_in_a_task, fail_in_an_abandoned_task]
+)
 def test_a_declared_error_restarts_its_worker(call):
     def fail():
         lives.append(time.monotonic())
