@@ -11,6 +11,7 @@ outlasts a TTL that the worker has set, and replies are lost until the request t
 
 import math
 import random
+import signal
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
@@ -26,9 +27,12 @@ from chaos.runner.drawn_faults import DRAWS, Scene
 from chaos.search import redis_faults
 from chaos.search.ttls import Ttls
 from chaos.simulated.fast_forward import fast_forward
+from chaos.simulated.workers.calls import lose_call
 from chaos.simulated.workers.descriptions import key_text
 from chaos.simulated.workers.points import (
+    AFTER_CALL,
     AFTER_REQUEST,
+    BEFORE_CALL,
     BEFORE_QUERY,
     BEFORE_REQUEST,
     IN_SLEEP,
@@ -43,12 +47,14 @@ from cluster.environment import random_stream
 
 KINDS: Final = ("pause", "crash", "isolate", "lose_replies", "network", "nodes")
 REDIS_KINDS: Final = (*redis_faults.DEFAULT_KINDS, *redis_faults.OPTIONAL_KINDS)
-WORKER_KINDS: Final = ("pause", "crash")
+OPTIONAL_KINDS: Final = ("sigterm", *redis_faults.OPTIONAL_KINDS)
+"""A test must name these. They are then the main kinds of the seeds that have no other."""
+WORKER_KINDS: Final = ("pause", "crash", "sigterm", "lose_replies")
 """The kinds that affect a worker even if it does not use the cache."""
 THEMES: Final[tuple[tuple[str, tuple[str, ...]], ...]] = (
     ("", ()),
-    ("pause", (BEFORE_REQUEST, BEFORE_QUERY, IN_SLEEP)),
-    ("pause", (AFTER_REQUEST, IN_SLEEP)),
+    ("pause", (BEFORE_REQUEST, BEFORE_QUERY, BEFORE_CALL, IN_SLEEP)),
+    ("pause", (AFTER_REQUEST, AFTER_CALL, IN_SLEEP)),
     ("lose_replies", ()),
     ("crash", ()),
 )
@@ -72,6 +78,8 @@ LOST_S_MAX: Final = 60.0
 EXPIRED_S: Final = 5.0
 """How long an extended pause continues after the TTL, so that the other workers can act."""
 LATE_S_MAX: Final = 0.05
+GRACE_S: Final = 30.0
+"""The time between SIGTERM and a kill, as in Kubernetes."""
 RECOVERY_S: Final = 30.0
 RECONNECT_S: Final = 2.0
 
@@ -140,6 +148,8 @@ class RandomFaults:
         if max_ttl is not None and not (type(max_ttl) in (int, float) and max_ttl >= 0):
             raise ScenarioError(f"random_faults: max_ttl must be 0 or more, not {max_ttl!r:.80}")
         chosen = _chosen([*kinds], [*without], has_redis=bool(self._world.redis_servers))
+        if not self._main_kind and (named := [kind for kind in chosen if kind in OPTIONAL_KINDS]):
+            self._main_kind = named[self._round % len(named)]
         self._unentered.append(here := point_here(""))
         return self._block(chosen, max_ttl, here)
 
@@ -218,7 +228,9 @@ class RandomFaults:
             return False
         self._left -= 1
         self._hits[line] += 1
-        moment = "during a cache request" if kind == "lose_replies" else point.moment
+        moment = (
+            point.moment.replace("before", "during") if kind == "lose_replies" else point.moment
+        )
         text = f"{what} at {point.place}, {moment}"
         self.injected.append(
             InjectedFault(
@@ -264,8 +276,11 @@ class RandomFaults:
         if kind in CLUSTER_KINDS:
             return len(self._world.nodes) > 1
         if kind == "lose_replies":
-            return point.moment == BEFORE_REQUEST and bool(point.replies)
-        return kind == "isolate" or client in self._world.supervisor.workers
+            is_request = point.moment == BEFORE_REQUEST and bool(point.replies)
+            return is_request or point.moment == BEFORE_CALL
+        worker = self._world.supervisor.workers.get(client)
+        is_ending = worker is not None and worker.will_restart and kind in ("crash", "sigterm")
+        return kind == "isolate" or (worker is not None and not is_ending)
 
     def _inject(self, kind: str, client: str, point: Point, rng: random.Random) -> str:
         """Start a fault, schedule its end, and describe it."""
@@ -277,6 +292,15 @@ class RandomFaults:
             self.ttls.forget(client)
             self._run(self._restart_after, seconds, client)
             return f"{client} was killed (and restarted after {seconds:g} s)"
+        if kind == "sigterm":
+            world.supervisor.workers[client].will_restart = True
+            world.supervisor.workers[client].send_signal(signal.SIGTERM)
+            self._run(self._restart_after_exit, seconds, client)
+            return f"{client} got SIGTERM (and restarted {seconds:g} s after its exit)"
+        if kind == "lose_replies" and point.moment == BEFORE_CALL:
+            text = f"{client} {lose_call(world.supervisor.workers[client].process, rng)}"
+            world.event("fault", text, client)
+            return text
         if kind == "lose_replies" and point.replies == REDIS_REPLY:
             assert world.supervisor.redis is not None, "it has made the point"
             text = f"{client} {world.supervisor.redis.lose_reply(point.timeout_s, rng)}"
@@ -365,6 +389,11 @@ class RandomFaults:
             await self._ending.wait()
         await self._world.restart(name)
 
+    async def _restart_after_exit(self, seconds: float, name: str) -> None:
+        await self._world.supervisor.workers[name].exited(GRACE_S)
+        self.ttls.forget(name)
+        await self._restart_after(seconds, name)
+
     async def _crash_node(self, seconds: float, node: str) -> None:
         self.event_numbers.add(len(self._world.events))
         await self._world.crash(node)
@@ -375,7 +404,7 @@ class RandomFaults:
 def _with_result(
     fault: InjectedFault, client: str, hit: Point, later: list[tuple[str, Point]]
 ) -> InjectedFault:
-    if hit.moment not in (BEFORE_REQUEST, BEFORE_QUERY):
+    if hit.moment not in (BEFORE_REQUEST, BEFORE_QUERY, BEFORE_CALL):
         return fault
     if fault.kind == "crash":
         return attrs.evolve(fault, result="never sent")
@@ -386,7 +415,7 @@ def _with_result(
 
 
 def _chosen(kinds: list[str], without: list[str], *, has_redis: bool) -> list[str]:
-    known = (*KINDS, *REDIS_KINDS)
+    known = (*KINDS, "sigterm", *REDIS_KINDS)
     for kind in (*kinds, *without):
         if str(kind) not in known:
             raise ScenarioError(f"unknown fault kind {kind!r}; choose from {', '.join(known)}")

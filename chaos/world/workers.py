@@ -101,8 +101,9 @@ class Application:
         """Inject random faults during an `async with` block, and recover from them at its end.
 
         Args:
-            kinds: any of `pause`, `crash`, `isolate`, `lose_replies`, `network` and `nodes`. The
-                default is all of them.
+            kinds: by default `pause`, `crash`, `isolate`, `lose_replies`, `network`, `nodes` and,
+                with an in-memory Redis, `failover`. These must be named: `sigterm`, `lose_writes`,
+                `evict`, `evict_volatile` and `oom`.
             without: the kinds to leave out.
             max_ttl: the longest TTL that a pause can outlast, in seconds. The default is 60, but
                 unlimited for locks.

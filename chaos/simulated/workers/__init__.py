@@ -15,6 +15,7 @@ watchdog       interrupts code that never gives control back
 
 Fault points and reports:
 points         the places in application code where faults can strike
+calls          makes any call a fault point
 origins        continues a stack across tasks and executors
 descriptions   describes requests, queries and results
 
@@ -46,6 +47,8 @@ asyncio_client does the same for the asyncio client
 redis          the simulated Redis, and its clients
 celery         separates the state of Celery's workers, and makes their ids repeatable
 django         schedules ORM queries, and rolls back the transactions of killed processes
+sqlalchemy     does the same for SQLAlchemy, and gives each worker its own pool
+statements     makes statements fault points, and simulates the lock waits of SQLite
 postgres       simulates lock waits and deadlocks
 queries        records Django's queries for reports
 """

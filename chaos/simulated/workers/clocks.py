@@ -40,7 +40,7 @@ TICK_S: Final = 2e-6
 FREE_READS: Final = 10_000
 READ_S: Final = 1e-5
 """What each further read at one instant takes outside workers, so that a busy wait ends."""
-REAL_TIME_USERS: Final = {"_pytest", "loguru", "multiprocessing", "subprocess"}
+REAL_TIME_USERS: Final = {"_pytest", "loguru", "multiprocessing", "psycopg", "subprocess"}
 """Packages that always get the real time, because they time real waits or the nodes' log."""
 WAITERS: Final = {"queue", "threading"}
 """Packages that get the real time unless their waits are simulated."""

@@ -1,23 +1,17 @@
-"""Makes Django's ORM and test client behave as if each worker were a process.
-
-The database is real. Each query is a fault point and takes virtual time, so that workers interleave
-between queries. A query that waited for another worker's lock would stop the simulation, so it is
-made to fail at once, and retried in virtual time.
-"""
+"""Makes Django's ORM and test client behave as if each worker were a process; see `statements`."""
 
 import sqlite3
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
-import attrs
 from django.conf import settings
 from django.core.cache.backends.dummy import DummyCache
 from django.core.cache.backends.filebased import FileBasedCache
 from django.core.cache.backends.locmem import LocMemCache
 from django.core.signals import got_request_exception
-from django.db import OperationalError, connections
+from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from django.test.signals import template_rendered
@@ -25,13 +19,11 @@ from django.test.signals import template_rendered
 from chaos.errors import NotPossible
 from chaos.simulated.workers.boundary import IS_EXPECTED, record
 from chaos.simulated.workers.patches import Patches, current_process
-from chaos.simulated.workers.points import BEFORE_QUERY, is_importing, point_here
-from chaos.simulated.workers.postgres import Session
+from chaos.simulated.workers.points import is_importing, point_here
+from chaos.simulated.workers.postgres import Driver, PostgresSession, first_row
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.threads import STEP_S, back_off, current_worker_thread, wait_at
-
-LOCK_WAIT_S: Final = 150.0
-"""Virtual seconds for which a query waits for a lock of SQLite while no worker is paused."""
+from chaos.simulated.workers.statements import Session, before_query, close_sqlite
+from chaos.simulated.workers.threads import STEP_S, current_worker_thread, wait_at
 
 
 def simulate_django(patches: Patches) -> None:
@@ -88,69 +80,55 @@ def _connected(connection: Any, **_: object) -> None:
     if thread is None:
         return
     process = thread.process
-    process.at_exit.callback(_disconnect, raw)
+    sleep = partial(wait_at, process, None)
+    process.at_exit.callback(_disconnect, process, raw)
     if connection.vendor == "sqlite":
         raw.execute("PRAGMA busy_timeout = 0")
-    elif connection.vendor == "postgresql":
-        connection.chaos_session = Session(process, connection)
+    if connection.vendor == "postgresql":
+        connection.chaos_session = PostgresSession(process, sleep, _driver_of(connection))
+    else:
+        connection.chaos_session = Session(process, sleep)
     if "_commit" not in vars(connection):  # otherwise it has reconnected
-        connection.execute_wrappers.insert(0, partial(_query, process, partial(_execute, process)))
-        commit = partial(_commit, process, connection, connection._commit)  # noqa: SLF001 - no hook
-        connection._commit = partial(_query, process, commit)  # noqa: SLF001
+        connection.execute_wrappers.insert(0, _execute)
+        connection._commit = partial(_commit, connection, connection._commit)  # noqa: SLF001 - no hook
 
 
-def _disconnect(raw: Any) -> None:
-    with suppress(raw.Error):  # the application has closed it
-        if isinstance(raw, sqlite3.Connection):
-            raw.rollback()  # open cursors would keep the transaction alive
-        raw.close()
+def _driver_of(connection: Any) -> Driver:
+    raw = connection.connection
+    connect = partial(connection.Database.connect, **connection.get_connection_params())
+
+    def send(sql: str) -> Any:
+        __tracebackhide__ = True
+        with connection.wrap_database_errors:
+            return first_row(raw, sql)
+
+    return Driver(send, connection.get_autocommit, raw.rollback, lambda watch: watch(connect()))
 
 
-def _execute(
-    process: Process, execute: Any, sql: Any, params: Any, many: bool, context: Any
-) -> Any:
+def _disconnect(process: Process, raw: Any) -> None:
+    if isinstance(raw, sqlite3.Connection):
+        close_sqlite(process, raw)
+    else:
+        with suppress(raw.Error):  # the application has closed it
+            raw.close()
+
+
+def _execute(execute: Any, sql: Any, params: Any, many: bool, context: Any) -> Any:
     __tracebackhide__ = True
     connection, statement = context["connection"], partial(execute, sql, params, many, context)
-    if connection.vendor == "postgresql":
-        return connection.chaos_session.execute(statement, str(sql))
-    return _retried(process, statement)
+    _visit(connection.chaos_session.process, sql)
+    connection.validate_no_broken_transaction()
+    return connection.chaos_session.execute(statement, str(sql))
 
 
-def _commit(process: Process, connection: Any, commit: Callable[[], None]) -> None:
+def _commit(connection: Any, commit: Callable[[], None]) -> None:
     __tracebackhide__ = True
-    if connection.vendor == "postgresql" and connection.connection is not None:
+    _visit(connection.chaos_session.process, "COMMIT")
+    if connection.connection is not None:
         connection.chaos_session.commit(commit)
-    else:
-        _retried(process, commit)
 
 
-def _query(process: Process, run: Callable[..., Any], *arguments: Any) -> Any:
+def _visit(process: Process, sql: object) -> None:
     __tracebackhide__ = True
-    if is_importing():
-        return run(*arguments)
-    is_read = bool(arguments) and str(arguments[1]).startswith("SELECT")  # a commit has none
-    point = attrs.evolve(point_here(BEFORE_QUERY), key=b"" if is_read else b"the database")
-    wait_at(process, point, STEP_S)
-    return run(*arguments)
-
-
-def _retried(process: Process, run: Callable[[], Any]) -> Any:
-    """Retry a statement for as long as SQLite is locked."""
-    __tracebackhide__ = True
-    waited_s, unpaused_s = 0.0, 0.0
-    while True:
-        try:
-            return run()
-        except OperationalError as error:
-            code = getattr(error.__cause__, "sqlite_errorname", None)
-            if code not in {"SQLITE_BUSY", "SQLITE_LOCKED_SHAREDCACHE"}:
-                raise
-            if unpaused_s > LOCK_WAIT_S:
-                error.add_note(
-                    f"{process.name} has waited {LOCK_WAIT_S:g} virtual seconds, so this is "
-                    'probably a deadlock. Set "transaction_mode": "IMMEDIATE".'
-                )
-                raise
-        wait_at(process, None, pause_s := back_off(waited_s))
-        waited_s += pause_s
-        unpaused_s = 0.0 if process.simulation.pauses else unpaused_s + pause_s
+    if not is_importing():
+        wait_at(process, before_query(point_here(""), sql), STEP_S)

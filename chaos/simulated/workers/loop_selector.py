@@ -3,6 +3,7 @@
 import selectors
 import socket
 import threading
+from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import partial
 from math import inf
@@ -41,6 +42,8 @@ class VirtualSelector(selectors.DefaultSelector):  # type: ignore[misc,valid-typ
         self._token: Final = on_loop(trio.lowlevel.current_trio_token)
         self._trio_thread: Final = on_loop(threading.get_ident)
         self._woken: trio.Event | None = None
+        self.is_reply_certain: Callable[[], bool] = bool
+        """Whether a real server is about to answer. Then no virtual time passes until it has."""
         self._has_news = False
         self._turn_at_s = 0.0
         self._turns = self._real_waits = self._waits_in_vain = 0
@@ -77,6 +80,13 @@ class VirtualSelector(selectors.DefaultSelector):  # type: ignore[misc,valid-typ
         if not self._process.is_alive:
             raise RunOver
         world = self._process.simulation.world
+        if self.get_map() and self._turns < FREE_TURNS and self.is_reply_certain():
+            if timeout == 0:  # the other tasks go first, however fast the server is
+                self._turns += 1
+                return []
+            self._turns = self._real_waits = 0
+            if ready := super().select(REAL_WAIT_S * REAL_WAITS):
+                return ready
         self._turns = self._turns + 1 if world.now_s() == self._turn_at_s else 0
         self._turn_at_s = world.now_s()
         if self._turns >= FREE_TURNS:

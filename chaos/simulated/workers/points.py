@@ -8,7 +8,6 @@ import threading
 import traceback
 import zlib
 from collections.abc import Iterable
-from pathlib import Path
 from types import FrameType
 from typing import Final
 
@@ -142,11 +141,13 @@ def _caller() -> int:
 
 def _located(frame: FrameType, line: int) -> tuple[str, str]:
     file = frame.f_code.co_filename
-    name = file.rpartition("-packages" + os.sep)[2].removeprefix(f"{Path.cwd()}{os.sep}")
+    name = file.rpartition("-packages" + os.sep)[2].removeprefix(os.getcwd() + os.sep)  # noqa: PTH109 - faster
     return f"{name}:{line}", linecache.getline(file, line).strip()
 
 
 def is_importing() -> bool:
     """Whether the caller is importing a module, which only the first of several runs does."""
-    stack = traceback.walk_stack(sys._getframe())  # noqa: SLF001 - documented
-    return any(frame.f_code.co_name == "_load_unlocked" for frame, _ in stack)
+    frame: FrameType | None = sys._getframe()  # noqa: SLF001 - documented
+    while frame is not None and frame.f_code.co_name != "_load_unlocked":
+        frame = frame.f_back
+    return frame is not None

@@ -12,21 +12,20 @@ and reaches the application through the driver, as in production.
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import closing, suppress
+from contextlib import AbstractContextManager, closing, nullcontext, suppress
 from functools import partial
-from typing import Any, Final
-
-from django.db import OperationalError
+from typing import Any, Final, NamedTuple
 
 from chaos.errors import NotPossible
+from chaos.simulated.workers.boundary import IS_EXPECTED
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.threads import back_off, unsimulated, wait_at
+from chaos.simulated.workers.statements import Session
+from chaos.simulated.workers.threads import back_off, unsimulated
 from cluster.core.types import MS_PER_S
 
 LOCK_TIMEOUT: Final = "55P03"
 DEADLOCK: Final = "40P01"
-IN_TRANSACTION: Final = 2
-"""libpq's `PQTRANS_INTRANS`."""
+IN_FAILED_TRANSACTION: Final = "25P02"
 ATTEMPT_MS: Final = 5
 YIELD_S: Final = 1.0
 """How long the victim of a deadlock lets the workers that it had blocked go first."""
@@ -34,45 +33,62 @@ PROBES_MAX: Final = 1000
 """Attempts of a statement, during which the server must name its blockers."""
 
 
-class Session:
-    """A worker's connection to PostgreSQL, which Django has just opened."""
+class Driver(NamedTuple):
+    """How to use an open connection.
 
-    def __init__(self, process: Process, connection: Any) -> None:
-        self._process: Final = process
-        self._connection: Final = connection
+    Attributes:
+        send: runs a statement, and returns its first row.
+        aside: in a real thread, passes a new blocking connection to a function that closes it.
+        alone: keeps the worker's other tasks from the server.
+    """
+
+    send: Callable[[str], Any]
+    is_autocommit: Callable[[], bool]
+    rollback: Callable[[], None]
+    aside: Callable[[Callable[[Any], None]], None]
+    alone: Callable[[], AbstractContextManager[None]] = nullcontext
+
+
+class PostgresSession(Session):
+    """A worker's connection to PostgreSQL, which has just been opened."""
+
+    def __init__(self, process: Process, sleep: Callable[[float], None], driver: Driver) -> None:
+        super().__init__(process, sleep)
+        self._driver: Final = driver
+        self._send: Final = driver.send
         self._blockers: Final = process.simulation.blockers
-        self._pid: Final[int] = connection.connection.info.backend_pid
+        self._pid: Final[int] = self._send("SELECT pg_backend_pid()")[0]
         self._deadlock_s: Final = self._setting_ms("deadlock_timeout") / MS_PER_S
         self._timeout_ms: Final = self._setting_ms("lock_timeout")
         self._ahead: set[int] = set()
         self._send(f"SET lock_timeout = {ATTEMPT_MS}")
 
-    def execute(self, statement: Callable[[], Any], sql: str) -> Any:
+    def execute(self, statement: Callable[[], Any], sql: str, /) -> Any:
         """Run a statement, waiting in virtual time for the locks that it needs."""
         __tracebackhide__ = True
-        if sql.startswith(("SAVEPOINT", "RELEASE", "ROLLBACK", "SET")):
+        if sql.lstrip().upper().startswith(("SAVEPOINT", "RELEASE", "ROLLBACK", "SET")):
             return statement()
-        self._connection.validate_no_broken_transaction()
         self._let_others_go_first()
         return self._wait_for(partial(self._attempt, statement))
 
     def commit(self, commit: Callable[[], None]) -> None:
         """Check deferred constraints first, since a commit that gave up could not be retried."""
         __tracebackhide__ = True
-        if self._connection.connection.info.transaction_status == IN_TRANSACTION:
+        if not self._driver.is_autocommit():
             check = partial(self._send, "SET CONSTRAINTS ALL IMMEDIATE")
             try:
                 self._wait_for(partial(self._attempt, check))
-            except Exception:
-                self._connection.connection.rollback()  # as after any failed commit
-                raise
+            except Exception as error:
+                if _report_of(error)[0] != IN_FAILED_TRANSACTION:  # then a commit rolls back
+                    self._driver.rollback()  # as after any failed commit
+                    raise
         commit()
 
     def _let_others_go_first(self) -> None:
         """Stand in for the server's queue, without which a retry would repeat its deadlock."""
         waited_s = 0.0
         while self._ahead & self._blockers.keys() and waited_s < YIELD_S:
-            wait_at(self._process, None, pause_s := back_off(waited_s))
+            self.sleep(pause_s := back_off(waited_s))
             waited_s += pause_s
         self._ahead.clear()
 
@@ -88,12 +104,12 @@ class Session:
         try:
             while not timeout_s or waited_s < timeout_s:
                 pause_s = timeout_s if is_own else back_off(waited_s)
-                wait_at(self._process, None, pause_s)
+                self.sleep(pause_s)
                 waited_s += pause_s
                 unprobed_s = waited_s - probed_s if self._blockers[self._pid] else waited_s
                 may_deadlock = unprobed_s >= self._deadlock_s and len(self._blockers) > 1
                 probed_s = waited_s if may_deadlock else probed_s
-                with suppress(_Blocked):
+                with suppress(_Blocked), self._driver.alone():  # the number of probes varies
                     return self._probed(attempt) if may_deadlock else attempt()
                 if may_deadlock and self._is_in_cycle():
                     self._ahead = {pid for pid, by in self._blockers.items() if self._pid in by}
@@ -105,15 +121,13 @@ class Session:
     def _attempt(self, statement: Callable[[], Any]) -> Any:
         """Run a statement once, so that giving up does not abort its transaction."""
         __tracebackhide__ = True
-        is_in_transaction = not self._connection.get_autocommit()
+        is_in_transaction = not self._driver.is_autocommit()
         if is_in_transaction:
             self._send("SAVEPOINT chaos")
         try:
             return statement()
-        except OperationalError as error:
-            details: Any = getattr(error.__cause__, "diag", None)
-            is_locked = details is not None and details.sqlstate == LOCK_TIMEOUT
-            if not is_locked or details.source_function != "ProcessInterrupts":  # such as NOWAIT
+        except Exception as error:
+            if _report_of(error) != (LOCK_TIMEOUT, "ProcessInterrupts"):  # NOWAIT has its code too
                 raise
         if is_in_transaction:
             self._send("ROLLBACK TO chaos")
@@ -122,7 +136,7 @@ class Session:
     def _probed(self, attempt: Callable[[], Any]) -> Any:
         """Make attempts until another connection has seen who blocks them."""
         __tracebackhide__ = True
-        probe = _Probe(self._connection, self._pid)
+        probe = _Probe(self._driver, self._pid)
         unsimulated(probe.start)
         try:
             for _ in range(PROBES_MAX):
@@ -135,7 +149,7 @@ class Session:
             probe.is_wanted = False
             unsimulated(probe.join)
         error = NotPossible("PostgreSQL does not say who blocks a worker: connect without a pooler")
-        raise self._process.simulation.refuse(error)
+        raise self.process.simulation.refuse(error)
 
     def _is_in_cycle(self) -> bool:
         reached, pending = set(), list(self._blockers[self._pid])
@@ -153,11 +167,23 @@ class Session:
         query = f"SELECT setting FROM pg_settings WHERE name = '{name}'"  # noqa: S608 - a constant
         return int(self._send(query)[0])
 
-    def _send(self, sql: str) -> Any:
-        __tracebackhide__ = True
-        with self._connection.wrap_database_errors, self._connection.connection.cursor() as cursor:
-            cursor.execute(sql)
-            return cursor.description and cursor.fetchone()
+
+def first_row(connection: Any, sql: str) -> Any:
+    """Run a statement on a DB-API connection."""
+    __tracebackhide__ = True
+    with closing(connection.cursor()) as cursor:
+        cursor.execute(sql)
+        return cursor.description and cursor.fetchone()
+
+
+def _report_of(error: Any) -> tuple[str, str]:
+    """Return the server's error code, and the function that has raised it."""
+    for each in (error, error.__cause__):  # Django and SQLAlchemy's asyncpg adapter wrap errors
+        if hasattr(each, "diag"):
+            return each.diag.sqlstate, each.diag.source_function
+        if hasattr(each, "server_source_function"):
+            return each.sqlstate, each.server_source_function
+    return "", ""
 
 
 class _Blocked(Exception):
@@ -167,21 +193,23 @@ class _Blocked(Exception):
 class _Probe(threading.Thread):
     """Watches from another connection who blocks a server process."""
 
-    def __init__(self, connection: Any, pid: int) -> None:
+    def __init__(self, driver: Driver, pid: int) -> None:
         super().__init__(name="chaos lock probe", daemon=True)
         self.blockers: Final = Future[list[int]]()
         self.is_wanted = True
-        self._connect = partial(connection.Database.connect, **connection.get_connection_params())
+        self._driver = driver
         self._pid = pid
 
     def run(self) -> None:
-        found: list[int] = []
+        IS_EXPECTED.set(True)  # the worker was allowed to connect to the same server
         try:
-            with closing(self._connect()) as raw, raw.cursor() as cursor:
-                while self.is_wanted and not found:
-                    cursor.execute("SELECT pg_blocking_pids(%s)", [self._pid])
-                    [found] = cursor.fetchone()
+            self._driver.aside(self._watch)
         except Exception as error:  # noqa: BLE001 - raised in the worker
             self.blockers.set_exception(error)
-        else:
-            self.blockers.set_result(found)
+
+    def _watch(self, connection: Any) -> None:
+        found: list[int] = []
+        with closing(connection):
+            while self.is_wanted and not found:
+                [found] = first_row(connection, f"SELECT pg_blocking_pids({self._pid})")
+        self.blockers.set_result(found)

@@ -120,6 +120,8 @@ PRIVATE_NAMES: Final = (
     Names("celery.app.log:Logging", "_setup"),
     Names("celery.app.trace", "_localized"),
     Names("kombu.asynchronous.hub", "_current_loop"),
+    Names("aiosqlite:Connection", "_connection"),
+    Names("asyncpg:Connection", "_transport _aborted"),
     Names("_time_machine", "patch_if_needed", before=(2, 18)),
     Names("_time_machine", "patch unpatch", since=(2, 18)),
 )

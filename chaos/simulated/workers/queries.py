@@ -4,14 +4,13 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-import attrs
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorWrapper
 
-from chaos.simulated.workers.descriptions import query_text
 from chaos.simulated.workers.patches import Patches
-from chaos.simulated.workers.points import AFTER_QUERY, is_importing, point_here
-from chaos.simulated.workers.process import POINTS_KEPT, Process
+from chaos.simulated.workers.points import is_importing, point_here
+from chaos.simulated.workers.process import Process
+from chaos.simulated.workers.statements import query_result, record_query
 
 
 def record_queries(patches: Patches) -> None:
@@ -30,8 +29,7 @@ def _execute(
     except Exception as error:
         _record(process, sql, params, type(error).__name__)
         raise
-    has_count = str(sql).startswith(("UPDATE", "DELETE"))
-    _record(process, sql, params, f"rows: {cursor.rowcount}" if has_count else "ok")
+    _record(process, sql, params, query_result(sql, cursor))
     return result
 
 
@@ -42,15 +40,5 @@ def _end_transaction(sql: str, process: Process, end: Callable[..., None], datab
 
 
 def _record(process: Process, sql: object, params: object, result: str) -> None:
-    points = process.simulation.points
-    if (
-        process.environment
-        and process.is_alive
-        and len(points) < POINTS_KEPT
-        and not is_importing()
-    ):
-        call, tables = query_text(sql, params)
-        point = attrs.evolve(point_here(AFTER_QUERY), call=call, subjects=tables, result=result)
-        if not call.startswith("SELECT"):
-            point = attrs.evolve(point, key=b"the database", ttl_s=0.0)
-        points.append((process.name, attrs.evolve(point, at_s=process.simulation.world.now_s())))
+    if process.environment and not is_importing():
+        record_query(process, point_here(""), sql, params, result)

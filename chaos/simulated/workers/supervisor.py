@@ -263,7 +263,7 @@ class WorkerSupervisor:
         self.patches: Final = Patches()
         self.is_active = False
         self.redis: RedisServer | None = None
-        self._has_django = self._has_celery = False
+        self._has_django = self._has_celery = self._has_sqlalchemy = False
         self._unfinished: list[Process] = []
 
     def activate(self) -> None:
@@ -294,6 +294,11 @@ class WorkerSupervisor:
 
             self._has_celery = True
             simulate_celery(self.patches, self.simulation)
+        if "sqlalchemy" in sys.modules and not self._has_sqlalchemy:
+            from chaos.simulated.workers.sqlalchemy import simulate_sqlalchemy  # noqa: PLC0415 - optional
+
+            self._has_sqlalchemy = True
+            simulate_sqlalchemy(self.patches)
 
     def simulate_redis(self, addresses: Addresses = True) -> None:
         """Send Redis connections to in-memory servers, or to the ordered port of the nodes."""

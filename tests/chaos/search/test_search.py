@@ -4,6 +4,7 @@ import json
 import os
 import re
 import runpy
+import signal
 import time
 from contextlib import suppress
 
@@ -15,6 +16,7 @@ from chaos.search import faults
 from chaos.search.findings import shrink
 from chaos.search.tally import Tally
 from chaos.search.trials import SeedTrial
+from chaos.simulated.workers.points import IN_SLEEP
 from cluster.client.blocking import connect
 from cluster.errors import ClusterError
 from tests.chaos.kit.applications import attempt, holds, player
@@ -71,6 +73,28 @@ def test_each_kind_strikes_and_has_ended_after_its_block(kind, monkeypatch):
 
     result = holds(scenario, nodes=3)
     assert len(result.run.faults) >= len(result.faults) > 0
+
+
+@pytest.mark.parametrize("is_graceful", [True, False])
+def test_sigterm_ends_a_worker_and_restarts_it(is_graceful, monkeypatch):
+    monkeypatch.setitem(faults.FACTORS, IN_SLEEP, 1.0)
+    jobs = []
+
+    def work():
+        stopping = []
+        if is_graceful:
+            signal.signal(signal.SIGTERM, lambda *_: stopping.append(1))
+        while not stopping and len(jobs) < 10:
+            jobs.append("started")
+            time.sleep(1)
+            jobs[-1] = "done"
+
+    async def scenario(world):
+        async with world.random_faults("sigterm"):
+            await world.run_worker(work)
+
+    assert {each.kind for each in holds(scenario, 5, nodes=0).faults} == {"sigterm"}
+    assert (len(jobs), "started" in jobs) == (10, not is_graceful)
 
 
 @pytest.mark.parametrize("kinds", [(), ("kill",)])

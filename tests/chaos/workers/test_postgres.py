@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.chaos.workers.test_sqlalchemy import run_on
+
 pytestmark = pytest.mark.nightly
 
 
@@ -45,3 +47,9 @@ def test_lock_waits_behave_as_in_production(port, tmp_path):
     )
     assert done.returncode == 0, done.stdout
     assert "6 passed" in done.stdout
+
+
+def test_sqlalchemy_with_each_driver(port):
+    drivers = ("psycopg", "psycopg2", "psycopg_async", "asyncpg")
+    urls = [f"postgresql+{each}://postgres@localhost:{port}/postgres" for each in drivers]
+    assert "24 passed" in run_on(*urls)
