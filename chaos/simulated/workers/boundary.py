@@ -299,7 +299,9 @@ def record(process: Process, kind: tuple[str, str], name: str) -> None:
 
 def is_ours() -> bool:
     """Whether the simulation or trio's loop has called the standard library, and not a worker."""
-    hooks = {__name__, Patches.__module__, f"{__package__}.connections"}
+    hooks = {
+        f"{__package__}.{each}" for each in ("boundary", "connections", "host_patches", "patches")
+    }
     for frame, _ in traceback.walk_stack(sys._getframe()):  # noqa: SLF001 - documented
         module = frame.f_globals.get("__name__", "")
         if module not in hooks and module.partition(".")[0] not in sys.stdlib_module_names:
