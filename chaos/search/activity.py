@@ -8,6 +8,7 @@ once all runs are over, since a single run can lack any of them by chance.
 
 import difflib
 import enum
+import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from itertools import islice, permutations
@@ -18,6 +19,8 @@ from chaos.simulated.workers.descriptions import is_empty, is_failure
 from chaos.simulated.workers.points import IN_SLEEP, NO_PLACE, Point
 
 CALLERS_COMPARED: Final = 50
+KEYS_COMPARED: Final = 20
+SIMILARITY_MIN: Final = 0.85
 CONDITIONAL: Final = frozenset({
     "add", "replace", "pop", "touch", "del", "unlink", "getdel", "getex", "expire", "pexpire",
     "expireat", "persist", "hdel", "hsetnx", "msetnx", "srem", "spop", "smove", "lrem", "lpop",
@@ -48,6 +51,8 @@ class Fact(enum.Enum):
     USED_SETUP = enum.auto()
     MISSED_SETUP = enum.auto()
     """A read has found nothing, while no key of the setup was used."""
+    NEAR_MISS = enum.auto()
+    """A read has found nothing under a key that resembles an unused key of the setup."""
     CHECKED = enum.auto()
     CHECK_MISSED = enum.auto()
     """The check has read only unused keys, and one of them resembles a written key."""
@@ -102,6 +107,13 @@ def _key_facts(
         yield Fact.USED_SETUP, ""
     elif prepared and misses:
         yield Fact.MISSED_SETUP, f"it writes {prepared[0]}, but they get {_text(misses[0])}"
+    unused = {_without_numbers(key): key for key in prepared if key not in used}
+    written = {*prepared, *(key for point in calls if is_write(point) for key in point.subjects)}
+    unknown = {e.subjects[0]: e for e in misses if not e.library and e.subjects[0] not in written}
+    for key, miss in islice(unknown.items(), KEYS_COMPARED):
+        others = [each for each in islice(unused, KEYS_COMPARED) if each != _without_numbers(key)]
+        if near := difflib.get_close_matches(_without_numbers(key), others, 1, SIMILARITY_MIN):
+            yield Fact.NEAR_MISS, f"it writes {unused[near[0]]}, but they get {_text(miss)}"
     used.update(prepared)
     # Libraries look into many keys that stay empty, such as a queue's list of failed jobs.
     if any(e.library or not is_empty(e.result) or used.intersection(e.subjects) for e in checks):
@@ -149,6 +161,11 @@ def has_written(point: Point) -> bool:
     """Whether a call is a write, unless its result shows that it had nothing to change."""
     has_no_effect = is_empty(point.result) or is_failure(point.result)
     return is_write(point) and not (point.request in CONDITIONAL and has_no_effect)
+
+
+def _without_numbers(key: str) -> str:
+    """Keys that differ only in an id are not misspelt."""
+    return re.sub(r"\d+", "0", key)
 
 
 def _text(point: Point) -> str:

@@ -61,7 +61,6 @@ def doubts_of_run(tally: Tally) -> Iterator[tuple[Doubt | None, str]]:
 
 def doubts_of_search(tally: Tally) -> Iterator[tuple[Doubt | None, str]]:
     """Yield what none of the runs has tested."""
-    facts = tally.examples
     if idle := ", ".join(sorted(tally.workers - tally.workers_run)):
         advice = "`await world.sleep(...)` before you crash or pause a worker"
         yield None, f"worker {idle} never ran: {advice}"
@@ -69,12 +68,8 @@ def doubts_of_search(tally: Tally) -> Iterator[tuple[Doubt | None, str]]:
         yield Doubt.NO_WRITES, why
     elif tally.workers and tally.has_random_faults and (why := _why_no_overlap(tally)):
         yield Doubt.NO_OVERLAP, why
-    for missed, used, subject in (
-        (Fact.MISSED_SETUP, Fact.USED_SETUP, "the workers use no key of the setup"),
-        (Fact.CHECK_MISSED, Fact.CHECKED, "the check reads only keys that no worker has used"),
-    ):
-        if missed in facts and used not in facts:
-            yield Doubt.UNUSED_KEYS, f"{subject}: {facts[missed]}. Is one of the keys misspelt?"
+    if why := _why_unused_keys(tally):
+        yield Doubt.UNUSED_KEYS, f"{why}. Is one of the keys misspelt?"
     if why := _why_no_faults(tally):
         yield Doubt.NO_FAULTS, why
 
@@ -112,6 +107,17 @@ def _why_no_writes(tally: Tally) -> str:
             f"the tested workers wrote in only one of {tally.seeds} runs. If a global, a file or "
             "a database row remains from the first run, reset it in a fixture."
         )
+    return ""
+
+
+def _why_unused_keys(tally: Tally) -> str:
+    facts = tally.examples
+    if Fact.MISSED_SETUP in facts and Fact.USED_SETUP not in facts:
+        return f"the workers use no key of the setup: {facts[Fact.MISSED_SETUP]}"
+    if 2 * tally.facts[Fact.NEAR_MISS] > tally.seeds:
+        return f"the workers miss a key of the setup: {facts[Fact.NEAR_MISS]}"
+    if Fact.CHECK_MISSED in facts and Fact.CHECKED not in facts:
+        return f"the check reads only keys that no worker has used: {facts[Fact.CHECK_MISSED]}"
     return ""
 
 

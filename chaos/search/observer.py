@@ -11,8 +11,6 @@ from inspect import iscoroutinefunction
 from itertools import permutations
 from typing import Any, Final
 
-import trio
-
 from chaos.history.result import Run, RunEvent
 from chaos.search.activity import facts_of
 from chaos.search.faults import WORKER_KINDS, RandomFaults
@@ -48,7 +46,7 @@ class Observer:
         self._blocks: Final = list[range]()
         """The indexes of the points in each block of random faults."""
         self._origin_depth: Final = sys.get_coroutine_origin_tracking_depth()
-        self._tracer: Final = ErrorTracer()
+        self._tracer: Final = ErrorTracer(world.supervisor.patches)
         self._mistakes: Final = Counter[Mistake]()
         self._unsent_calls = 0
         self._errors: Final = dict[int, tuple[weakref.ref[ClusterError], bool, str]]()
@@ -84,7 +82,7 @@ class Observer:
     def _start_worker(self, _: Process, start: Any, owner: Any, *args: Any, **kwargs: Any) -> Any:
         __tracebackhide__ = True
         if iscoroutinefunction(args[0]):
-            trio.lowlevel.add_instrument(self._tracer)
+            self._tracer.watch_tasks()
         return start(owner, *args, **kwargs)
 
     def _run_thread(self, process: Process, run: Callable[..., None], thread: object) -> None:
@@ -92,8 +90,8 @@ class Observer:
         workers = self._world.supervisor.workers.values()
         self._alive_together.add(frozenset(each.name for each in workers if each.process.is_alive))
         sys.set_coroutine_origin_tracking_depth(self._origin_depth)  # each thread has its own
-        with self._tracer.tracing():
-            run(thread)
+        self._tracer.watch_thread()
+        run(thread)
 
     def _create_error(
         self, process: Process, create: Callable[..., None], error: ClusterError, *arguments: Any

@@ -1,8 +1,11 @@
 """Finds the assertions and programming errors that workers raise and then swallow.
 
-A trace function sees each exception that passes through a frame of the application. When the run is
-over, the exception's traceback begins at the frame that caught it. `except KeyError` there shows
-that the error was expected, but `except Exception` does not, and neither does a task that keeps it.
+Each exception that passes through a frame of the application is noted. When the run is over, its
+traceback begins at the frame that caught it. `except KeyError` there shows that the error was
+expected, but `except Exception` does not, and neither does a task that keeps it.
+
+Python 3.11 lacks `sys.monitoring`, and needs a trace function. In later versions, that would slow
+down all threads.
 """
 
 import ast
@@ -12,7 +15,7 @@ import re
 import sys
 import traceback
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from functools import lru_cache, partial
 from inspect import CO_COROUTINE
 from types import FrameType, TracebackType
@@ -21,6 +24,7 @@ from typing import Any, Final
 import trio
 
 from chaos.search.tally import Mistake
+from chaos.simulated.workers.patches import Patches, is_application
 from chaos.simulated.workers.points import is_importing, is_users, point_in
 from chaos.simulated.workers.process import OWNER
 from chaos.simulated.workers.threads import is_unwinding
@@ -28,31 +32,43 @@ from chaos.simulated.workers.threads import is_unwinding
 ERRORS_KEPT: Final = 100
 PROGRAMMING_ERRORS: Final = frozenset({
     AttributeError, ImportError, IndexError, KeyError, ModuleNotFoundError, NameError, TypeError,
-    UnboundLocalError, ZeroDivisionError,
+    UnboundLocalError, ValueError, ZeroDivisionError,
 })  # fmt: skip
 """Without their subclasses, which libraries define for errors that callers should expect."""
 BROAD: Final = frozenset({"Exception", "BaseException"})
 RAISING_AGAIN: Final = ("chaos.", "outcome.", "trio.")
 """The packages that catch an error only to report it."""
+MONITORING: Final[Any] = getattr(sys, "monitoring", None)
+TOOL_IDS: Final = (4, 3)
+"""Those that Python has not assigned to debuggers, coverage, profilers or optimizers."""
 
 _is_own_file: Final = dict[str, bool]()
 
 
 class ErrorTracer(trio.abc.Instrument):
-    """Watches the workers of one run. Add it to trio if one of them is a trio function."""
+    """Watches the workers of one run, until `patches` close."""
 
-    def __init__(self) -> None:
+    def __init__(self, patches: Patches) -> None:
         self._errors: Final = dict[object, BaseException]()
         self._outer: Final = sys.gettrace()
+        free = (each for each in TOOL_IDS if MONITORING and MONITORING.get_tool(each) is None)
+        self._tool: Final = next(free, None)
+        if self._tool is not None:
+            MONITORING.use_tool_id(self._tool, "chaos")
+            MONITORING.register_callback(self._tool, MONITORING.events.RAISE, self._on_raise)
+            MONITORING.set_events(self._tool, MONITORING.events.RAISE)
+            patches.callback(MONITORING.free_tool_id, self._tool)
+            patches.callback(MONITORING.set_events, self._tool, 0)
 
-    @contextmanager
-    def tracing(self) -> Iterator[None]:
-        """Watch the calling thread."""
-        sys.settrace(self._tracer(outer := sys.gettrace()))
-        try:
-            yield
-        finally:
-            sys.settrace(outer)
+    def watch_thread(self) -> None:
+        """Watch the calling thread until it ends."""
+        if self._tool is None:
+            sys.settrace(self._tracer(sys.gettrace()))
+
+    def watch_tasks(self) -> None:
+        """Watch the workers that are trio functions."""
+        if self._tool is None:
+            trio.lowlevel.add_instrument(self)
 
     def before_task_step(self, task: trio.lowlevel.Task) -> None:
         """Watch a step of a worker's task."""
@@ -72,9 +88,7 @@ class ErrorTracer(trio.abc.Instrument):
             if outer is not None:
                 inner = outer(frame, event, argument)
                 sys.settrace(on_call)  # coverage installs itself again
-            if (is_own := _is_own_file.get(frame.f_code.co_filename)) is None:
-                is_own = _is_own_file[frame.f_code.co_filename] = _is_own(frame)
-            if not is_own:
+            if _is_own_file.get(frame.f_code.co_filename) is False or not _is_own(frame):
                 return inner
             frame.f_trace_lines = inner is not None
             return partial(self._on_event, inner)
@@ -82,14 +96,22 @@ class ErrorTracer(trio.abc.Instrument):
         return on_call
 
     def _on_event(self, inner: Any, frame: FrameType, event: str, argument: Any) -> Any:
-        if event == "exception" and len(self._errors) < ERRORS_KEPT:
-            kind, error, step = argument
-            is_suspect = kind in PROGRAMMING_ERRORS or issubclass(kind, AssertionError)
-            is_suspect = is_suspect and not is_unwinding() and not is_importing()
-            # An expected error is dropped at once, since it keeps local variables alive.
-            if is_suspect and step and not _is_named(error, _handlers(step)):
-                self._errors[kind, frame.f_code, frame.f_lineno] = error
+        if event == "exception":
+            self._note(frame, argument[1])
         return partial(self._on_event, inner and (inner(frame, event, argument) or inner))
+
+    def _on_raise(self, _code: object, _offset: int, error: BaseException) -> None:
+        frame = sys._getframe(1)  # noqa: SLF001 - documented
+        if _is_own(frame) and is_application():
+            self._note(frame, error)
+
+    def _note(self, frame: FrameType, error: BaseException) -> None:
+        is_suspect = type(error) in PROGRAMMING_ERRORS or isinstance(error, AssertionError)
+        if not is_suspect or len(self._errors) == ERRORS_KEPT or is_unwinding() or is_importing():
+            return
+        # An expected error is dropped at once, since it keeps local variables alive.
+        if not _is_named(error, _handlers(frame, frame.f_lineno)):
+            self._errors[type(error), frame.f_code, frame.f_lineno] = error
 
     def swallowed(self, reported: BaseException | None) -> Iterator[Mistake]:
         """After the run, yield the errors that no handler has expected."""
@@ -106,12 +128,13 @@ class ErrorTracer(trio.abc.Instrument):
 
 
 def _is_own(frame: FrameType) -> bool:
-    file = frame.f_code.co_filename
-    return is_users(frame) and "-packages" not in file and not file.startswith("<")
+    if (file := frame.f_code.co_filename) not in _is_own_file:
+        _is_own_file[file] = is_users(frame) and not ("-packages" in file or file.startswith("<"))
+    return _is_own_file[file]
 
 
 def _is_swallowed(error: BaseException, catcher: TracebackType) -> bool:
-    names, origin = _handlers(catcher), catcher
+    names, origin = _handlers(catcher.tb_frame, catcher.tb_lineno), catcher
     while origin.tb_next:
         origin = origin.tb_next
     frame = catcher.tb_frame
@@ -119,8 +142,10 @@ def _is_swallowed(error: BaseException, catcher: TracebackType) -> bool:
         return False
     if isinstance(error, AssertionError):
         return True
-    if _is_own(origin.tb_frame) and _operation(origin.tb_frame, origin.tb_lasti) == "RAISE_VARARGS":
-        return False  # the application has raised it on purpose
+    is_mock = origin.tb_frame.f_globals.get("__name__") == "unittest.mock"
+    is_raised = _operation(origin.tb_frame, origin.tb_lasti) == "RAISE_VARARGS"
+    if is_raised and (_is_own(origin.tb_frame) or is_mock or type(error) is ValueError):
+        return False  # on purpose; libraries also use ValueError for missing or unexpected data
     # If the error has left the frame, C code has caught it: a task, or a builtin like `hasattr`.
     has_left = not _operation(frame, frame.f_lasti).startswith("RETURN")
     return bool(BROAD & names or (has_left and frame.f_code.co_flags & CO_COROUTINE))
@@ -134,13 +159,13 @@ def _is_named(error: BaseException, names: set[str]) -> bool:
     return any(each.__name__ in names - BROAD for each in type(error).__mro__)
 
 
-def _handlers(step: TracebackType) -> set[str]:
+def _handlers(frame: FrameType, line: int | None) -> set[str]:
     """Return the names in the `except`, `suppress` and `raises` clauses around a line."""
-    code = step.tb_frame.f_code
+    code = frame.f_code
     return {
         name
         for first, last, clause in _clauses(code.co_filename)
-        if code.co_firstlineno <= first <= step.tb_lineno <= last
+        if code.co_firstlineno <= first <= (line or 0) <= last
         for name in re.findall(r"\w+", clause)
     }
 

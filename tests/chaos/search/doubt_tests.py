@@ -81,6 +81,13 @@ async def test_key_is_misspelt_and_the_setup_is_in_the_faults(world):
 
 
 @quick
+async def test_one_of_two_keys_is_misspelt(world):
+    """the workers miss a key of the setup: it writes 'coupon:7'"""
+    await world.run_worker(store.set, "views", 0)
+    await race(world, lambda: (count(), redeem("coupon-7")))
+
+
+@quick
 async def test_checked_key_is_misspelt(world):
     """but the workers use 'views'"""
     await race(world, count)
@@ -263,6 +270,12 @@ async def test_race(world):
 
 
 @quick
+async def test_a_key_with_another_id_is_missed(world):
+    await world.run_worker(store.set, "views", 0)
+    await race(world, lambda: (count(), redeem("coupon:8")))
+
+
+@quick
 async def test_one_worker_is_repeated(world):
     async with world.random_faults():
         await world.run_worker(count)
@@ -310,6 +323,8 @@ async def test_errors_are_expected(world, subtests):
             with suppress(LookupError):
                 _ = {}["user"]
             refuse()
+        with suppress(Exception):
+            mock.Mock(side_effect=KeyError)()
 
     await race(world, work)
     with pytest.raises(TypeError):
