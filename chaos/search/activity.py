@@ -36,6 +36,8 @@ Visit = tuple[str, Point]
 class Fact(enum.Enum):
     """Something that is true of a run. Unless stated otherwise, it concerns the tested calls."""
 
+    HAD_FAULT = enum.auto()
+    """A fault was injected, whether or not it has reached the application."""
     CALLED = enum.auto()
     WROTE = enum.auto()
     READ = enum.auto()

@@ -64,6 +64,10 @@ def doubts_of_search(tally: Tally) -> Iterator[tuple[Doubt | None, str]]:
     if idle := ", ".join(sorted(tally.workers - tally.workers_run)):
         advice = "`await world.sleep(...)` before you crash or pause a worker"
         yield None, f"worker {idle} never ran: {advice}"
+    if tally.seeds == 1 and not tally.has_random_faults:  # a scripted example, and no search
+        if Fact.HAD_FAULT in tally.examples and not tally.faults:
+            yield Doubt.NO_FAULTS, _why_no_faults(tally)
+        return
     if tally.workers and (why := _why_no_writes(tally)):
         yield Doubt.NO_WRITES, why
     elif tally.workers and tally.has_random_faults and (why := _why_no_overlap(tally)):

@@ -12,7 +12,7 @@ from itertools import permutations
 from typing import Any, Final
 
 from chaos.history.result import Run, RunEvent
-from chaos.search.activity import facts_of
+from chaos.search.activity import Fact, facts_of
 from chaos.search.faults import WORKER_KINDS, RandomFaults
 from chaos.search.swallowed import ErrorTracer
 from chaos.search.tally import PLACED, Mistake, Tally
@@ -156,6 +156,7 @@ class Observer:
         together = {pair for names in self._alive_together for pair in permutations(names, 2)}
         apart = {*permutations(supervisor.workers, 2)} - together
         examples = dict(facts_of(points, self._blocks if len(points) < POINTS_KEPT else (), apart))
+        examples.update((Fact.HAD_FAULT, each.text) for each in run.events if _is_fault(each))
         return Tally(
             seeds=1,
             faults=faults,

@@ -260,7 +260,20 @@ class TestCase(unittest.TestCase):
             assert world.seed != 2
 
 
+@chaos.test(redis=True, seeds=1)
+async def test_scripted_fault_is_too_late(world):
+    """no fault reached the application"""
+    await world.run_workers(count)
+    await world.sleep(1)
+    world.pause("redis1")
+
+
 # Valid.
+
+
+@chaos.test(redis=True, seeds=1)
+async def test_scripted_run_needs_no_faults(world):
+    assert not await world.run_worker(redeem)
 
 
 @quick

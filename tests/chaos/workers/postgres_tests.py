@@ -14,7 +14,7 @@ IMPATIENT = {**DATABASE, "OPTIONS": {"options": "-c lock_timeout=3s"}}
 settings.configure(DATABASES={"default": DATABASE, "impatient": IMPATIENT})
 django.setup()
 
-simulated = chaos.test(seeds=1, nodes=1, intended=["no_faults", "no_writes"])
+simulated = chaos.test(seeds=1, nodes=1)
 
 
 def sql(text, *parameters, using="default"):
