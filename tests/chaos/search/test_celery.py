@@ -1,5 +1,6 @@
 """Celery's worker, beat and result backend in simulated workers. Nothing listens at the address."""
 
+import gc
 import logging
 import signal
 import socket
@@ -81,6 +82,17 @@ def test_threads_run_tasks_together_and_results_arrive(app):
     before = sys.stdout, [*logging.getLogger().handlers]
     holds_twice(scenario)
     assert (sys.stdout, logging.getLogger().handlers) == before
+
+
+def test_a_result_can_be_awaited_by_another_worker(app):
+    async def scenario(world):
+        result = await world.run_worker(app.tasks["nap"].delay, 1)
+        worker = world.start_worker(work, app, "a", "--without-mingle")
+        assert await world.run_worker(result.get, 5) == "a@host"
+        await world.crash(worker.name)
+
+    holds_twice(scenario)
+    gc.collect()  # a result unsubscribes when it is freed
 
 
 def test_workers_have_separate_state(app):
