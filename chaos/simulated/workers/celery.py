@@ -35,6 +35,7 @@ from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.process import Process, Simulation
 from chaos.simulated.workers.process_globals import ProcessGlobals, State
 from chaos.simulated.workers.redis.pools import PerProcess
+from chaos.simulated.workers.threads import current_worker_thread, on_loop
 
 GAVE_UP: Final = (
     "Celery's worker has exited because of this error. If a supervisor would restart it in "
@@ -49,6 +50,7 @@ def simulate_celery(patches: Patches, simulation: Simulation) -> None:
     states = [*_global_states()]
     ProcessGlobals(simulation, lambda: [*states, *_app_states()])
     patches.set(Task, "__trace__", PerProcess("__trace__"))  # it contains the worker's name
+    patches.set(_state._TLS, "current_app", _CurrentApp())  # noqa: SLF001 - no public way
     _restore_settings(patches)
 
     patches.redirect(kombu.common, "get_node_id", lambda *_: 0)
@@ -65,6 +67,16 @@ def simulate_celery(patches: Patches, simulation: Simulation) -> None:
     patches.set(celery.worker.state.Persistent, "storage", files)
     patches.redirect(WorkController, "start", _start)
     patches.redirect(WorkController, "stop", _stop)
+
+
+class _CurrentApp:
+    """A thread's app until it sets one. A worker's main thread stands for the one that imports."""
+
+    def __get__(self, local: object, _owner: type) -> Any:
+        thread = current_worker_thread()
+        if thread is None or thread is not thread.process.main:
+            return None
+        return thread.process.local(self, lambda: on_loop(lambda: vars(local).get("current_app")))
 
 
 def _global_states() -> Iterator[State]:

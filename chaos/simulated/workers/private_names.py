@@ -116,6 +116,7 @@ PRIVATE_NAMES: Final = (
     Names("celery:Celery", "_pool _backend_cache"),
     Names("celery:Task", "__trace__"),
     Names("celery._state", "_task_join_will_block default_app _get_active_apps"),
+    Names("celery._state:_TLS", "current_app"),
     Names("celery.app.amqp:AMQP", "_producer_pool _event_dispatcher"),
     Names("celery.app.log:Logging", "_setup"),
     Names("celery.app.trace", "_localized"),

@@ -65,6 +65,16 @@ def test_sending_a_task_is_repeatable(app):
     holds_twice(scenario)
 
 
+def test_shared_tasks_use_the_current_app_of_the_test(app, monkeypatch):
+    monkeypatch.setattr(celery._state._tls, "current_app", app)
+
+    async def scenario(world):
+        await world.run_worker(lambda: celery.current_app.tasks["nap"].delay(0).id)
+        assert await world.run_worker(lambda: app.backend.client.llen("celery")) == 1
+
+    holds_twice(scenario)
+
+
 def test_threads_run_tasks_together_and_results_arrive(app):
     def ask():
         began_s = time.monotonic()
