@@ -64,17 +64,21 @@ def _of_failed_calls(
     if len(calls) > args.failed:
         warnings.append("earlier failed calls are not shown: see --failed N")
     warnings += calls_view.missing_failures(source)
-    entries = (x for x in wanted.in_period(source()) if any(wanted.of_file(x[1], [x[2]])))
-    if calls or warnings:
-        warnings += calls_view.crashes(entries)
+
+    def entries() -> Iterator[Entry]:
+        return (x for x in wanted.in_period(source()) if any(wanted.of_file(x[1], [x[2]])))
+
+    has_failures = bool(calls or warnings)
+    warnings += calls_view.incidents(entries(), source.vocabulary)
+    if has_failures:
         return _listed(calls[: args.failed], args)
-    messages = calls_view.failed_messages(entries, args.failed)
+    messages = calls_view.failed_messages(entries(), args.failed)
     if args.json:
         warnings += ["messages between actors failed: omit --json to see them"] if messages else []
         return []
     if messages:
         return ["no failed call matches; actors failed:", *map(lines_view.text, messages)]
-    return ["no call failed"]
+    return ["no failed call was recorded" if warnings else "no call failed"]
 
 
 def _of_calls(

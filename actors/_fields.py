@@ -27,7 +27,7 @@ HOP_KINDS: Final = frozenset({"read", "carry", "work", "lead"})
 KEY_KIND: Final = "key"
 """The record kind that `_key_log` writes."""
 HOLD_NOTES: Final = frozenset(
-    {"Stall", "Silence", "Busy", "Watched", "Execution", "RoundTrip", "Retransmits"}
+    {"Stall", "Silence", "Busy", "Watched", "Execution", "RoundTrip", "Retransmits", "Saturated"}
 )
 STUCK_S: Final = 0.1
 """A handler that takes this long is a hold, because its actor's other messages wait."""

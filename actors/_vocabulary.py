@@ -49,6 +49,7 @@ class Term:
         ends: The codes of the decisions that this one ends, for the same subject and peers.
         blip_s: If it ends a decision sooner than this, the story omits both.
         is_exclusive: Whether nodes make it in turn, so that they must not share a line.
+        hides_calls: Whether clients may fail meanwhile without leaving a record.
         cause: The cause of a wait.
         is_indirect: Whether a wait may be due to a stall of any node.
     """
@@ -59,6 +60,7 @@ class Term:
     ends: tuple[str, ...] = attrs.field(default=(), converter=_names)
     blip_s: float = attrs.field(default=0.0, validator=instance_of(float))
     is_exclusive: bool = False
+    hides_calls: bool = False
     cause: Cause = attrs.field(default=Cause.WAIT, converter=Cause)
     is_indirect: bool = False
 

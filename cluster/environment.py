@@ -211,12 +211,12 @@ class RealEnvironment(_BaseEnvironment):
 
     async def wait_until_idle(self) -> None:
         """Wait until no task is runnable and no connection has pending input."""
-        await _idle_waiter()()
+        await idle_waiter()()
 
 
 @cache
-def _idle_waiter() -> Callable[[], Awaitable[None]]:
-    """Import `wait_all_tasks_blocked` lazily, since only busy nodes need it."""
+def idle_waiter() -> Callable[[], Awaitable[None]]:
+    """Import `wait_all_tasks_blocked` lazily, since clients never need it."""
     # `trio.testing` imports pytest if it is installed, which would stall the node for 0.2 s.
     sys.modules.setdefault("pytest", None)  # type: ignore[arg-type]  # None makes an import fail
     try:

@@ -35,6 +35,7 @@ PARTS_MAX: Final = 3
 # Shorter round trips are not blamed on the network, because clients can miss stalls that short.
 NETWORK_MIN_S: Final = 0.1
 LASTING_NOTES: Final = 4  # `RoundTrip` notes around a wait that show a steady delay
+SATURATED_NOTES: Final = 2  # one large message can delay one probe on any link
 RETRANSMITS_MIN: Final = 2  # TCP sends single tail-loss probes even on a link without loss
 UNKNOWN: Final = "(cause unknown)"
 INSIDE: Final = "inside that node"
@@ -207,7 +208,9 @@ def _trips(exchange: PeerExchange) -> Iterator[_Leg]:
             yield _Leg(send.end_s, answered_s, (exchange,))
 
 
-def _legs(work: PlaceWork, call_end_s: float, hedged: tuple[str, ...]) -> Iterator[_Leg]:
+def _legs(
+    work: PlaceWork, call_end_s: float, hedged: tuple[str, ...], conditions: PlaceConditions
+) -> Iterator[_Leg]:
     """Yield the legs of one place's critical path. Where legs overlap, the first takes priority."""
     waits = [
         _Leg(event.begin_s, event.end_s, (), event)
@@ -222,12 +225,15 @@ def _legs(work: PlaceWork, call_end_s: float, hedged: tuple[str, ...]) -> Iterat
     ]
     # Without an end record, a gap between legs may just separate two runs of a retried request.
     has_end = bool(spans)
+    is_coordinator = not any(event.record.kind == "call" for event in work.events)
     if trips and not has_end:
         last_s = max(each.end_s for each in trips + waits)
         spans = [(work.begin_s, call_end_s if last_s == math.inf else last_s, False)]
     for begin_s, end_s, is_ok in spans:
         legs = [leg for leg in trips + waits if leg.end_s > begin_s]
         prompt_s = math.inf if is_ok else PROMPT_S
+        if is_ok and is_coordinator and conditions.was_responsive(work.place, begin_s, end_s):
+            prompt_s = NETWORK_MIN_S  # it had nothing to wait for so long but the missing answers
         at_s = end_s
         while at_s > begin_s + SAME_S:  # walk back from the end
             leg = _leg_before(at_s, legs, prompt_s, hedged)
@@ -293,11 +299,12 @@ class _CriticalPath:
 
     def __init__(self, call: CallStructure, end_s: float) -> None:
         self._holds = call.holds
+        self._covering: dict[tuple[str, float], list[CallEvent]] = {}
         self._vocabulary = call.vocabulary
         self._conditions = PlaceConditions(call.holds)
         self._contended_until = {work: _contended_until(work) for work in call.works.values()}
         self._legs = {
-            work: list(_legs(work, end_s, call.vocabulary.hedged_requests))
+            work: list(_legs(work, end_s, call.vocabulary.hedged_requests, self._conditions))
             for work in call.works.values()
         }
         self.moments = {at_s for each in call.events for at_s in (each.begin_s, each.end_s)}
@@ -401,7 +408,9 @@ class _CriticalPath:
         if silence and silence.cause is not Cause.NO_ANSWER:
             return silence
         if is_watched and exchange.work is None and (delay := self._delay(exchange, leg)):
-            return Blame.on(peer, Cause.UNKNOWN, f"{MISSING}, but at that time {delay}")
+            return Blame.on(
+                peer, Cause.UNKNOWN, f"it did not record this call, but at that time {delay}"
+            )
         blame = (
             _resent(exchange, at_s, leg) or silence or _unexplained(exchange, is_watched=is_watched)
         )
@@ -440,9 +449,16 @@ class _CriticalPath:
         conditions = self._conditions
         ends = exchange.sends[0].place, exchange.peer
         span = leg.begin_s, leg.end_s
-        if ends[0] == ends[1] or not (exchange.is_answered or exchange.work):
+        if ends[0] == ends[1]:
             return None
         network = Blame(Cause.NETWORK, ends, f"the network between {' and '.join(ends)}")
+        is_responsive = all(conditions.was_responsive(each, *span) for each in ends)
+        is_saturated = len(conditions.of_link("Saturated", ends, *span)) >= SATURATED_NOTES
+        is_in_transit = leg.end_s - leg.begin_s - _worked_s(exchange, leg) >= NETWORK_MIN_S
+        if is_saturated and is_responsive and is_in_transit:
+            return network._replace(why="it had too little bandwidth around then")
+        if not (exchange.is_answered or exchange.work):
+            return None
         transit_s = leg.end_s - leg.begin_s - _worked_s(exchange, leg)
         trips = conditions.of_link("RoundTrip", ends, *span)
         trip_s = min((each.took for each in trips), default=0.0)
@@ -458,7 +474,6 @@ class _CriticalPath:
             return None
         # A request can wait behind another one's delay without leaving a record.
         delay = conditions.longest_delay(exchange.peer, *span, of_requests=False)
-        is_responsive = all(conditions.was_responsive(each, *span) for each in ends)
         if delay or self._delay(exchange, leg) or not is_responsive:
             return None
         counts = [each.bytes for each in conditions.of_link("Retransmits", ends, *span)]
@@ -471,7 +486,10 @@ class _CriticalPath:
 
     def _holds_at(self, place: str, at_s: float, until_s: float = -math.inf) -> list[CallEvent]:
         """Return a place's holds at `at_s` that can explain a wait until `until_s`."""
-        return [x for x in self._holds if x.place == place and _explains(x, at_s, until_s)]
+        if (place, at_s) not in self._covering:
+            covering = [x for x in self._holds if x.place == place and _covers(x, at_s)]
+            self._covering[place, at_s] = covering
+        return [x for x in self._covering[place, at_s] if _explains(x, at_s, until_s)]
 
     def _held_up(self, place: str, actors: set[str], at_s: float, until_s: float) -> Blame | None:
         """Return why a node, or one of these actors, could not work at a moment."""

@@ -45,7 +45,7 @@ PASSES_MAX: Final = 10
 AROUND_S: Final = 0.2  # a hold may be recorded this long after the records that it delayed
 SILENCE_S: Final = 0.02
 LOST_PROBE_S: Final = 2.0  # how long a lost probe or handshake may keep a peer unreachable
-# A `RoundTrip` note is valid from about its first probe until the next one.
+# A note about probes is valid from about its first probe until the next one.
 PROBES_BEFORE_S: Final = 5.0
 PROBES_AFTER_S: Final = 2.0
 MAILBOX_S: Final = 0.001
@@ -72,7 +72,7 @@ def span_of(entry: Entry) -> tuple[float, float]:
     at_s = wall_s - record[WAITED]
     if record[KIND] == "deliver":
         return at_s, wall_s
-    if record[TYPE] == "RoundTrip":
+    if record[TYPE] in {"RoundTrip", "Saturated"}:
         return at_s - PROBES_BEFORE_S, at_s + PROBES_AFTER_S
     if ">" in record[ACTOR] and not record[CAUSE_ID]:
         return at_s, at_s + LOST_PROBE_S

@@ -155,7 +155,10 @@ class Cell(Recipient):
         self.injected_crashes += InjectedCrash.caused(error)
         self.last_error = error
         envelope = ACTIVE.get().in_hand  # in a helper task, the message that started it
-        outcome = type(error).__name__
+        leaf: BaseException = error
+        while isinstance(leaf, BaseExceptionGroup):  # each nursery adds a level
+            leaf = leaf.exceptions[0]
+        outcome = type(leaf).__name__
         if envelope is None:
             self.note("fail", outcome=outcome)
         else:

@@ -19,9 +19,10 @@ from actors._trace_files.writer import DROPPED
 from actors._views.lines import aligned, as_json, printable, time_text
 from actors._views.mermaid import Diagram
 from actors._views.sequence import ANSWERED, HANDLED, LOST
+from actors._vocabulary import Vocabulary
 
 CALLS_AT_ONCE: Final = 100  # calls whose records are held in memory at a time
-CRASHES_MAX: Final = 5
+INCIDENTS_MAX: Final = 5
 HEADINGS: Final = ("ms", "since", "caller", "call", "outcome", "chain", "key", "why")
 
 
@@ -219,11 +220,19 @@ def failed_messages(entries: Iterable[Entry], count: int) -> list[Entry]:
     return heapq.nlargest(count, failed)
 
 
-def crashes(entries: Iterable[Entry]) -> Iterator[str]:
-    """Yield a warning for each actor that crashed, since calls may fail long after that."""
-    errors = {x[RECORD][ACTOR]: x[RECORD][OUTCOME] for x in entries if x[RECORD][KIND] == "fail"}
-    for actor, error in itertools.islice(errors.items(), CRASHES_MAX):
-        yield f"{actor} crashed with {error}: see --story"
+def incidents(entries: Iterable[Entry], vocabulary: Vocabulary) -> Iterator[str]:
+    """Yield warnings about crashes, and about events during which calls can fail unrecorded."""
+    texts = {}
+    for _, node, record in entries:
+        if record[KIND] == "fail":
+            texts[record[ACTOR]] = f"{record[ACTOR]} crashed with {record[OUTCOME]}"
+        elif record[KIND] in {"decision", "problem"} and vocabulary.term(record[TYPE]).hides_calls:
+            episode = episode_of(node, record, vocabulary)
+            event = " ".join([record[ACTOR], episode.what, *episode.peers])
+            texts[f"{episode.code} {episode.peers or node}"] = (
+                f"{event}, so refused connections and clients that gave up may be missing"
+            )
+    return (f"{each}: see --story" for each in itertools.islice(texts.values(), INCIDENTS_MAX))
 
 
 def missing_failures(source: Source) -> Iterator[str]:

@@ -24,7 +24,7 @@ from cluster.core.storage.memory.sizing import MIB, OWN_BYTES, MachineMemory, pl
 from cluster.core.telemetry.metrics import Counter
 from cluster.core.telemetry.spans import EndedSpan
 from cluster.core.types import COUNTER_BITS, WALL_MS_MAX, BootId
-from cluster.environment import RealEnvironment
+from cluster.environment import RealEnvironment, idle_waiter
 from cluster.errors import ConfigError, NodeFailed
 from cluster.gateway.access.exposed_files import check_file_access
 from cluster.gateway.access.exposed_ports import port_needing_identities
@@ -391,6 +391,7 @@ def _environment(
     )
     now = trio.lowlevel.current_clock().current_time
     environment = RealEnvironment(None, transport, now)
+    idle_waiter()  # a later import would crash a node that has no open files left
     if not config.chaos:
         return environment, None
     given = given or ProgramFaults()

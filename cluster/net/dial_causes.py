@@ -17,6 +17,8 @@ class DialCause(enum.StrEnum):
     """Both nodes have a secret, but the other node does not accept the dialler's."""
     HANDSHAKE = "handshake"
     """The handshake was refused for another reason, such as a different cluster name."""
+    NO_ROOM = "no_room"
+    """The node is running, but is at its connection limit or has no open files left."""
     OTHER = "other"
 
     @property
@@ -27,6 +29,10 @@ class DialCause(enum.StrEnum):
 
 class NotListening(ConnectionLost):
     """The remote machine refused the connection."""
+
+
+class NoRoom(ConnectionLost):
+    """The node replied that it cannot take another connection."""
 
 
 class NoAnswer(ConnectionLost):
@@ -41,6 +47,7 @@ class NoAnswer(ConnectionLost):
 _CAUSES: Final = {
     NotListening: DialCause.NOT_LISTENING,
     NoAnswer: DialCause.NO_ANSWER,
+    NoRoom: DialCause.NO_ROOM,
     HandshakeRefused: DialCause.HANDSHAKE,
 }
 

@@ -38,12 +38,12 @@ class Decision(_Code):
     MEETS_AN_UNFORESEEN_ERROR_IN_DIALLING = Term("meets an unforeseen error in dialling")
     NEEDS_OTHER_NODES_TO_REACH = Term("needs other nodes to reach")
     SUSPECTS = Term("suspects")
-    DECLARES_DEAD = Term("declares dead")
+    DECLARES_DEAD = Term("declares dead", hides_calls=True)
     DECLARES_ALIVE = Term(
         "declares alive", ends=["needs_other_nodes_to_reach", "suspects", "declares_dead"]
     )
     NOTES_THE_CLEAN_SHUTDOWN_OF = Term("notes the clean shutdown of")
-    NOTES_AN_UNCLEAN_RESTART_OF = Term("notes an unclean restart of")
+    NOTES_AN_UNCLEAN_RESTART_OF = Term("notes an unclean restart of", hides_calls=True)
     # Clients
     REDIRECTS_CLIENTS = Term("redirects clients, as its peers answer late")
     STOPS_REDIRECTING_CLIENTS = Term("stops redirecting clients", ends=["redirects_clients"])
@@ -114,7 +114,7 @@ class Decision(_Code):
 class Problem(_Code):
     """A condition that a node records again and again while it lasts."""
 
-    ACTOR_STUCK = Term("is stuck")
+    ACTOR_STUCK = Term("is stuck", hides_calls=True)
     ACTOR_SLOW = Term("is slow")
     QUORUM_LOST = Term("lacks a quorum")
     REQUESTS_FAIL = Term("sees requests fail")
@@ -122,15 +122,18 @@ class Problem(_Code):
     LONG_ROUND_TRIP = Term("has long round trips", "with")
     LOW_BANDWIDTH = Term("has too little bandwidth", "with")
     SHORT_OF_CPU = Term("is short of CPU time")
+    OFTEN_STALLS = Term("often stalls", kind="short_of_cpu")
     OVERLOADED = Term("refuses requests")
     LONG_SCRIPT = Term("runs a long script")
     NO_LUA = Term("refuses scripts")
     WRONG_CLOCK = Term("has a wrong clock")
     PLUGIN_FAILS = Term("has a failing plug-in")
     CONTAINER_FULL = Term("is near its memory limit")
-    CONNECTIONS_FULL = Term("is near its connection limit")
+    CONNECTIONS_FULL = Term("is near its connection limit", hides_calls=True)
+    CANNOT_ACCEPT = Term("cannot accept connections", hides_calls=True)
+    LARGE_WRITES = Term("is flooded with large values")
     SLOW_DISK = Term("has a slow disk")
-    DISK_BEHIND = Term("has a hanging disk")
+    DISK_BEHIND = Term("is not saving to its disk")
     HINTS_STUCK = Term("cannot deliver hints")
     NOT_COMPARED = Term("does not compare its replicas")
     CERTIFICATE_EXPIRES = Term("needs a new certificate")

@@ -118,3 +118,13 @@ def test_a_damaged_vocabulary_is_a_bad_file(tmp_path, capsys, text):
     (tmp_path / "n1").write_bytes(msgpack.packb(header | {"vocabulary": text}))
     assert main([str(tmp_path / "n1"), "--story"]) == 2
     assert "not a trace file" in capsys.readouterr().err
+
+
+def test_a_stuck_actor_keeps_the_list_of_failed_calls_from_looking_complete(tmp_path, capsys):
+    trace = TraceLog("n1", prefix=0, clock=lambda: 9.0, vocabulary=VOCABULARY)
+    record_problem(trace, NodeProblem(Problem.ACTOR_STUCK, "mailbox 3", actor="resp"))
+    write_ring(trace, tmp_path / "n1")
+    assert main([str(tmp_path / "n1"), "--failed"]) == 0
+    out, warnings = capsys.readouterr()
+    assert out == "no failed call was recorded\n"
+    assert "/n1/resp is stuck" in warnings

@@ -7,6 +7,7 @@ can end.
 
 import argparse
 from collections.abc import Sequence
+from contextlib import suppress
 
 import attrs
 import trio
@@ -18,6 +19,7 @@ from cluster.cli.shell import Shell
 from cluster.cli.terminal.quoting import harmless
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.telemetry.history import sample_of
+from cluster.errors import Forbidden
 from cluster.management.diagnosis.answers import (
     ALIVE,
     Answer,
@@ -29,6 +31,7 @@ from cluster.management.diagnosis.causes import by_cause
 from cluster.management.diagnosis.checks import diagnose
 from cluster.management.diagnosis.findings import WORDS, Finding, Survey
 from cluster.management.diagnosis.host_checks import may_share_hosts
+from cluster.management.diagnosis.node_answers import NodeAnswers
 
 
 def add_commands(commands: Commands) -> None:
@@ -170,4 +173,10 @@ async def take_survey(shell: Shell) -> Survey:
     if with_ring and may_share_hosts(statuses):
         (answer,) = await ask_all(shell, with_ring[:1], "partitions")
         partitions = answer.body
-    return Survey(unreachable, statuses, members, rings, stats, databases, samples, partitions)
+    survey = Survey(unreachable, statuses, members, rings, stats, databases, samples, partitions)
+    flooded = [x.member for x in statuses if x.body and NodeAnswers.of(survey, x).is_flooded]
+    if flooded:
+        with suppress(Forbidden):  # the finding says which permission names the client and the key
+            tops = await ask_all(shell, flooded, "large_writes")
+            return attrs.evolve(survey, large_writes={x.member.id: x.body for x in tops if x.body})
+    return survey

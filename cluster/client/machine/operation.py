@@ -52,8 +52,8 @@ POLL_TAG: Final = 29
 QUESTIONS: Final = frozenset((
     "actors", "busiest_clients", "channels", "clients", "config", "databases", "events",
     "evictions", "hints", "hints_drained", "hot_keys", "key_counts", "keys", "large_keys",
-    "latency", "members", "merkle", "overview", "partitions", "plan", "queues", "record", "report",
-    "ring", "sequence", "slow_requests", "stats", "status", "story", "trace",
+    "large_writes", "latency", "members", "merkle", "overview", "partitions", "plan", "queues",
+    "record", "report", "ring", "sequence", "slow_requests", "stats", "status", "story", "trace",
 ))  # fmt: skip
 """The control topics that change nothing."""
 

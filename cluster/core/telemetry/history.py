@@ -56,6 +56,7 @@ class Sample:
         shed: requests that were refused as overloaded.
         waits: request queueing time.
         syncs: journal sync latency.
+        failed_accepts: how often the system failed to accept a connection, on any port.
     """
 
     number: int
@@ -78,6 +79,7 @@ class Sample:
     shed: int | None = None
     waits: Buckets = ()
     syncs: Buckets = ()
+    failed_accepts: int = 0
 
     def asked(self, replicas: int) -> float:
         """Return the number of client requests, given the replication factor.
@@ -130,6 +132,7 @@ class _Totals:
     shed: int
     waits: Sequence[int]
     syncs: Sequence[int]
+    failed_accepts: int
 
     @classmethod
     def read(cls, registry: Registry) -> "_Totals":
@@ -158,6 +161,9 @@ class _Totals:
             shed=total_of(registry, "requests_shed_total"),
             waits=_counts(registry, "request_wait_seconds"),
             syncs=_counts(registry, "journal_sync_seconds"),
+            failed_accepts=total_of(registry, "connections_failed_total", "accept")
+            + total_of(registry, "resp_connections_total", "not_accepted")
+            + total_of(registry, "http_connections_total", "not_accepted"),
         )
 
 
@@ -208,6 +214,7 @@ class SampleHistory:
                 shed=after.shed - before.shed,
                 waits=_buckets(_growth(before.waits, after.waits)),
                 syncs=_buckets(_growth(before.syncs, after.syncs)),
+                failed_accepts=after.failed_accepts - before.failed_accepts,
             )
         )
         self._taken_at = now
@@ -257,6 +264,7 @@ def _sum_of(samples: Sequence[Sample]) -> Sample:
         shed=_sum_of_known(each.shed for each in samples),
         waits=_merged(each.waits for each in samples),
         syncs=_merged(each.syncs for each in samples),
+        failed_accepts=sum(each.failed_accepts for each in samples),
     )
 
 

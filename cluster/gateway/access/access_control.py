@@ -32,6 +32,7 @@ from cluster.core.identity.identity_resolver import (
 from cluster.core.identity.proofs import SESSION_SECRET_BYTES, Transcript, seal_of, session_covered
 from cluster.core.scheduling.usage import Usages
 from cluster.core.telemetry.busiest_clients import BusiestClients
+from cluster.core.telemetry.large_writes import LargeWrites
 from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.core.telemetry.metrics import Registry
 from cluster.core.telemetry.plugin_failures import PluginFailures, PluginKind
@@ -190,8 +191,10 @@ class AccessControl:
     Attributes:
         authority: resolves identities.
         usages: the connections and requests of each identity, across all ports.
+        large_writes: the recent large values that clients wrote.
         kept: the memory budget for client buffers.
         busiest_clients: the recent requests of each client, across all ports.
+        large_writes: the recent large values that clients wrote.
         turns: schedules the requests of all connections.
 
     Args:
@@ -219,6 +222,11 @@ class AccessControl:
         self.usages: Final = Usages()
         self.kept: Final = kept or KeptBytes(0)
         self.busiest_clients: Final = BusiestClients()
+        self.large_writes: Final = LargeWrites()
+        registry.gauge(
+            "hypercache_dist_large_write_bytes_per_second",
+            "Rate at which clients wrote values of 64 KiB or more in the last 10 s.",
+        ).labels().follow(lambda: self.large_writes.bytes_per_s(environment.now()))
         self.turns: Final = ClientTurns(node_id, environment, registry, self.busiest_clients)
         self._identities: Final = identities
         self._environment: Final = environment

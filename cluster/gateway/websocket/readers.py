@@ -31,6 +31,7 @@ from cluster.core.messages.operations import (
     ClientReply,
     ClientRequest,
     DirectRequest,
+    DirectWrite,
     FailureCode,
     Poll,
     Refused,
@@ -64,6 +65,7 @@ from cluster.core.scheduling.fair_queue import (
     LinePlace,
 )
 from cluster.core.scheduling.usage import InFlight
+from cluster.core.telemetry.large_writes import LARGE_WRITE_BYTES
 from cluster.core.telemetry.metrics import Counter
 from cluster.errors import ConnectionLost, Forbidden, ProtocolError, Unauthorized
 from cluster.gateway.access.access_control import AccessControl, Principal
@@ -491,6 +493,8 @@ class ClientReader:
             text = f"{context.node.node_id} is about to stop: ask another node"
             self._refuse(messages, FailureCode.DRAINING, text, 0)
             return
+        if arrived.size_bytes >= LARGE_WRITE_BYTES:
+            self._note_large(messages, now)
         replies_due = len(messages)
         for each in messages:
             if isinstance(each, UNANSWERED):
@@ -538,6 +542,14 @@ class ClientReader:
         if is_full or self._queued_work >= TURN_WORK:
             self._room = trio.Event()
             flight.on_room = self._go_on
+
+    def _note_large(self, requests: list[Any], now: float) -> None:
+        large_writes = self._context.access_control.large_writes
+        for each in requests:
+            values = each.records if isinstance(each, DirectWrite) else getattr(each, "bodies", ())
+            if max(map(len, values), default=0) >= LARGE_WRITE_BYTES:
+                for key, value in zip(each.keys, values, strict=False):
+                    large_writes.add(self._principal.shown_as, key, len(value), now)
 
     async def _wait_room(self) -> None:
         """If reading is paused for backpressure, wait until it may resume."""

@@ -46,6 +46,7 @@ from cluster.management.control.actor_health import ActorHealth, actor_families
 from cluster.management.control.drain_topic import DrainTopic
 from cluster.management.control.fault_topic import FaultsTopic, NodeFaults
 from cluster.management.control.forwarding import MEMBER, as_own, pass_on
+from cluster.management.control.large_writes import large_writes_topic
 from cluster.management.control.live_topics import LiveTopics, client_family, scraped_clients
 from cluster.management.control.overview import Overview
 from cluster.management.control.record_topics import RecordTopics
@@ -461,6 +462,9 @@ class ControlApi(ControlAccess):
             **self.ordered.topics,
             "ordered_import": OrderedImport(self._node, self._config.value_max_bytes).answer,
             "queues": partial(queues_topic, self._node),
+            "large_writes": partial(
+                large_writes_topic, self._node, self.access_control.large_writes
+            ),
             "config": self._configuration,
             "sync": self._sync,
             "drain": self._drain.answer,

@@ -54,6 +54,11 @@ class ProblemRecorder:
             return
         report = Answer.of(SurveyedMember(node_id, ""), "report", body, 0.0, 0.0)
         own = Situation.of(survey_of([report], None, {node_id: samples}))
+        if any(each.is_flooded for each in own.nodes):
+            with suppress(ClusterError):  # then the problem is recorded without the client
+                top = await self._answer("large_writes", {}, TIMEOUT_S)
+                del top["key"]  # readers of the story may lack the permission to see keys
+                own = Situation.of(attrs.evolve(own.survey, large_writes={node_id: top}))
         if own.nodes:
             await self._ask_new_peers(own.nodes[0].members["members"])
         now, seen_at = self._node.environment.now(), {}

@@ -26,6 +26,8 @@ from cluster.services.vocabulary import Problem
 
 _Evidence: TypeAlias = Callable[[NodeAnswers, NodeAnswers], bool]
 """Whether a problem occurred between a node's previous report and its current one."""
+START_S: Final = 60.0
+"""After this time, a lack of a quorum is a problem even if all owners are reachable."""
 
 
 @attrs.frozen
@@ -45,6 +47,14 @@ def _was_distant(before: NodeAnswers, _now: NodeAnswers) -> bool:
     return max(before.by_label("peer_round_trip_seconds", "node").values(), default=0) >= DISTANT_S
 
 
+def _is_past_start(before: NodeAnswers, now: NodeAnswers) -> bool:
+    """Owners that start together lack a quorum until they have met and compared their replicas."""
+    if not (before.status and before.has_ring and now.has_ring):
+        return False
+    had_quorum = not before.status["partitions_without_quorum"]
+    return had_quorum or bool(now.away) or now.uptime_s >= START_S
+
+
 def _lacks_cpu(before: NodeAnswers, now: NodeAnswers) -> bool:
     has_more_late_timers = now.has_late_timers and now.late_timers > before.late_timers
     latest = attrs.evolve(now, samples=now.samples[-WINDOW:])
@@ -53,7 +63,7 @@ def _lacks_cpu(before: NodeAnswers, now: NodeAnswers) -> bool:
 
 _REFUSED: Final = "resp_refused_total"
 _RULES: Final[dict[str, _Rule]] = {
-    Check.QUORUMS: _Rule(Problem.QUORUM_LOST, lambda _, now: now.has_ring),
+    Check.QUORUMS: _Rule(Problem.QUORUM_LOST, _is_past_start),
     Check.PROBES: _Rule(Problem.LATE_PROBES, _grows("member_recent_late_probes")),
     Check.DISTANCE: _Rule(Problem.LONG_ROUND_TRIP, _was_distant),
     Check.BANDWIDTH: _Rule(Problem.LOW_BANDWIDTH, _grows("member_recent_queued_probes")),
@@ -65,6 +75,8 @@ _RULES: Final[dict[str, _Rule]] = {
     Check.PLUGINS: _Rule(Problem.PLUGIN_FAILS),
     Check.CONTAINERS: _Rule(Problem.CONTAINER_FULL),
     Check.CONNECTIONS: _Rule(Problem.CONNECTIONS_FULL),
+    Check.ACCEPTS: _Rule(Problem.CANNOT_ACCEPT, lambda _, now: now.samples[-1].failed_accepts > 0),
+    Check.LARGE_WRITES: _Rule(Problem.LARGE_WRITES),
     Check.HINTS: _Rule(Problem.HINTS_STUCK),
     Check.COMPARISONS: _Rule(Problem.NOT_COMPARED),
     Check.CERTIFICATES: _Rule(Problem.CERTIFICATE_EXPIRES),
@@ -101,7 +113,10 @@ def problems_of(
             rule = _RULES.get(finding.check)
             if rule and finding.word != "ok" and rule.is_current(before, node):
                 others = [each for each in finding.nodes if each != node.id]
-                yield NodeProblem(rule.problem, finding.seen, others)
+                is_stall = rule.problem is Problem.SHORT_OF_CPU and not node.was_busy
+                yield NodeProblem(
+                    Problem.OFTEN_STALLS if is_stall else rule.problem, finding.seen, others
+                )
 
 
 def _disk_problems(own: Situation, node: NodeAnswers) -> Iterator[NodeProblem]:

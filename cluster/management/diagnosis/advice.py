@@ -14,6 +14,10 @@ from cluster.management.diagnosis.findings import named
 from cluster.management.diagnosis.situation import Cut, Presence, Situation, presence_by
 from cluster.net.dial_causes import DialCause
 
+MAKING_ROOM: Final = (
+    "reuse one client per process, add nodes, or raise their open file limit "
+    "(docs/operating/sizing.md#connections-and-open-files)"
+)
 CORRECTING_OPTIONS: Final = (
     "nodes refuse each other: correct the option, certificate or secret named in the error"
 )
@@ -39,6 +43,8 @@ def as_consequence(situation: Situation) -> str:
     elif situation.refusals:
         setting = "secret" if _differ_in_secrets(situation.refusals) else "options"
         remedy = f"correct the {setting} of {named(odd_nodes(situation), ', ') or 'the nodes'}"
+    elif full := situation.without_room:
+        remedy = f"free connections or open files on {named(full, ', ')}"
     elif situation.cuts:
         remedy = _mending(situation.cuts)
     elif silent := situation.that_are(Presence.SILENT):
@@ -97,8 +103,8 @@ def keep_running(situation: Situation) -> str:
 def for_load(situation: Situation, busy: Iterable[str]) -> str:
     """Return the advice about these busy nodes.
 
-    Nodes do not measure which part of their load is that of ordered databases. So for a leader,
-    the advice names what helps against each kind.
+    Nodes do not measure which part of their load is that of ordered databases, so the advice for a
+    leader is conditional.
     """
     general = (
         "slow down the busiest clients (see hypercache top), or give the nodes more CPU "
@@ -109,9 +115,9 @@ def for_load(situation: Situation, busy: Iterable[str]) -> str:
     if not leaders:
         return general
     return (
-        f"one core of the leader ({named(leaders, ', ')}) executes all commands of an ordered "
-        "database, so more nodes do not help with these: use a faster core, keep caches on the "
-        f"cache port, or send fewer commands; {RATES_OF_A_LEADER}; for other load, {general}"
+        f"{general}; if most commands go to an ordered database, more nodes do not help, since one "
+        f"core of its leader ({named(leaders, ', ')}) executes them: use a faster core, keep "
+        f"caches on the cache port, or send fewer commands; {RATES_OF_A_LEADER}"
     )
 
 
@@ -128,18 +134,19 @@ def for_crashes(crashing: Sequence[str]) -> str:
 def for_late_answers(situation: Situation) -> str:
     """Return the advice about nodes that answer probes late, or not at all.
 
-    A node with a bad network accuses healthy ones. So only `late_places` names the cause.
+    A node with a bad network accuses healthy ones. So only `late_places` names the place.
+    A late probe does not show why it was late.
     """
-    general = "check these nodes for process pauses and packet loss"
+    general = "check these nodes for process pauses, packet loss and a lack of bandwidth"
     if situation.is_late_everywhere:
         slower = with_restarts(
             situation, "raise --probe-timeout on all nodes if their network is slow"
         )
         return joined(general, slower)
     steps = [
-        f"look for packet loss at {each.nodes[0]}, and for process pauses"
+        f"look for packet loss or a lack of bandwidth at {each.nodes[0]}, and for process pauses"
         if len(each.nodes) == 1
-        else f"look for packet loss between {' and '.join(each.nodes)}"
+        else f"look for packet loss or a lack of bandwidth between {' and '.join(each.nodes)}"
         for each in situation.late_places
     ]
     return joined(named(steps) or f"if these numbers grow, {general}", "do not restart any node")
@@ -166,8 +173,11 @@ def for_cuts(situation: Situation) -> str:
     """Return the advice about nodes that cannot reach each other."""
     if situation.refusals:
         return joined(_for_refusals(situation), keep_running(situation))
+    broken = [each for each in situation.cuts if each.cause is not DialCause.NO_ROOM]
+    mending = f"{_mending(broken)}: check firewalls, --advertise, and the logs of both sides"
     return joined(
-        f"{_mending(situation.cuts)}: check firewalls, --advertise, and the logs of both sides",
+        MAKING_ROOM if len(broken) < len(situation.cuts) else "",
+        mending if broken else "",
         keep_running(situation),
     )
 
@@ -248,8 +258,8 @@ def for_absent(situation: Situation, silent: Sequence[str], down: Sequence[str])
     if silent:
         steps.append(
             f"check on {', '.join(silent)}: if the process is running, it is frozen, starved of "
-            "CPU or cut off, so resume it or fix its machine or network; if it has exited, start "
-            f"it {_as_before(situation)}, and move it only if its machine is lost"
+            "CPU or open files, or cut off, so resume it or fix its machine or network; if it "
+            f"has exited, start it {_as_before(situation)}, and move it only if its machine is lost"
         )
     if down:
         then = "then " if silent else ""

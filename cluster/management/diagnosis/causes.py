@@ -89,6 +89,7 @@ def _outage_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Ru
     absent = {situation.address_of(each) for each in situation.missed}
     if all(each.member.address in absent for each in situation.survey.unreachable):
         yield _Rule(Check.MEMBERS, (Check.TARGETS,))
+    yield _Rule(Check.MEMBERS, (Check.CLIENTS,), situation.without_room)
     yield _Rule(Check.READY, (Check.QUORUMS,))
 
 
@@ -99,6 +100,8 @@ def _load_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Rule
     hosts = {host_of(situation.address_of(each)) for each in current}
     hidden = situation.that_are(Presence.HIDDEN)
     on_busy_hosts = [each for each in hidden if host_of(situation.address_of(each)) in hosts]
+    flooded = [each.id for each in situation.nodes if each.is_flooded]
+    yield _Rule(Check.LARGE_WRITES, (Check.HEADROOM, Check.REFUSALS, Check.PACE), flooded)
     yield _Rule(Check.CPU, (Check.MEMBERS, Check.PACE), [*current, *on_busy_hosts])
     yield _Rule(
         Check.CPU, (Check.PROBES, Check.REFUSALS, Check.HEADROOM), [*recent, *on_busy_hosts]

@@ -267,7 +267,7 @@ def _disks(situation: Situation) -> Finding:
     late = situation.late_disks
     seen = []
     for node in late:
-        cause = f": {failures[node]}" if failures[node] else ", as its disk is too slow"
+        cause = f": {failures[node]}" if failures[node] else ", although no write has failed"
         seen.append(f"{node} has not saved its changes for {age_text(behind[node])}{cause}")
     advice, headlines = [], []
     if late:

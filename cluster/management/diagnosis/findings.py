@@ -13,6 +13,7 @@ from cluster.management.diagnosis.answers import Answer
 class Check(enum.StrEnum):
     """The checks that other modules refer to. Programs rely on the values, so never reword one."""
 
+    ACCEPTS = "nodes accept connections"
     ACTORS = "actors are healthy"
     BANDWIDTH = "links have enough bandwidth"
     CERTIFICATES = "certificates last"
@@ -28,6 +29,7 @@ class Check(enum.StrEnum):
     EVENT_OPTIONS = "one setting for keyspace events"
     HEADROOM = "the others can take the load of a node"
     HINTS = "missed writes arrive"
+    LARGE_WRITES = "large values are written sparingly"
     LINKS = "every member reaches every other"
     LUA = "scripts can run"
     MEMBERS = "members answer"
@@ -107,6 +109,8 @@ class Survey:
     """The answer of one of them to `partitions`, if owners `may_share_hosts`."""
     asker: str = ""
     """The node that asked on behalf of its console; empty for `hypercache doctor`."""
+    large_writes: Mapping[str, Mapping[str, Any]] = attrs.field(factory=dict)
+    """By node id: its answer to `large_writes`, if it is flooded and the asker may know."""
 
 
 def named(nodes: Iterable[str], between: str = "; ") -> str:

@@ -4,14 +4,14 @@ They read the samples of the last minutes, so they see what is wrong now. Nodes 
 do not measure their load, and are left out.
 """
 
-from collections.abc import Iterator, Sequence
-from typing import Final
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
 
 from cluster.core.telemetry.history import SAMPLES_MAX
 from cluster.core.telemetry.load import BUSY_MAX, RECENT, busy_after_loss, load_of
 from cluster.management.diagnosis.advice import for_load, with_restarts
 from cluster.management.diagnosis.findings import Check, Finding, judged, named, nodes_that
-from cluster.management.diagnosis.node_answers import NodeAnswers
+from cluster.management.diagnosis.node_answers import BUSY_SHARE, NodeAnswers
 from cluster.management.diagnosis.situation import Situation
 from cluster.parsing.values import size_text
 
@@ -25,10 +25,37 @@ UNLIMITED_SHARE_MAX: Final = 0.7
 
 def check_load(situation: Situation) -> Iterator[Finding]:
     """Run all checks of this module."""
+    yield from _floods(situation)
     yield _refusals(situation)
     yield _headroom(situation)
     if any(each.metric("container_memory_bytes") for each in situation.nodes):
         yield _containers(situation)
+
+
+def _floods(situation: Situation) -> Iterator[Finding]:
+    """Check for busy nodes whose clients write many large values."""
+    if flooded := [each for each in situation.nodes if each.is_flooded]:
+        ids = [each.id for each in flooded]
+        yield judged(
+            Check.LARGE_WRITES,
+            named(_flood_text(x, situation.survey.large_writes.get(x.id)) for x in flooded),
+            "slow down that client, or write smaller values; `hypercache doctor` names the client "
+            "and the key if its identity is an administrator who may read all keys",
+            headline=nodes_that(
+                ids, "is flooded with large values", "are flooded with large values"
+            ),
+            is_warning=True,
+        ).about(ids)
+
+
+def _flood_text(node: NodeAnswers, top: Mapping[str, Any] | None) -> str:
+    rate = size_text(int(node.metric("large_write_bytes_per_second")))
+    text = f"{node.id} is busy, and receives {rate} per second in large values"
+    if not top or not top["client"]:
+        return text
+    key = f"the key {top['key']!r:.100}" if "key" in top else "one key"
+    client = f"{_percent(top['client_share'])} from the client {top['client']}"
+    return f"{text}: {client}, {_percent(top['key_share'])} for {key}"
 
 
 def _refusals(situation: Situation) -> Finding:
@@ -40,10 +67,19 @@ def _refusals(situation: Situation) -> Finding:
         headline = "Overloaded nodes are refusing requests"
     else:
         headline = "Overloaded nodes refused requests a few minutes ago"
+    advice = for_load(situation, shed)
+    shedding = [each for each in situation.nodes if each.id in shed]
+    if all(
+        x.busy is not None and x.busy < BUSY_SHARE / 2
+        for each in shedding
+        for x in each.samples
+        if x.shed
+    ):
+        advice = "these nodes were mostly idle: look for bursts, pauses and stuck actors"
     return judged(
         Check.REFUSALS,
         named(f"{node_id} refused {count:,} in {when}" for node_id, count in shed.items()),
-        for_load(situation, shed),
+        advice,
         "in the last ten minutes, by the nodes that count them",
         headline=headline,
         passed="No node is overloaded",

@@ -71,8 +71,8 @@ def _clients(situation: Situation) -> Iterator[Finding]:
     yield judged(
         Check.CLIENTS,
         named(f"{x} is unreachable for clients on {_hosts_text(hosts[x])}" for x in members),
-        f"if this lasts, open the network from the clients to {names} (hypercache story names "
-        "their hosts); "
+        f"if this lasts, check the network from the clients to {names} (hypercache story names "
+        "their hosts), and the logs there; "
         "if they are meant to use only the other nodes, do nothing; do not restart any node",
         headline=nodes_that(members, predicate, predicate),
         is_warning=True,

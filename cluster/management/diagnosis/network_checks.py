@@ -31,7 +31,7 @@ def check_network(situation: Situation) -> Iterator[Finding]:
             Check.DISTANCE,
             named(f"{a} to {b}: {s * 1000:.0f} ms round trip" for (a, b), s in distant.items()),
             f"if this distance is intended, adapt the timeouts ({GUIDE}), otherwise check the "
-            "routes; do not restart any node",
+            "routes, and whether the links are saturated; do not restart any node",
             headline=f"Node {min(in_all)} is distant"
             if len(in_all) == 1
             else "Nodes are far apart",

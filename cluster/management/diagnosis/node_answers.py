@@ -22,6 +22,8 @@ LATE_TIMERS_MIN: Final = 15
 """Fewer late timers are no shortage of CPU time. Starting up, or one pause, delays several."""
 BUSY_SHARE: Final = 0.6
 """From this share of busy time on, a node itself may be the cause of slow answers."""
+FLOOD_BYTES_PER_S: Final = 5 << 20
+"""From this rate on, large values are a notable part of the load of a node."""
 WINDOW: Final = 3
 """Number of consecutive samples over which the load is averaged."""
 EARLIER_TEXTS: Final = {
@@ -62,6 +64,7 @@ METRICS: Final = (
     "ordered_unprotected_pops_total",
     "resident_memory_bytes",
     "container_memory_bytes",
+    "large_write_bytes_per_second",
 )
 """The metrics that the checks need, without `hypercache_dist_`."""
 
@@ -154,6 +157,11 @@ class NodeAnswers:
         if load.busy is None:
             return self.has_late_timers
         return load.busy >= BUSY_SHARE or bool(load.shed_per_s)
+
+    @property
+    def is_flooded(self) -> bool:
+        """Whether it is busy while its clients write many large values."""
+        return self.metric("large_write_bytes_per_second") >= FLOOD_BYTES_PER_S and self.is_busy
 
     @property
     def late_timers(self) -> int:

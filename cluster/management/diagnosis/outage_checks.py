@@ -1,15 +1,8 @@
-"""Checks of `hypercache doctor` for an outage: its causes first, and then their consequences.
-
-Nodes of earlier releases do not report how many partitions lack a quorum. Then that is estimated
-from what they do report.
-"""
+"""Checks of `hypercache doctor` for an outage: its causes first, and then their consequences."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final
 
-from cluster.client.control.answers import replicas_per_key
 from cluster.core.ring.waiting import STALLED_ADVICE, stalled_text, waiting_advice, waiting_text
-from cluster.core.values import quorum
 from cluster.management.diagnosis import advice
 from cluster.management.diagnosis.answers import Answer, ring_text
 from cluster.management.diagnosis.findings import (
@@ -24,9 +17,6 @@ from cluster.management.diagnosis.findings import (
 from cluster.management.diagnosis.node_answers import NodeAnswers
 from cluster.management.diagnosis.situation import Cut, Presence, Situation
 from cluster.net.dial_causes import DialCause
-
-UNKNOWN_PART: Final = 1e-6
-"""Stands for an unknown share of the keys that the node does not report."""
 
 
 def check_outage(situation: Situation) -> Iterator[Finding]:
@@ -92,6 +82,8 @@ def _links(situation: Situation) -> Finding:
         headline = nodes_that(odd, "is rejected by the others", "are rejected by the others")
     elif situation.refusals:
         headline = "Nodes refuse each other"
+    elif situation.cuts and all(each.cause is DialCause.NO_ROOM for each in situation.cuts):
+        headline = _no_room_text(situation)
     return judged(
         Check.LINKS,
         named(map(_cut_text, situation.cuts)),
@@ -100,6 +92,10 @@ def _links(situation: Situation) -> Finding:
         headline=headline,
         passed="Nodes reach each other",
     ).about(odd or one_way or sides)
+
+
+def _no_room_text(situation: Situation) -> str:
+    return nodes_that(situation.without_room, *["cannot accept connections"] * 2)
 
 
 def _one_way_text(cuts: Mapping[str, Sequence[str]]) -> str:
@@ -155,7 +151,7 @@ def _absence(situation: Situation, silent: Answer) -> str:
     """Describe a member that has not answered, with what other nodes know of it."""
     member = silent.member
     text = f"{member.id} at {member.address}: {_without_address(member.address, silent.error)}"
-    if situation.absent[member.id] is Presence.HIDDEN:
+    if situation.absent[member.id] is Presence.HIDDEN and silent.cause is not DialCause.NO_ROOM:
         return f"{text}, but other nodes reach it"
     if silent.cause is DialCause.NOT_LISTENING:
         return text
@@ -168,7 +164,7 @@ def _absence(situation: Situation, silent: Answer) -> str:
 def _hidden(situation: Situation, check: str, seen: str) -> Finding:
     """Report members that run, and that only the asker cannot reach.
 
-    That is to be expected behind a forwarded port.
+    That is to be expected behind a forwarded port. Silence alone does not show a network fault.
     """
     hidden = situation.that_are(Presence.HIDDEN)
     asker = situation.survey.asker
@@ -176,11 +172,14 @@ def _hidden(situation: Situation, check: str, seen: str) -> Finding:
     otherwise = "ask from another machine, or give a slow node a longer --timeout"
     if asker:
         otherwise = "check whether the machines are busy, or open another node's console"
-    remedy = f"do not restart {named(hidden, ', ')}: fix the network from {here}, {otherwise}"
+    remedy = f"check the network from {here} and the node's log, {otherwise}"
+    predicate = f"cannot be reached from {here}"
+    if situation.without_room == sorted(hidden):
+        remedy, predicate = advice.MAKING_ROOM, "cannot accept connections"
+    remedy = f"do not restart {named(hidden, ', ')}: {remedy}"
     if refusing := situation.that_are(Presence.REFUSING):
         hidden += refusing
         remedy = advice.as_consequence(situation)
-    predicate = f"cannot be reached from {here}"
     return judged(
         check,
         seen,
@@ -204,6 +203,8 @@ def _targets(situation: Situation) -> Finding:
     remedy = _unless_caused(situation, f"{starting}; if there is no such node, correct --target")
     if not situation.survey.statuses:
         remedy = f"check --target, and list all nodes; if none answers, {starting}"
+    if all(each.cause is DialCause.NO_ROOM for each in unreachable.values()):
+        remedy = advice.MAKING_ROOM
     return judged(
         Check.TARGETS,
         named(
@@ -295,8 +296,8 @@ def _quorums(situation: Situation) -> Finding:
         return judged(check, wrong, remedy, headline="The cluster has not formed yet")
     shares = {each.id: _part_without_quorum(each) for each in situation.with_ring}
     affected = [node_id for node_id, share in shares.items() if share]
-    wrong = named(f"{each} has no quorum for {_part_text(shares[each])}" for each in affected)
-    headline = f"{_part_text(min(shares.values())).capitalize()} are unavailable at QUORUM"
+    wrong = named(f"{each} has no quorum for {share_text(shares[each])}" for each in affected)
+    headline = f"{share_text(min(shares.values())).capitalize()} are unavailable at QUORUM"
     if len(affected) < len(shares):
         headline = nodes_that(affected, "cannot serve all keys", "cannot serve all keys")
         remedy += "; meanwhile the other nodes serve them"
@@ -305,16 +306,8 @@ def _quorums(situation: Situation) -> Finding:
     return judged(check, wrong, remedy, "all of them, at QUORUM", headline=headline)
 
 
-def _part_text(part: float) -> str:
-    return "some keys" if part == UNKNOWN_PART else share_text(part)
-
-
 def _part_without_quorum(node: NodeAnswers) -> float:
     """Return the share of all keys for which a node finds no majority of complete replicas."""
-    if "partitions_without_quorum" in node.status:
-        return float(node.status["partitions_without_quorum"] / max(1, node.status["partitions"]))
-    replicas = replicas_per_key(node.ring) if node.ring else 0
-    if not replicas or replicas - len(node.away) >= quorum(replicas):
-        return 0.0
-    reachable_owners = sum(each["copies"] > 0 for each in node.ring["nodes"]) - len(node.away)
-    return 1.0 if reachable_owners < quorum(replicas) else UNKNOWN_PART
+    return float(
+        node.status.get("partitions_without_quorum", 0) / max(1, node.status.get("partitions", 0))
+    )

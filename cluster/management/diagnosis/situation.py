@@ -44,7 +44,7 @@ class Presence(enum.Enum):
     """What is known about a member that has not answered."""
 
     HIDDEN = enum.auto()
-    """It runs, since another node reaches it."""
+    """It runs, since another node reaches it, or it has refused for lack of capacity."""
     STALLED = enum.auto()
     """It runs, and has reported that an essential actor does not respond."""
     REFUSING = enum.auto()
@@ -257,6 +257,12 @@ class Situation:
         return [each for each in self.cuts if each.cause.is_refusal]
 
     @property
+    def without_room(self) -> list[str]:
+        """The ids of the members that have refused a connection for lack of capacity."""
+        ids = [each.member.id for each in self.survey.statuses if each.cause is DialCause.NO_ROOM]
+        return sorted({*ids, *(x.target for x in self.cuts if x.cause is DialCause.NO_ROOM)})
+
+    @property
     def failed_seeds(self) -> list[Cut]:
         """The seeds that nodes cannot connect to, without the addresses of known members."""
         members = {each.member.address for each in self.survey.statuses}
@@ -413,7 +419,7 @@ def _presence(silent: Answer, nodes: Sequence[NodeAnswers], ring: Mapping[str, A
     member = silent.member
     if silent.partial:
         return Presence.STALLED
-    if any(each.state_of(member.id) == ALIVE for each in nodes):
+    if silent.cause is DialCause.NO_ROOM or any(x.state_of(member.id) == ALIVE for x in nodes):
         return Presence.HIDDEN
     if not nodes and member.state == ALIVE:  # by the member list, as from behind a load balancer
         return Presence.HIDDEN

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.management.diagnosis.advice import (
+    MAKING_ROOM,
     as_consequence,
     for_late_answers,
     for_load,
@@ -40,6 +41,7 @@ def check_traffic(situation: Situation) -> Iterator[Finding]:
     yield _hints(situation)
     yield _comparisons(situation)
     yield _connections(nodes)
+    yield from _accepts(nodes)
     if any(each.metric("resp_transactions_total") for each in nodes):
         yield _transactions(nodes)
     yield from _pops(situation)
@@ -83,7 +85,7 @@ def _load(situation: Situation) -> Finding:
         for x in nodes
     ]
     advice = (
-        "look for other programs, CPU limits and swapping on these machines "
+        "look for other programs, CPU limits, swapping and process pauses on these machines "
         "(docs/alerts/HyperCacheNodeSlow.md); "
     )
     if len(starved) == len(nodes):
@@ -91,6 +93,8 @@ def _load(situation: Situation) -> Finding:
     else:
         advice += f"if a node uses a whole core: {for_load(situation, ids)}"
     headline = nodes_that(ids, "has been short of CPU time", "have been short of CPU time")
+    if not any(each.was_busy for each in nodes):  # late timers alone do not show a shortage
+        headline = nodes_that(ids, "has often stalled", "have often stalled")
     well = "timers fire on time"
     passed = "Nodes have enough CPU time"
     check = Check.CPU
@@ -151,12 +155,16 @@ def _connections(nodes: Sequence[NodeAnswers]) -> Finding:
             count = counts.get(kind, 0.0)
             if count > CONNECTIONS_SHARE_MAX * limit:
                 seen.append(f"{node.id} has {count:.0f} of {limit:.0f} {kind} connections open")
-    advice = (
-        "reuse one client per process, add nodes, or raise their open file limit "
-        "(docs/operating/sizing.md#connections-and-open-files)"
-    )
     headline = "Connection slots are running out"
-    return _warning(Check.CONNECTIONS, seen, advice, "at all nodes", headline)
+    return _warning(Check.CONNECTIONS, seen, MAKING_ROOM, "at all nodes", headline)
+
+
+def _accepts(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
+    """Check for nodes whose system has failed to accept connections."""
+    if ids := [x.id for x in nodes if any(each.failed_accepts for each in x.samples)]:
+        seen = [f"{each} ran out of open files or socket memory; see its log" for each in ids]
+        headline = nodes_that(ids, *["could not accept connections in the last ten minutes"] * 2)
+        yield _warning(Check.ACCEPTS, seen, MAKING_ROOM, "", headline).about(ids)
 
 
 def _pops(situation: Situation) -> Iterator[Finding]:

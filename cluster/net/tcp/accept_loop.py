@@ -7,6 +7,7 @@ and logging is throttled.
 
 import contextlib
 import errno
+import io
 import os
 import socket
 from collections.abc import Awaitable, Callable, Mapping
@@ -69,9 +70,17 @@ class Listeners:
     Args:
         failures: counts failed accepts.
         untaken_s: the send timeout of accepted connections; see `TcpStream`.
+        refuse: tells a client why it is refused, and closes its stream. With this, each listener
+            reserves a descriptor, so that a process that has no others left can still say so.
     """
 
-    def __init__(self, failures: Counter, untaken_s: float | None = None) -> None:
+    def __init__(
+        self,
+        failures: Counter,
+        untaken_s: float | None = None,
+        refuse: Callable[[TcpStream, str], Awaitable[None]] | None = None,
+    ) -> None:
+        self._refuse: Final = refuse
         self._failures: Final = failures
         self._untaken_s: Final = untaken_s
         self._log: Final = ThrottledLog()
@@ -97,13 +106,28 @@ class Listeners:
     ) -> NoReturn:
         """Pass each connection to `take`, until cancelled. The listener is closed at the end."""
         port = _Port(listener, self._untaken_s)
-        async with listener:
+        async with listener, contextlib.AsyncExitStack() as reserve:
+            has_reserve = False
             while True:
                 try:
+                    if self._refuse and not has_reserve:
+                        reserve.enter_context(io.FileIO(os.devnull))
+                        has_reserve = True
                     stream = await port.accept()
                 except OSError as error:
-                    self._note(error)
-                    await trio.sleep(PAUSE_S)
+                    text = self._note(error)
+                    if (
+                        self._refuse
+                        and has_reserve
+                        and error.errno in _MENDS
+                        and listener.socket.is_readable()
+                    ):
+                        await reserve.aclose()
+                        has_reserve = False
+                        with contextlib.suppress(OSError):  # another thread took the descriptor
+                            await self._refuse(await port.accept(), text)
+                    else:
+                        await trio.sleep(PAUSE_S)
                 else:
                     await take(stream)
 
@@ -122,8 +146,11 @@ class Listeners:
         notify_after_fork(stream)
         return stream
 
-    def _note(self, error: OSError) -> None:
+    def _note(self, error: OSError) -> str:
+        """Count and log a failure, and return its description."""
         self._failures.value += 1
         reason = os.strerror(error.errno).lower() if error.errno else str(error)
         mend = _MENDS.get(error.errno or 0, "")
-        self._log.say(reason, f"cannot accept connections: {reason}{mend}")
+        text = f"cannot accept connections: {reason}{mend}"
+        self._log.say(reason, text)
+        return text

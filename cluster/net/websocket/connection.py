@@ -17,9 +17,11 @@ import trio
 from cluster.core.progress import PROGRESS_S
 from cluster.errors import ConnectionLost
 from cluster.net.close_codes import CLOSE_NORMAL
+from cluster.net.dial_causes import NoRoom
 from cluster.net.forking import FORKED, notify_after_fork
 from cluster.net.interface import CLOSE_TIMEOUT_S, BadFrame, Keep
 from cluster.net.signs import OnSign, Sign, ignore_sign
+from cluster.net.websocket.dialled_opening import ClientWebSocket
 from cluster.net.websocket.protocol import ServerWebSocket, WebSocketProtocol
 
 if TYPE_CHECKING:
@@ -113,7 +115,8 @@ class WebSocketConnection:
         except STREAM_ERRORS as error:
             raise ConnectionLost(stream.trouble or str(error)) from None
         if not websocket.is_open:
-            raise ConnectionLost(websocket.ended)
+            is_full = isinstance(websocket, ClientWebSocket) and websocket.lacks_room
+            raise (NoRoom if is_full else ConnectionLost)(websocket.ended)
 
     # ------------------------------------------------------------------ receiving
 

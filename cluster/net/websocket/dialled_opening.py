@@ -31,7 +31,7 @@ class ClientWebSocket(WebSocketProtocol):
         frame_bytes_max: largest message accepted.
     """
 
-    __slots__ = ("_accept", "_rng")
+    __slots__ = ("_accept", "_rng", "lacks_room")
 
     def __init__(self, address: str, rng: random.Random, frame_bytes_max: int) -> None:
         super().__init__(frame_bytes_max)
@@ -42,6 +42,8 @@ class ClientWebSocket(WebSocketProtocol):
             b"Sec-WebSocket-Key: %b\r\nSec-WebSocket-Version: 13\r\n\r\n" % (address.encode(), key)
         )
         self._rng = rng
+        self.lacks_room = False
+        """Whether the node refused the connection for lack of capacity."""
 
     def framed(self, message: bytes) -> bytes:
         """Encode a message as a client frame."""
@@ -76,6 +78,7 @@ class ClientWebSocket(WebSocketProtocol):
             return 0
         elif status == b"503" and body:
             reason = body[:SAID_BYTES_MAX].decode(errors="replace").strip()
+            self.lacks_room = True
             self.ended = f"refused: {reason.removesuffix('.')}"
         else:
             code = status.decode(errors="replace")

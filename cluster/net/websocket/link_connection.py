@@ -18,6 +18,7 @@ import trio_websocket
 
 from cluster.errors import ConnectionLost
 from cluster.net.close_codes import CLOSE_NORMAL, CLOSE_TOO_BIG, CLOSE_UNSUPPORTED
+from cluster.net.dial_causes import NoRoom
 from cluster.net.forking import FORKED, notify_after_fork
 from cluster.net.interface import CLOSE_TIMEOUT_S
 from cluster.net.signs import OnSign, Sign, ignore_sign
@@ -164,7 +165,8 @@ async def open_link(
     except BaseException:
         reader.stop()
         raise
-    raise ConnectionLost(stream.trouble or _why_not_open(reader.failure))
+    is_full = getattr(reader.failure, "status_code", 0) == _NO_ROOM
+    raise (NoRoom if is_full else ConnectionLost)(stream.trouble or _why_not_open(reader.failure))
 
 
 class LinkConnection:

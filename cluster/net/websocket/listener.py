@@ -61,7 +61,7 @@ class WebSocketListener:
         self._on_error = on_error or ErrorLog()
         self.turned_away: Final = turned_away()
         """Counters of connections that failed to open; see `Transport.turned_away`."""
-        self._acceptor = Listeners(self.turned_away["accept"])
+        self._acceptor = Listeners(self.turned_away["accept"], refuse=self._say_no_room)
         self._log = ThrottledLog()
         self._open = 0
         self._pending_handshakes: Final = PendingHandshakes(
@@ -148,7 +148,10 @@ class WebSocketListener:
         self._log.say("full", f"{text}; refused {stream.remote}", peer=stream.remote)
         if self._is_crowded:
             stream.close()
-            return
+        else:
+            await self._say_no_room(stream, text)
+
+    async def _say_no_room(self, stream: TcpStream, text: str) -> None:
         self._leaving += 1
         try:
             with (

@@ -19,7 +19,7 @@ import trio
 
 from cluster.errors import ConnectionLost
 from cluster.net.addresses import parse_address
-from cluster.net.dial_causes import NoAnswer, NotListening
+from cluster.net.dial_causes import NoAnswer, NoRoom, NotListening
 from cluster.net.interface import (
     DEFAULT_LIMITS,
     Connection,
@@ -137,7 +137,8 @@ class WebSocketTransport:
             try:
                 return await self._open_websocket(nursery, stream, address)
             except ConnectionLost as error:
-                raise ConnectionLost(f"cannot connect to {address}: {error}") from None
+                kind = NoRoom if isinstance(error, NoRoom) else ConnectionLost
+                raise kind(f"cannot connect to {address}: {error}") from None
         except BaseException:
             tcp.close()
             raise

@@ -133,6 +133,8 @@ class DetectorMetrics:
             self._late_probes.add(node)
         for node in output.queued:
             self._queued_probes.add(node)
+            # Without a duration, the node would not keep the note.
+            self._trace.add("note", f"/{self._trace.node}", "Saturated", outcome=node, took=FAR_S)
 
     def forget(self, node: str) -> None:
         """Drop the measurements of a member that was removed."""

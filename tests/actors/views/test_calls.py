@@ -327,7 +327,7 @@ def watched(delays=""):
         ([watched("disk=20 request=300")], "the network between n1 and n3"),
         (
             [watched("disk=280")],
-            "n3: its records are missing, but at that time its disk took up to 280 ms",
+            "n3: it did not record this call, but at that time its disk took up to 280 ms",
         ),
         ([watched(), (450, "Stall", 0.15, "")], "n3: the round trip from n1 (cause unknown)"),
         (

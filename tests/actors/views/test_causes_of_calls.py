@@ -178,3 +178,21 @@ def test_a_paused_leader_that_never_answers_is_named(story):
     ordered_call(story, answered_ms=None)
     note(story, 17_000, "n2", "Stall", 17.0)
     assert cause_of_call(story) == ("stall", "n2")
+
+
+@pytest.mark.parametrize(
+    ("probes", "cause"), [(1, ("no_answer", "n1", "n3")), (2, ("network", "n1", "n3"))]
+)
+def test_a_write_that_waits_for_the_last_replica_names_it(story, probes, cause):
+    story.trip("n2", 0, 0.5, 1)
+    story.trip("n3", 0)
+    for second in range(probes):
+        note(story, 1000 * second, "n3", "Saturated", 0.02, outcome="n1")
+    assert main_cause(story, 200) == cause
+
+
+def test_a_stall_after_the_quorum_is_not_blamed_on_the_last_replica(story):
+    story.trip("n2", 0, 0.5, 1)
+    story.trip("n3", 0)
+    note(story, 130, "n1", "Stall", 0.12)
+    assert main_cause(story, 200)[1:] == ("n1",)

@@ -18,8 +18,12 @@ from cluster.core.telemetry.history import STEP_S, SampleHistory
 from cluster.core.telemetry.load import RECENT
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.topics import AnswerTopic
+from cluster.management.control import story_problems
 from cluster.management.control.api import ControlAccess, Standby
 from cluster.management.control.problem_recorder import ProblemRecorder
+from cluster.management.diagnosis import node_answers
+from cluster.management.diagnosis.findings import Check
+from cluster.management.diagnosis.node_answers import NodeAnswers
 from cluster.redis.messages import GetQueues
 from cluster.services.messages.replicator import GetRecovery
 from tests.cli.kit.simulated_shell import SimulatedShell
@@ -188,3 +192,43 @@ async def test_differing_options_are_named_until_the_node_restarts_without_them(
         async with reviewing(cluster):
             await trio.sleep(12)
         assert "options_differ" not in [x["kind"] for x in await story(cluster, "--since", "12s")]
+
+
+def report(without_quorum, uptime_s=5, state="alive"):
+    status = {"ring": {"digest": "a"}, "partitions_without_quorum": without_quorum}
+    ring = {"nodes": [{"id": "n2", "copies": 1}]}
+    members = {"members": [{"id": "n2", "state": state}]}
+    return NodeAnswers("n1", status | {"uptime_s": uptime_s}, members, ring, {})
+
+
+@pytest.mark.parametrize(
+    ("before", "now", "is_lost"),
+    [
+        (NodeAnswers("n1", {}, {}, {}, {}), report(9), False),
+        (NodeAnswers("n1", {}, {}, {}, {}), report(9, state="dead"), False),
+        (report(9), report(9), False),
+        (report(9), report(9, state="dead"), True),
+        (report(9), report(9, uptime_s=60), True),
+        (report(0), report(9), True),
+    ],
+)
+def test_owners_that_are_still_starting_have_lost_no_quorum(before, now, is_lost):
+    assert story_problems._RULES[Check.QUORUMS].is_current(before, now) is is_lost
+
+
+@pytest.mark.parametrize("direct", [True, False])
+@virtual()
+async def test_a_flood_names_its_client_and_only_doctor_names_its_key(direct, monkeypatch):
+    monkeypatch.setattr(NodeAnswers, "is_busy", True)  # simulated nodes measure no load
+    monkeypatch.setattr(node_answers, "FLOOD_BYTES_PER_S", 100_000)
+    async with memory_cluster() as cluster, cluster.client(direct=direct) as cache:
+        async with reviewing(cluster):
+            for number in range(36):
+                await cache.set("secret-report", bytes(200_000))
+                await cache.set(f"small-{number}", 1)
+                await trio.sleep(0.3)
+        found = (await warnings(cluster))[Check.LARGE_WRITES]
+        rows = await rows_of(cluster, "large_writes")
+    assert re.search("100 % from the client .+, 100 % for the key 'secret-report'", found["seen"])
+    assert all(re.search("from the client .+ for one key", each["detail"]) for each in rows)
+    assert rows

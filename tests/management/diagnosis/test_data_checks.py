@@ -178,7 +178,7 @@ def test_disks():
     [(word, seen, _)] = found(on_disks("n2", metrics=slow))
     assert (word, seen) == (
         "WRONG",
-        "n2 has not saved its changes for 3 min, as its disk is too slow",
+        "n2 has not saved its changes for 3 min, although no write has failed",
     )
     full = {"failure": "No space left on device"}
     [(word, seen, advice)] = found(on_disks("n2", metrics=disk, disk=full))

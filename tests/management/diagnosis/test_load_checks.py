@@ -106,7 +106,9 @@ def test_more_nodes_are_not_advised_against_the_load_of_a_leader(check):
     calm = minutes(1, busy=0.3)
     asked = with_samples(calm, minutes(1, busy=0.95, shed=5), calm)
     advice = finding(led_by("n2", asked), check).advice
-    assert advice.startswith("one core of the leader (n2) executes all commands")
+    assert advice.startswith("slow down the busiest clients"), "nothing shows the kind of load"
+    assert "if most commands go to an ordered database" in advice
+    assert "one core of its leader (n2)" in advice
     assert RATES_OF_A_LEADER in advice
     for other in (asked, led_by("n1", asked)):
         advice = finding(other, check).advice
@@ -116,7 +118,7 @@ def test_more_nodes_are_not_advised_against_the_load_of_a_leader(check):
 
 def test_a_leader_whose_timers_are_late_is_known_by_its_metric():
     asked = seen_by("n2", metrics=[("ordered_led", 1), ("loop_lag_seconds", timers(*[0.2] * 20))])
-    assert "the leader (n2)" in finding(asked, "nodes are not overloaded").advice
+    assert "its leader (n2)" in finding(asked, "nodes are not overloaded").advice
 
 
 def in_container(resident_mib, **fields):
@@ -131,3 +133,18 @@ def test_a_process_near_the_limit_of_its_container():
     assert finding(in_container(360, memory_max=0), CONTAINERS).word == "LOOK"
     found = finding(in_container(410), CONTAINERS)
     assert (found.word, found.seen) == ("LOOK", "n1 uses 410.0 MiB of 500.0 MiB")
+
+
+def test_failed_accepts_are_reported_while_they_are_in_the_samples():
+    calm = minutes(1, busy=0.1)
+    asked = with_samples(calm, [sample(0, failed_accepts=3), *calm], calm)
+    found = finding(asked, "nodes accept connections")
+    assert (found.word, found.nodes) == ("LOOK", ("n2",))
+    assert "open files" in found.seen
+
+
+def test_refusals_of_an_idle_node_are_not_blamed_on_clients():
+    calm = minutes(1, busy=0.1)
+    advice = finding(with_samples(calm, [*calm, sample(12, busy=0.1, shed=9)]), REFUSALS).advice
+    assert "pauses" in advice
+    assert "busiest clients" not in advice

@@ -46,7 +46,8 @@ def test_only_a_network_that_is_slow_everywhere_needs_restarts():
     [one] = troubles(with_gauge(outage(), "member_recent_late_probes", LOSSY_N3))
     assert one.headline == "Node n3 often answers late"
     assert (
-        one.advice == "look for packet loss at n3, and for process pauses; do not restart any node"
+        one.advice == "look for packet loss or a lack of bandwidth at n3, and for process pauses; "
+        "do not restart any node"
     )
     everywhere = LOSSY_N3 | {("n1", "n2"): 25, ("n2", "n1"): 25}
     [every] = troubles(with_gauge(outage(), "member_recent_late_probes", everywhere))

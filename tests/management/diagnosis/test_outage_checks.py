@@ -13,7 +13,7 @@ from cluster.management.diagnosis.answers import Answer, SurveyedMember
 from cluster.management.diagnosis.checks import diagnose
 from cluster.management.diagnosis.findings import Survey
 from cluster.management.diagnosis.situation import Cut, Presence, Situation
-from cluster.net.dial_causes import DialCause, NoAnswer, NotListening
+from cluster.net.dial_causes import DialCause, NoAnswer, NoRoom, NotListening
 from tests.cli.commands.test_doctor import NO_RING
 from tests.cli.commands.test_survey import status
 from tests.management.diagnosis.test_data_checks import DISK, with_fields
@@ -288,17 +288,6 @@ def test_reading_at_one_is_not_advised_while_all_nodes_recover():
     assert "ONE" not in keys.advice
 
 
-@pytest.mark.parametrize(
-    ("size", "down", "headline"),
-    [(3, ["n2", "n3"], "All keys are"), (5, ["n2", "n3"], "Some keys are")],
-)
-def test_nodes_of_earlier_releases_do_not_say_how_many_keys_lack_a_majority(size, down, headline):
-    asked = outage(size, down=down)
-    for each in asked.statuses:
-        (each.body or {}).pop("partitions_without_quorum", None)
-    assert troubles(asked)[-1].headline == f"{headline} unavailable at QUORUM"
-
-
 def test_members_that_a_balancer_lists_as_alive_are_not_called_down():
     asked = outage(down=("n1", "n2", "n3"))
     statuses = [
@@ -399,3 +388,23 @@ def test_a_node_without_keys_may_join_or_be_stopped():
     (idle,) = troubles(beside_idle_node())
     assert "hypercache plan join n4 --commit" in idle.advice
     assert "hypercache drain n4" in idle.advice
+
+
+def test_a_node_without_open_files_is_not_taken_for_a_network_fault():
+    asked = outage(hidden=["n3"])
+    *others, third = asked.statuses
+    refusal = Answer.failed(third.member, NoRoom("refused: too many open files"))
+    [found] = troubles(attrs.evolve(asked, statuses=[*others, refusal]))
+    assert found.headline == "Node n3 cannot accept connections"
+    assert "too many open files" in found.seen
+    assert "open file limit" in found.advice
+    assert "network" not in found.advice
+
+
+def test_a_peer_that_is_refused_for_lack_of_room_is_not_cut_off():
+    row = {"address": "n3:1", "reason": "refused: no room", "seed": False, "cause": "no_room"}
+    asked = with_fields(outage(cuts=[("n1", "n3")]), n1={"silent": [row]})
+    asked = attrs.evolve(asked, members=[*asked.members[:2], outage().members[2]])
+    [found] = troubles(asked)
+    assert found.headline == "Node n3 cannot accept connections"
+    assert "network" not in found.advice

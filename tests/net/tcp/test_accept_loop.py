@@ -1,7 +1,9 @@
 """Accepting continues after any error of the system, with one counted log line."""
 
 import errno
+import io
 import socket
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -9,6 +11,7 @@ import trio.testing
 from loguru import logger
 
 from cluster.core.telemetry.metrics import Counter
+from cluster.net.tcp import accept_loop
 from cluster.net.tcp.accept_loop import PAUSE_S, Listeners
 
 
@@ -83,3 +86,33 @@ async def test_a_real_connection_is_handed_over():
             nursery.cancel_scope.cancel()
     with pytest.raises(OSError, match="refused"):
         socket.create_connection(address)
+
+
+async def test_a_process_without_descriptors_says_so_to_each_client(monkeypatch):
+    """The system has a descriptor for a connection only while the reserved one is closed."""
+    listener = (await trio.open_tcp_listeners(0, host="127.0.0.1"))[0]
+    reserved, accept, file = [], trio.SocketListener.accept, io.FileIO
+
+    def reserve(path):
+        reserved.append(file(path))
+        return reserved[-1]
+
+    async def accept_if_free(self):
+        if not reserved[-1].closed:
+            raise OSError(errno.EMFILE, "planted")
+        return await accept(self)
+
+    async def refuse(stream, text):
+        await stream.send_all(text.encode())
+        stream.close()
+
+    monkeypatch.setattr(accept_loop, "io", SimpleNamespace(FileIO=reserve))
+    monkeypatch.setattr(trio.SocketListener, "accept", accept_if_free)
+    with trio.fail_after(30):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(Listeners(Counter(), refuse=refuse).run, listener, nursery, None)
+            for _ in range(2):
+                async with await trio.open_tcp_stream(*listener.socket.getsockname()) as client:
+                    assert b"too many open files" in await client.receive_some()
+            nursery.cancel_scope.cancel()
+    assert all(each.closed for each in reserved)

@@ -358,12 +358,12 @@ class DatabaseSender:
         size_bytes = 0
         while self._queue.first in cleared and size_bytes < BATCH_BYTES_MAX:
             pending = self._queue.take()
+            self._host.record_wait(pending.chain, self._waits_for, pending.queued_at)
             if pending.needs_its_clients(self._scheduler.now) and pending.is_abandoned:
                 self._end_abandoned(pending)
                 continue
             if pending.transaction.kind in POPS:
                 self._pops.begin_attempt(pending)
-            self._host.record_wait(pending.chain, self._waits_for, pending.queued_at)
             members.append(pending)
             size_bytes += pending.transaction.size_bytes
         return members, size_bytes
