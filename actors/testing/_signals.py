@@ -16,6 +16,7 @@ from typing import Any, Final
 
 GRACE_S: Final = 2.0
 """Real seconds after which a postponed exception is raised in place."""
+_SIGNALS: Final = signal.valid_signals()  # slow, and needed several times in each run
 
 
 class PostponedSignals:
@@ -34,7 +35,7 @@ class PostponedSignals:
         """Wrap all handlers but that of Ctrl-C, which trio takes care of."""
         handlers = {
             number: handler
-            for number in signal.valid_signals()
+            for number in _SIGNALS
             if callable(handler := signal.getsignal(number))
             and handler is not signal.default_int_handler
         }

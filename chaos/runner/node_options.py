@@ -16,7 +16,7 @@ def by_field(options: Mapping[str, Any]) -> dict[str, Any]:
     Raises:
         ConfigError: a node would refuse a value.
     """
-    by_key = {each.key: each for each in options_of(Config)}
+    by_key = {each.key: each for each in options_of(Config)} if options else {}  # it is slow
     fields = {}
     for name, value in options.items():
         option = by_key.get(name.replace("-", "_"))
