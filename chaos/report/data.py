@@ -28,7 +28,7 @@ from chaos.world.traces import KEPT
 
 VIOLATIONS_MAX: Final = 100
 VIOLATION_OPERATIONS_MAX: Final = 60
-EVENTS_MAX: Final = 400
+EVENTS_MAX: Final = 2_000
 SKIPPED_MAX: Final = 10
 COUNTERS_MAX: Final = 2_000
 TYPES_MAX: Final = 24

@@ -19,7 +19,7 @@ function drawOverview(root, width) {
     svg("text", { class: "name", x: left - 8, y: OVERVIEW / 2 + 4, "text-anchor": "end" }, "run"),
     svg("rect", { class: "overview-ground", x: left, width: wide, height: OVERVIEW, rx: 3 }),
     ...activityPaths(x));
-  for (const event of data.events.filter((each) => each.kind === "fault")) {
+  for (const event of faultEvents) {
     root.append(svg("line", { class: "fault-line", x1: x(event.at_s), x2: x(endOf(event)),
       y1: OVERVIEW - 5, y2: OVERVIEW - 5 }));
   }

@@ -69,8 +69,7 @@ function drawPicture(root, width) {
   root.replaceChildren();
   drawAxis(pen);
   drawMoments(pen);
-  drawEventRow(pen, "phase", "phases");
-  drawEventRow(pen, "ring", "ring");
+  for (const [kind, name] of Object.entries(EVENT_ROWS)) drawEventRow(pen, kind, name);
   drawFaults(pen);
   drawMembers(pen);
   drawHistory(pen);
@@ -142,7 +141,7 @@ function drawEventRow(pen, kind, name) {
 }
 
 /** A bar of an event with its text: inside, or to its left where there is no room to the right. */
-function drawSpan(pen, event, kind) {
+function drawSpan(pen, event, kind, words = event.text) {
   const x0 = pen.inside(pen.x(event.at_s));
   const x1 = Math.max(x0 + 3, pen.inside(pen.x(endOf(event))));
   const fits = x1 - x0 > event.text.length * 6 + 10;
@@ -155,27 +154,42 @@ function drawSpan(pen, event, kind) {
   pen.add(
     svg("rect", { class: kind, x: x0, y: pen.y + 2, width: x1 - x0, height: BAND - 4 }),
     svg("text", { class: "span-name", x: leftwards ? x0 - 5 : x0 + 5, y: pen.y + 13,
-      "text-anchor": leftwards ? "end" : "start" }, short(event.text, Math.floor(room / 6))));
+      "text-anchor": leftwards ? "end" : "start" }, short(words, Math.floor(room / 6))));
 }
 
 /** The band of faults, a row each. */
 function drawFaults(pen) {
-  const faults = eventsOf("fault");
+  const faults = faultEvents;
   if (!faults.length) return;
   pen.title("faults");
-  const seen = faults.length <= FAULT_ROWS_STILL ? faults
-    : faults.filter((fault) => pen.shows(fault.at_s, endOf(fault)));
+  const isInView = (fault) => pen.shows(fault.at_s, endOf(fault));
+  const seen = faults.length <= FAULT_ROWS_STILL ? faults : faults.filter(isInView);
   for (const fault of seen.slice(0, FAULT_ROWS_MAX)) {
     pen.label(fault.subjects.join(" ") || fault.text.split(" ")[0], BAND);
     pen.band(BAND);
-    if (pen.shows(fault.at_s, endOf(fault))) drawSpan(pen, fault, "fault");
+    if (isInView(fault)) drawSpan(pen, fault, "fault");
+    else drawPointer(pen, fault);
     pen.y += BAND;
   }
-  const rest = seen.length - FAULT_ROWS_MAX;
-  if (rest > 0) pen.title(`and ${plural(rest, "more fault")}: zoom in to see them`);
+  const rest = seen.slice(FAULT_ROWS_MAX);
+  if (rest.length) {
+    pen.label(`${rest.length} more`, BAND);
+    for (const fault of rest) drawSpan(pen, fault, "fault", "");
+    pen.y += BAND;
+  }
+  const outside = faults.length - seen.length;
+  if (outside) pen.title(`and ${plural(outside, "fault")} at other times: zoom out`);
 }
 
-/** The band of members, a row each: what they were, and what was done to them. */
+/** Names a fault that is before or after the time shown, at that edge. */
+function drawPointer(pen, fault) {
+  const isEarlier = fault.at_s < view.from;
+  const words = short(`${fault.text}, at ${seconds(fault.at_s, 1)}`, Math.floor((pen.right - pen.left) / 6) - 3);
+  pen.add(svg("text", { class: "span-name", x: isEarlier ? pen.left + 3 : pen.right - 3, y: pen.y + 13,
+    "text-anchor": isEarlier ? "start" : "end" }, isEarlier ? `← ${words}` : `${words} →`));
+}
+
+/** The band of members, a row each, with their states. */
 function drawMembers(pen) {
   const names = Object.keys(data.members).sort(byName);
   if (!names.length) return;
@@ -184,9 +198,6 @@ function drawMembers(pen) {
     pen.label(name, BAND);
     pen.band(BAND);
     for (const span of data.members[name]) drawState(pen, name, span);
-    for (const event of eventsOf("node")) {
-      if (event.subjects.includes(name)) drawDeed(pen, event);
-    }
     pen.y += BAND;
   }
 }
@@ -204,15 +215,6 @@ function drawState(pen, name, [from_s, until_s, state]) {
   if (kind !== "up" && x1 - x0 > state.length * 6 + 8) {
     pen.add(svg("text", { class: "span-name", x: x0 + 5, y: pen.y + 13 }, state));
   }
-}
-
-/** A diamond for what happened to a node at a moment: crash, restart, pause. */
-function drawDeed(pen, event) {
-  if (!pen.shows(event.at_s, event.at_s)) return;
-  const x = pen.x(event.at_s);
-  pen.hits.push({ x0: x - 5, x1: x + 5, y0: pen.y, y1: pen.y + BAND,
-    facts: [["node", event.text], ["at", seconds(event.at_s, 0.1)]] });
-  pen.add(svg("path", { class: "deed", d: `M${x} ${pen.y + 3}l6 6l-6 6l-6 -6z` }));
 }
 
 /** The operations, a row each client or key. */

@@ -1,6 +1,8 @@
 /* What the parts of the page share: the span of time on the screen, the filters, the selection. */
 
 const SPAN_MIN_S = 0.0005;
+const EVENT_ROWS = { phase: "phases", ring: "ring" }; // kinds of event with a row of their own
+const faultEvents = data.events.filter((event) => !(event.kind in EVENT_ROWS)); // also of new kinds
 const operations = objects(data.operations);
 const duration_s = [...operations.map((each) => each.complete_s || each.invoke_s),
   ...data.events.map((event) => event.end_s || event.at_s)]

@@ -11,6 +11,7 @@ from typing import Final
 import attrs
 
 from actors.tracing import Kind, TraceLog
+from chaos.clients.redis.client import NOTHING_DONE
 from chaos.history.operations import Action, History, OperationOutcome
 from chaos.history.result import FailedCall, OwnCall, RunEvent
 from cluster.core.telemetry.calls import OK, Call
@@ -32,6 +33,8 @@ _ACTIONS: Final = {
 """Maps a method name, without any `_many` suffix, to its action. Other methods count as a replace,
 because they may both read and write.
 """
+_REFUSING_REPLIES: Final = (*NOTHING_DONE, "WRONGTYPE", "READONLY", "NOPERM", "NOAUTH")
+"""The codes of Redis errors after which a command has had no effect."""
 _LEVELS: Final = {each.value: each.name for each in Level}
 
 
@@ -123,7 +126,10 @@ class RunTraces:
 def _own_call(number: int, client: str, call: Call, start_s: float) -> OwnCall:
     """Convert a completed call; `start_s` is the start of the run on trio's clock."""
     action = _ACTIONS.get(call.name.removesuffix("_many"), Action.REPLACE)
-    failure = OperationOutcome.FAILED if action is Action.GET else OperationOutcome.UNKNOWN
+    may_stop_halfway = call.name.startswith(("eval", "fcall"))
+    is_refused = call.is_refused or (call.outcome in _REFUSING_REPLIES and not may_stop_halfway)
+    is_certain = action is Action.GET or is_refused
+    failure = OperationOutcome.FAILED if is_certain else OperationOutcome.UNKNOWN
     return OwnCall(
         number=number,
         client=client,

@@ -3,16 +3,24 @@
 import colorsys
 import re
 
+import attrs
 import pytest
 
 from chaos.__main__ import main
+from chaos.history.result import RunEvent
+from chaos.report.page import render
+from tests.chaos.report.sample import sample_run
 from tests.kit.browser import open_browser
 
 pytestmark = pytest.mark.browser
 
 EVIL = "<img src=x onerror=alert(1)>"
 SCENARIO = f"""
+from contextlib import suppress
+
 import trio
+
+from cluster.errors import ClusterError
 
 NODES = 1
 
@@ -24,13 +32,16 @@ async def sell(world, cache, after_s):
 
 async def scenario(world):
     async with world.cache() as one, world.cache() as other:
-        await one.set_many({{"{EVIL}": 1, "stock": 10}})
+        await one.set_many({{"{EVIL}": 1, "stock": 10, "text": "a"}})
         world.delay("n*", "c*", 20, 40)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(sell, world, one, 0.1)
             nursery.start_soon(sell, world, other, 0.3)
     async with world.client() as client:
         await client.set("cart", client.new_value())
+    async with world.cache() as cache:
+        with suppress(ClusterError):
+            await cache.incr("text")
     for node in await world.power_cut():
         await world.restart(node)
     await world.sleep(3)
@@ -81,7 +92,7 @@ def bars_with(page, label, value):
 
 def test_a_violation_is_drawn_with_its_operations_faults_and_messages(page):
     assert page.inner_text("#summary .verdict") == "VIOLATED"
-    assert bars_with(page, "key", "cart") == ["c3 set", "c4 get"]
+    assert bars_with(page, "key", "cart") == ["c3 set", "c5 get"]
     assert page.locator(".big .accused").count() == 2
     for part in (".big .fault", ".big .state.up", ".activity-ok", "#violations .operation"):
         assert page.locator(part).first.is_visible(), part
@@ -90,6 +101,20 @@ def test_a_violation_is_drawn_with_its_operations_faults_and_messages(page):
     page.locator(".big .operation.set").click(force=True)
     page.locator("#details").get_by_text("set c3-1").wait_for()
     assert bars_with(page, "rows", "key") == ["cart set", "cart get"]
+
+
+def test_a_power_cut_and_its_crashes_are_on_the_timeline_from_the_start(page):
+    assert page.locator(".big rect.fault").count() == 4, "with the delay and the restart"
+    page.reload()  # it opens at the violation, which is later
+    names = " | ".join(page.locator(".big .span-name").all_text_contents())
+    assert "power cut of all nodes" in names
+    assert "crash n1" in names
+
+
+def test_a_refused_write_has_failed(page):
+    bars_with(page, "key", "text")
+    assert page.locator(".big .operation.failed").count() == 1
+    assert page.locator(".big .operation.unknown").count() == 0
 
 
 COLOURS = """() => Object.fromEntries([
@@ -120,10 +145,10 @@ def test_a_lost_update_of_the_application_can_be_seen(page):
     assert bars_with(page, "key", "stock") == order
     rows = page.locator("#in-order tbody tr").all_inner_texts()
     assert [" ".join(row.split("\t")[2:4]) for row in rows] == order
-    assert "7 operations" in page.inner_text("#summary")
+    assert "8 operations" in page.inner_text("#summary")
 
     assert bars_with(page, "key", EVIL) == ["c1 set"]
-    assert f"set_many of 2 keys\t{EVIL}" in page.inner_text("#in-order")
+    assert f"set_many of 3 keys\t{EVIL}" in page.inner_text("#in-order")
     assert page.locator("img").count() == 0
 
 
@@ -139,3 +164,12 @@ def test_the_timeline_comes_first_and_all_fits_into_the_window(page, width):
 def test_whole_numbers_have_no_decimals_and_one_node_is_named_in_the_singular(page):
     assert not [text for text in page.locator("td.number").all_inner_texts() if ".00" in text]
     assert page.locator("#summary").get_by_text("1 node", exact=True).is_visible()
+
+
+def test_every_event_is_drawn_whatever_its_kind_and_however_many_coincide(page, tmp_path):
+    kinds = ["node", "fault", "a kind of tomorrow"] * 20
+    events = tuple(RunEvent(at_s=1.0, kind=kind, text=kind) for kind in kinds)
+    run = attrs.evolve(sample_run(10, violated=False), events=events)
+    (tmp_path / "report.html").write_text(render(run), encoding="utf-8")
+    page.goto((tmp_path / "report.html").as_uri())
+    assert page.locator(".big rect.fault").count() == len(events)

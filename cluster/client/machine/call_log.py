@@ -254,6 +254,7 @@ class CallLog:
                     call.reason = CALLER_LEFT
                 elif each.error is not None:
                     note_outcome(call, each.error)
+                    call.is_refused = all(map(_is_refusal, each.outcomes))  # of every key
                 self.end(call)
                 if span is not None:
                     end_span(span, call)
@@ -358,3 +359,8 @@ def note_outcome(call: Call, error: BaseException | None) -> None:
     name = re.sub(r"(?<=[a-z])(?=[A-Z])", "_", type(error).__name__).lower()
     call.outcome = name if isinstance(error, Exception) else CANCELLED
     call.reason = reason_for_trace(error)
+    call.is_refused = _is_refusal(error)
+
+
+def _is_refusal(outcome: object) -> bool:
+    return isinstance(outcome, ClusterError) and outcome.executed is False

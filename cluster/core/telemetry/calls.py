@@ -57,6 +57,7 @@ class Call:
         chain: its trace ID, or 0 if it has none yet.
         outcome: `ok` or the error name. Empty while the call is running.
         reason: why it failed, without any key or value. Empty unless it failed.
+        is_refused: whether it failed and certainly had no effect.
     """
 
     name: str
@@ -69,6 +70,7 @@ class Call:
     chain: int = 0
     outcome: str = ""
     reason: str = ""
+    is_refused: bool = False
 
     @property
     def took_s(self) -> float:
