@@ -5,13 +5,15 @@ from typing import Any, Final
 
 from actors.calls import REASON
 from actors.tracing import TraceLog
-from cluster.core.telemetry.calls import OK, SLOW_S, Call
+from cluster.core.messages.operations import DirectRead, DirectWrite
+from cluster.core.telemetry.calls import NO_NODE, OK, SLOW_S, Call
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.core.types import Level
 from cluster.services.node_context import NodeContext
 from cluster.services.vocabulary import VOCABULARY
 
 KEY_BYTES_MAX: Final = 100
+_DIRECT: Final = (DirectRead.__name__, DirectWrite.__name__)
 _LINK_FIELDS: Final = {"attempt": "message_id", "note": "bytes"}
 
 
@@ -30,8 +32,17 @@ def note_call(node: NodeContext, actor: str, call: Call, now: float, client: str
             key_count=call.key_count,
             client=client,
             reason=call.reason,
+            coordinator=None if actor.startswith(f"/{node.node_id}/") else _coordinator_of(call),
         )
         node.refs.replicator.tell(slow)
+
+
+def _coordinator_of(call: Call) -> str:
+    """Return the node that got the last request; none if the client asked the owners, or nobody."""
+    for _, kind, name, node, *_ in reversed(call.kept_steps()):
+        if kind == "attempt":
+            return NO_NODE if name in _DIRECT else node
+    return NO_NODE
 
 
 def record_call(trace: TraceLog, actor: str, call: Call, now: float) -> None:

@@ -2,7 +2,7 @@
 
 import argparse
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
 from cluster.cli.asking import EACH_BY_ITSELF, ask_all, find_members, first_answer
@@ -15,6 +15,7 @@ from cluster.core.telemetry.calls import SLOW_S
 from cluster.errors import ClusterError, Unavailable
 from cluster.parsing.values import between, whole
 
+RATES: Final = ("reads_per_s", "writes_per_s")
 CLIENT_COLUMNS: Final = ("node", "address", "identity", "connected_s", "in_flight", "protocol")
 LIMIT: Final = 20
 LIMIT_MAX: Final = 100
@@ -55,12 +56,12 @@ async def _clients(shell: Shell, _: argparse.Namespace) -> int:
 async def _hot_keys(shell: Shell, arguments: argparse.Namespace) -> int:
     bodies = await _ask(shell, "hot_keys", limit=arguments.limit)
     rows = busiest_keys(bodies)[: arguments.limit]
-    return _show(shell, bodies, ("key", "reads_per_s", "writes_per_s"), rows)
+    return _show(shell, bodies, ("key", *RATES), rows)
 
 
 async def _large_keys(shell: Shell, arguments: argparse.Namespace) -> int:
     bodies = await _ask(shell, "large_keys", limit=arguments.limit)
-    rows = _greatest(bodies, lambda row: float(row["bytes"]))[: arguments.limit]
+    rows = _largest(bodies)[: arguments.limit]
     return _show(shell, bodies, ("key", "bytes"), rows)
 
 
@@ -132,25 +133,31 @@ def _cell(column: str, value: Any) -> Any:
 
 
 def busiest_keys(bodies: Iterable[Any]) -> list[Row]:
-    """Return the keys in answers to `hot_keys`, each as its busiest node sees it.
-
-    The owners of a key share its reads, and each sees its writes, so their rates cannot be added.
-    """
-    return _greatest(bodies, lambda row: float(row["reads_per_s"] + row["writes_per_s"]))
+    """Add up the answers to `hot_keys`, in which each node counts its share; the hottest first."""
+    found: dict[bytes, Row] = {}
+    for row in (row for body in bodies for row in body["keys"]):
+        before = found.get(key := bytes_of(row["key"]), {})
+        rates = {name: round(before.get(name, 0) + row[name], 2) for name in RATES}
+        found[key] = {**row, **rates}
+    return sorted(found.values(), key=lambda row: -sum(row[name] for name in RATES))
 
 
 def slowest_requests(bodies: Iterable[Any]) -> list[Row]:
-    """Return the requests in answers to `slow_requests`, each with its `node`."""
-    rows = [{**row, "node": body["node"]} for body in bodies for row in body["requests"]]
+    """Return the slow requests, each with the `node` that coordinated it, or else listed it."""
+    rows = [
+        {**row, "node": row.get("coordinator") or body["node"]}
+        for body in bodies
+        for row in body["requests"]
+    ]
     longest: dict[str, Row] = {}  # a call and its request may both be listed
     for row in sorted(rows, key=lambda row: -float(row["took_s"])):
         longest.setdefault(row["chain"], row)
     return list(longest.values())
 
 
-def _greatest(bodies: Iterable[Any], size: Callable[[Row], float]) -> list[Row]:
-    """Return the row with the greatest size for each key, the greatest first."""
+def _largest(bodies: Iterable[Any]) -> list[Row]:
+    """Return the largest replica of each key, the largest first."""
     found: dict[bytes, Row] = {}
-    for row in sorted((row for body in bodies for row in body["keys"]), key=size, reverse=True):
+    for row in sorted((x for body in bodies for x in body["keys"]), key=lambda x: -x["bytes"]):
         found.setdefault(bytes_of(row["key"]), row)
     return list(found.values())

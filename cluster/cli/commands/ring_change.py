@@ -9,7 +9,7 @@ from typing import Any, Final
 import trio
 
 from cluster.cli.asking import find_members
-from cluster.cli.commands.survey import waiting_line
+from cluster.cli.commands.survey import progress_of, waiting_line
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.progress import shown_progress
 from cluster.errors import ClusterError, Timeout, Unavailable
@@ -63,7 +63,7 @@ async def follow(shell: Shell, made: Mapping[str, Any]) -> None:
         while ring["change"] is not None or ring["epoch"] <= made["epoch"]:
             if ring["change"] is not None:
                 change = ring["change"]
-                show(change["partitions"], change["to_go"], waiting_line(change))
+                show(*progress_of(change), waiting_line(change))
             await trio.sleep(LOOK_S)
             ring = await _look(shell, addresses)
     replicas = {each["id"]: each["copies"] for each in ring["nodes"]}

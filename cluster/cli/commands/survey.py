@@ -219,7 +219,8 @@ async def _ring(shell: Shell, arguments: argparse.Namespace) -> int:
         if each.get("void"):
             shell.output.line(void_text(each["id"]))
     if change := body.get("change"):
-        done = 100 * (change["partitions"] - change["to_go"]) // max(1, change["partitions"])
+        total, to_go = progress_of(change)
+        done = 100 * (total - to_go) // max(1, total)
         line = f"changing: {change['text']}; {done} % done"
         if waiting := waiting_line(change):
             line += f"; {waiting}"
@@ -228,6 +229,13 @@ async def _ring(shell: Shell, arguments: argparse.Namespace) -> int:
         owners = ", ".join(body["owners"])
         shell.output.line(f"partition {body['partition']}: {owners}")
     return DONE
+
+
+def progress_of(change: Mapping[str, Any]) -> tuple[int, int]:
+    """Return how many replicas a ring change moves, and how many of them are left."""
+    if change.get("moves"):
+        return change["moves"], change["moves_to_go"]
+    return change["partitions"], change["to_go"]  # it only compares, or the node is older
 
 
 def waiting_line(change: Mapping[str, Any]) -> str:

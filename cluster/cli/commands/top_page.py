@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.cli.commands.survey import waiting_line
+from cluster.cli.commands.survey import progress_of, waiting_line
 from cluster.cli.terminal.output import readable
 from cluster.cli.terminal.tables import drawn
 from cluster.client.control.answers import bytes_of
@@ -125,7 +125,7 @@ def page(view: View, sort: str, width: int | None = None) -> str:
             ]
             for row in view.hot_keys[:LINES_MAX]
         ]
-        columns = ["hot keys", "reads/s", "writes/s, at one owner"]
+        columns = ["hot keys", "reads/s", "writes/s"]
         parts.append(drawn(columns, cells, width=width))
     if view.slow_requests:
         cells = [_request_cells(row) for row in view.slow_requests[:LINES_MAX]]
@@ -225,10 +225,9 @@ def _ring_change(change: Mapping[str, Any] | None) -> str:
     """Return how far the current ring change is."""
     if change is None:
         return ""
-    done = change["partitions"] - change["to_go"]
-    partitions = change["partitions"]
+    total, to_go = progress_of(change)
     text = readable(change["text"])
-    progress = f"ring change: {text}, {done:,} of {partitions:,} replicas are complete"
+    progress = f"ring change: {text}, {total - to_go:,} of {total:,} replicas are complete"
     return "\n".join(filter(None, (progress, readable(waiting_line(change)))))
 
 

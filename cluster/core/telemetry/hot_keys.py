@@ -22,10 +22,8 @@ USES_MAX: Final = 4_096
 """Maximum number of sampled key uses retained."""
 SAMPLED_KEYS_MAX: Final = 16
 """Maximum number of keys sampled per request. They are evenly spaced within a batch."""
-AGE_MAX_S: Final = 600.0
-"""Older uses do not count."""
-SECONDS_MIN: Final = 10.0
-"""Minimum averaging window, so that a few uses do not look like a high rate."""
+WINDOW_S: Final = 10.0
+"""Rates are averaged over this time, or over less if it has more than `USES_MAX` sampled uses."""
 
 _FACTOR: Final = 1_103_515_245
 _INCREMENT: Final = 12_345
@@ -87,9 +85,10 @@ class HotKeys:
 
     def top(self, now: float, limit: int) -> list[HotKey]:
         """Return the hottest keys in descending order, omitting those sampled only once."""
-        recent = [use for use in self._uses if use[_TIME] > now - AGE_MAX_S]
-        oldest_at = recent[0][_TIME] if recent else now
-        seconds = max(SECONDS_MIN, now - oldest_at)
+        recent = [use for use in self._uses if use[_TIME] > now - WINDOW_S]
+        seconds = WINDOW_S
+        if len(recent) == USES_MAX:
+            seconds = now - recent[0][_TIME] or WINDOW_S
         alone = defaultdict[tuple[bytes, bool], float](float)
         in_batches = defaultdict[tuple[bytes, bool], float](float)
         batches = {False: 0.0, True: 0.0}

@@ -43,6 +43,8 @@ class SlowRequest:
         database: the Redis database, or None for other requests.
         client: the client's address, if known. For Redis, a space and the client name follow.
         reason: why it failed; see `Call`.
+        coordinator: None for the node that lists it. A client may report its call to any node, so
+            this is then the node that it asked last, or empty if no node coordinated the call.
     """
 
     took_s: float
@@ -56,6 +58,7 @@ class SlowRequest:
     database: int | None = None
     client: str = ""
     reason: str = ""
+    coordinator: str | None = None
 
     def is_within(self, prefixes: tuple[bytes, ...]) -> bool:
         """Whether an identity restricted to these key prefixes may see the request.

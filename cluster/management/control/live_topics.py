@@ -3,7 +3,6 @@
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 from typing import Any, Final
 
 import attrs
@@ -21,8 +20,8 @@ from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import text_or_b64
 from cluster.gateway.topics import NUMBER_MAX, ROWS_DEFAULT, ROWS_MAX, Topic
 from cluster.management.diagnosis.node_answers import METRICS
+from cluster.redis.core.ordered.key_sizes import SizeSearch
 from cluster.redis.core.ordered.pieces import name_of
-from cluster.redis.core.ordered.snapshots import Snapshot
 from cluster.redis.topics.queues import reported_by
 from cluster.redis.topics.reading import OrderedTopics
 from cluster.services.asking import ask
@@ -36,7 +35,9 @@ CLIENTS_MAX: Final = 1_000
 SCRAPED_CLIENTS_MAX: Final = 10
 """The busiest clients that have series at /metrics."""
 SEARCH_AGE_S: Final = 60.0
-"""How long after the beginning of a search for the largest records its results are used."""
+"""The longest pause after which a search for the largest records continues, or is reused."""
+SEARCH_SHARE: Final = 0.05
+"""A result is reused until its search has taken only this share of the time."""
 REPORTED: Final = ("status", "members", "ring", "hints", "stats")
 """The topics that a report answers together."""
 SUBSYSTEMS: Final = (
@@ -135,6 +136,7 @@ class LiveTopics:
                 "level": each.level,
                 "outcome": each.outcome,
                 "reason": each.reason,
+                "coordinator": self._node.node_id if each.coordinator is None else each.coordinator,
                 "chain": f"{each.chain:x}",
                 "keys": [text_or_b64(key) for key in each.keys],
                 "key_count": each.key_count,
@@ -168,7 +170,12 @@ class LiveTopics:
         may_see = _sees(given)
         found = await self._largest.find(timeout_s)
         rows = [{"key": text_or_b64(key), "bytes": size} for size, key in found if may_see(key)]
-        return {"node": self._node.node_id, "keys": rows[:limit], "gaps": [*self._largest.gaps]}
+        return {
+            "node": self._node.node_id,
+            "keys": rows[:limit],
+            "gaps": [*self._largest.gaps],
+            "age_s": round(self._node.environment.now() - self._largest.began, 1),
+        }
 
     async def _clients(self, _: Arguments, timeout_s: float) -> Any:
         """The connected clients, also those of Redis, the latest first."""
@@ -224,6 +231,7 @@ class LargestKeys:
 
     Attributes:
         gaps: the errors for which keys of ordered databases may be missing.
+        began: the time at which the search began.
     """
 
     def __init__(self, node: NodeContext, partitions: int, ordered: OrderedTopics) -> None:
@@ -231,12 +239,12 @@ class LargestKeys:
         self._node: Final = node
         self._partitions: Final = partitions
         self.gaps: list[str] = []
-        self._began = -math.inf
+        self.began = self._valid_until = -math.inf
         self._found: list[tuple[int, bytes]] = []
         self._partition: int | None = 0
         """The next partition to search; None after the last."""
-        self._cursors: dict[int, bytes] | None = None
-        """Where the search continues in each unfinished ordered database; None before it begins."""
+        self._cursors: dict[int, SizeSearch] | None = None
+        """The search in each unfinished ordered database; None before it begins."""
         self._searching: Final = trio.Lock()
 
     async def find(self, timeout_s: float) -> list[tuple[int, bytes]]:
@@ -248,12 +256,15 @@ class LargestKeys:
         now = self._node.environment.now
         deadline = now() + timeout_s / 2
         async with self._searching:
-            if now() > self._began + SEARCH_AGE_S:
-                self._began = now()
+            if now() > self._valid_until:
+                self.began = now()
                 self._found = []
                 self._partition = 0
                 self._cursors = None
                 self.gaps = []
+            elif self._partition is None and self._cursors == {}:
+                return self._found
+            self._valid_until = now() + SEARCH_AGE_S
             while (partition := self._partition) is not None:
                 if now() >= deadline:
                     percent = 100 * partition // self._partitions
@@ -268,7 +279,6 @@ class LargestKeys:
                 self._partition = page.partition
             while self._cursors is None or self._cursors:  # None: that search has not begun
                 if now() >= deadline:
-                    self._began = now()  # a large database takes longer than `SEARCH_AGE_S`
                     text = "large_keys: the ordered databases are being searched: ask again"
                     raise Timeout(text).with_detail(FailureDetail.UNFINISHED)
                 try:
@@ -277,23 +287,22 @@ class LargestKeys:
                     pending = list((self._cursors or {}).items())
                     self._cursors = dict(pending[1:])  # skip the database that has failed
                     self.gaps.append(str(error))
+            reuse_s = max(1.0, (now() - self.began) / SEARCH_SHARE)
+            self._valid_until = now() + min(SEARCH_AGE_S, reuse_s)
             return self._found
 
     async def _search_ordered(self, timeout_s: float) -> None:
         """Take one step: list the databases at first, later search a page of the next one."""
         if self._cursors is None:
             reported = await reported_by(self._node, timeout_s)
-            self._cursors = {each.database: b"" for each in reported}
+            self._cursors = {each.database: SizeSearch() for each in reported}
             return
-        database, cursor = next(iter(self._cursors.items()))
-        read = partial(Snapshot.sizes, cursor=cursor)
-        sizes, after = await self._ordered.at_last_commit(database, read, timeout_s)
+        database, search = next(iter(self._cursors.items()))
+        sizes = await self._ordered.at_last_commit(database, search.step, timeout_s)
         named = [(size, name_of(database, key)) for size, key in sizes]
         self._found = sorted([*self._found, *named], reverse=True)[:ROWS_MAX]
-        if after is None:
+        if search.is_finished:
             del self._cursors[database]
-        else:
-            self._cursors[database] = after
 
 
 def _limit(given: Arguments) -> int:

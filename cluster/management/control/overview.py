@@ -30,6 +30,7 @@ from cluster.gateway.arguments import Arguments
 from cluster.gateway.topics import Topic
 from cluster.management.control.forwarding import AnswerTopic, ask_member
 from cluster.management.control.live_topics import REPORTED
+from cluster.management.control.member_health import health_of
 from cluster.management.diagnosis.actor_checks import problem_text
 from cluster.management.diagnosis.answers import (
     ALIVE,
@@ -60,7 +61,7 @@ EVENTS_MAX: Final = 20
 """Events that are shown: the newest ones."""
 STATUS_FIELDS: Final = (
     *("ready", "reason", "safe_to_restart", "unsafe_reason", "keys", "memory_max"),
-    *("warming", "uptime_s", "release", "ending", "disk", "actor_problems"),
+    *("warming", "uptime_s", "release", "ending", "disk", "actor_problems", "boot"),
 )
 """Fields of a member's status that its row has; None if its release does not report one."""
 
@@ -160,9 +161,19 @@ class Overview:
             row_of(row, answer, samples[row["id"]], ring)
             for row, answer in zip(members, reports, strict=True)
         ]
+        joining = ring["change"]["join"] if ring["change"] else ()
+        rows = [row | {"health": health_of(row, is_joining=row["id"] in joining)} for row in rows]
         survey = survey_of(reports, ordered, samples, partitions, self._node.node_id)
+        # A status keeps its own round trip, which bounds the error of its clock reading. A node is
+        # slow only if its fastest answer is, so the answers about members carry that time.
+        fastest = [
+            attrs.evolve(each, took_s=min(self._watched[each.member.id].took_s))
+            for each in survey.members
+        ]
+        survey = attrs.evolve(survey, members=fastest)
         databases = ordered.body["databases"] if ordered and ordered.body else []
-        summary = summary_of(rows, is_changing=bool(ring["change"]))
+        is_changing = any(x["change"] or x["digest"] != ring["digest"] for x in rings.values())
+        summary = summary_of(rows, is_changing=is_changing)
         if summary["keys"] is not None and ordered is not None:
             summary["keys"] += sum(each.get("keys", 0) for each in databases)
             if not ordered.body or any("error" in each for each in databases):
@@ -224,7 +235,7 @@ class Overview:
             answers[node_id] = Answer.failed(member, error)
             return
         watched.took_s = [*watched.took_s, environment.now() - began][-TIMES_KEPT:]
-        answers[node_id] = Answer.of(member, "report", body, sent_s, min(watched.took_s))
+        answers[node_id] = Answer.of(member, "report", body, sent_s, watched.took_s[-1])
 
     async def _has_actor_problems(self, row: Mapping[str, Any], timeout_s: float) -> bool:
         """Whether a member may only seem dead, as when its failure detector is stuck.
@@ -357,7 +368,7 @@ def summary_of(rows: Sequence[Mapping[str, Any]], *, is_changing: bool) -> dict[
 
     Args:
         rows: see `row_of`.
-        is_changing: whether a ring change is under way.
+        is_changing: whether a ring change is under way, or has not reached all nodes.
     """
     up = [each for each in rows if not each["error"]]
     owners = [each for each in rows if each["copies"]]

@@ -79,18 +79,26 @@ def _names(view: RingView) -> dict[str, str]:
 
 
 def _change_body(view: RingView, status: RingStatus) -> dict[str, Any]:
-    """The ring change and its progress: `change` in the body of `ring`."""
+    """The ring change and its progress: `change` in the body of `ring`.
+
+    `partitions` includes replicas that stay and are only compared, and `moves` does not. A node
+    reports one number for both kinds, so `moves_to_go` assumes that it compares first.
+    """
     moving: Counter[str] = Counter()
+    moves: Counter[str] = Counter()
     for group, partitions in Counter(view.groups).items():
         current, target = view.owner_sets[group]
         if current != target:
-            moving.update({each: partitions for each in target if each not in view.placeholders})
+            owners = [each for each in target if each not in view.placeholders]
+            moving.update(dict.fromkeys(owners, partitions))
+            moves.update({each: partitions for each in owners if each not in current})
     left = {}
     for member in view.target:
         unsynced = status.unsynced.get(member.id)
         if unsynced is None or unsynced < 0:  # its progress is not known yet
             unsynced = moving[member.id]
         left[member.id] = unsynced
+    moves_left = {each: min(to_go, moves[each]) for each, to_go in left.items()}
     before = {each.id for each in view.members}
     after = {each.id for each in view.target}
     removed = {_names(view)[each] for each in view.removed} - after
@@ -105,8 +113,12 @@ def _change_body(view: RingView, status: RingStatus) -> dict[str, Any]:
         "stalled_s": int(status.stalled_s),
         "partitions": moving.total(),
         "to_go": sum(left.values()),
+        "moves": moves.total(),
+        "moves_to_go": sum(moves_left.values()),
         "nodes": [
-            {"id": each, "partitions": moving[each], "to_go": to_go} for each, to_go in left.items()
+            {"id": each, "partitions": moving[each], "to_go": to_go}
+            | {"moves": moves[each], "moves_to_go": moves_left[each]}
+            for each, to_go in left.items()
         ],
     }
 

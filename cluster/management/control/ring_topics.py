@@ -8,11 +8,12 @@ plan only names the epoch for which it was made.
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final
 
+from cluster.core.owners.availability import availability_by_group
 from cluster.core.ring.change_request import ChangeRefusedError, ChangeRequest, NotNowError
 from cluster.core.ring.plan import RingPlan, check_ready, planning, ring_spec_of
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import EPOCH_MAX
-from cluster.errors import InvalidValue, Unavailable
+from cluster.errors import InvalidValue, Timeout, Unavailable
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.topics import Topic
 from cluster.management.control.forwarding import ask_member
@@ -21,8 +22,11 @@ from cluster.management.control.ring_bodies import partitions_body, plan_body, r
 from cluster.services.asking import ask
 from cluster.services.background_work import run_in_slices
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers
+from cluster.services.messages.replicator import GetRecovery
 from cluster.services.messages.ring_keeper import CancelChange, ChangeAnswer, ChangeRing, GetRing
 from cluster.services.node_context import NodeContext
+
+AVAILABILITY_WAIT_S: Final = 2.0
 
 
 class RingTopics:
@@ -54,8 +58,23 @@ class RingTopics:
         return ring_body(status, key)
 
     async def _partitions(self, _: Arguments, timeout_s: float) -> Any:
-        """Like `ring`, with the owners of every partition."""
-        return partitions_body(await ask(self._node.refs.ring_keeper, GetRing(), timeout_s))
+        """Like `ring`, with the owners and the `availability` of every partition."""
+        status = await ask(self._node.refs.ring_keeper, GetRing(), timeout_s)
+        availability = status.view and await self._availability(status.view, timeout_s)
+        return partitions_body(status) | {"availability": availability}
+
+    async def _availability(self, view: RingView, timeout_s: float) -> list[str] | None:
+        """Return the availability of each partition, or None if a stalled actor hides it."""
+        refs, limit_s = self._node.refs, min(AVAILABILITY_WAIT_S, timeout_s / 4)
+        try:
+            members = await ask(refs.peers, GetMembers(), limit_s)
+            recovery = await ask(refs.replicator, GetRecovery(), limit_s)
+        except Timeout:
+            return None
+        counts = recovery.peers | {self._node.node_id: recovery.recovering}
+        reachable = {each.id for each in members if each.state == STATE_ALIVE}
+        by_group = availability_by_group(view, reachable, {x for x in counts if counts[x]})
+        return [by_group[group].value for group in view.groups]
 
     async def _plan(self, given: Arguments, timeout_s: float) -> Any:
         """The effects of a change: replicas that move, and the load of each node."""

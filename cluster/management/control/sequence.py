@@ -41,6 +41,8 @@ LINKS_MAX: Final = 32
 """Most chains of one call for which the nodes are asked."""
 ROUNDS_MAX: Final = 8
 """The same for its rounds."""
+LINKS_SHARE: Final = 0.25
+"""The share of the timeout after which no further chains are asked for."""
 HOLDS_MAX: Final = 200
 """The longest holds by which a call is explained. The work for that grows with their square."""
 TRACE_RECORDS_MAX: Final = 2000
@@ -149,6 +151,7 @@ class _TraceSearch:
         self._node: Final = node
         self._answer: Final = answer
         self._timeout_s: Final = timeout_s
+        self._links_until: Final = node.environment.now() + LINKS_SHARE * timeout_s
         self._addresses: Final = {each["id"]: each["address"] for each in members}
         self._traces: Final[list[_Row]] = []
         self.silent: Final = {each["id"] for each in members if each["state"] != ALIVE}
@@ -166,6 +169,8 @@ class _TraceSearch:
         """Return the call with all that the members have of it."""
         chains = [chain]
         for asked in chains:  # grows by the requests that carried the call
+            if asked != chain and self._node.environment.now() > self._links_until:
+                break  # the coordinator's own records already explain the call in outline
             async with trio.open_nursery() as nursery:
                 for member in self._addresses:
                     nursery.start_soon(self._ask, member, {"chain": f"0x{asked}"})

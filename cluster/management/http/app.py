@@ -28,6 +28,7 @@ from cluster.client.machine.call_log import WholeCall, note_outcome
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.trace_context import ASKED_IN
 from cluster.core.identity.identity_resolver import ANONYMOUS
+from cluster.core.messages.operations import FailureDetail
 from cluster.core.ring_keeper.ring_agreement import DECIDE_S
 from cluster.core.storage import record as records
 from cluster.core.telemetry.calls import Call
@@ -113,6 +114,8 @@ SLOW_ACTOR_SHARE: Final = 0.65
 """Share of its time limit for which a status route waits again, unless the actor is stuck."""
 CHAIN_HEADER: Final = "x-hypercache-chain"
 
+SEQUENCE_S: Final = 10.0
+"""The least time for gathering the traces of a request, which takes many round trips."""
 DECIDED: Final = ("change", "cancel")
 """Topics that wait until a majority of the members has decided."""
 CONSOLE_ORDERS: Final = ("plan", "change", "cancel", "drain", "sync", DESCRIBE_PATH, CHANGE_PATH)
@@ -237,6 +240,8 @@ def time_limit(topic: str, timeout_s: float) -> float:
 
     A decision that is late still counts, so nobody should be told that it has failed.
     """
+    if topic == "sequence":
+        return max(timeout_s, SEQUENCE_S)
     return DECIDE_S + timeout_s if topic in DECIDED else timeout_s
 
 
@@ -584,6 +589,8 @@ def _error(error: ClusterError, known: Mapping[str, Any] | None = None) -> Respo
         headers["www-authenticate"] = 'Bearer realm="hypercache"'
     if isinstance(error, Overloaded):
         headers["retry-after"] = f"{max(1, round(error.retry_after_s))}"
+    if error.detail == FailureDetail.UNFINISHED:
+        headers["retry-after"] = "0"
     return JSONResponse({**(known or {}), **error_body(error)}, status, headers)
 
 

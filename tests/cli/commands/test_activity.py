@@ -52,16 +52,16 @@ async def run(answers, *command, sequence=why):
     return ran, [line.split("\t") for line in ran.out.decode().splitlines()[1:]]
 
 
-async def test_of_each_hot_key_the_busiest_node_counts():
+async def test_the_rates_of_a_hot_key_are_added_up():
     answers = {
         "n1": {"keys": [hot("a", 5, 1), hot("b", 9, 0)]},
         "n2": {"keys": [hot("a", 20, 1), hot({"b64": "/w=="}, 1, 0)]},
         "n3": {"keys": []},
     }
     _, rows = await run(answers, "hot-keys")
-    assert rows == [["a", "20", "1"], ["b", "9", "0"], [r"$'\xff'", "1", "0"]]
+    assert rows == [["a", "25", "2"], ["b", "9", "0"], [r"$'\xff'", "1", "0"]]
     _, rows = await run(answers, "hot-keys", "--limit", "1")
-    assert rows == [["a", "20", "1"]]
+    assert rows == [["a", "25", "2"]]
 
 
 async def test_large_keys_are_listed_once():

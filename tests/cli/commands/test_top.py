@@ -107,12 +107,12 @@ def test_a_ring_change_is_shown_as_it_moves():
     assert "n4, which cannot" in text
 
 
-def test_of_each_key_the_busiest_node_counts():
+def test_the_rates_of_a_key_are_added_up():
     def row(key, reads, writes):
         return {"key": key, "reads_per_s": reads, "writes_per_s": writes}
 
     answers = [{"keys": [row("a", 5, 1), row("b", 9, 0)]}, {"keys": [row("a", 20, 1)]}]
-    assert busiest_keys(answers) == [row("a", 20, 1), row("b", 9, 0)]
+    assert busiest_keys(answers) == [row("a", 25, 2), row("b", 9, 0)]
 
 
 def test_the_load_of_each_node_is_shown_unless_its_release_does_not_measure_it():

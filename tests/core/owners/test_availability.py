@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.core.owners.availability import partitions_without_quorum
+from cluster.core.owners.availability import availability_by_group, partitions_without_quorum
 from cluster.core.ring.decisions import begin
 from cluster.core.ring.ring import RingView
 from cluster.core.values import quorum
@@ -29,6 +29,13 @@ def test_each_partition_needs_a_majority_of_its_owners(nodes, replicas, reachabl
     view = ring(nodes, replicas)
     expected = sum(lacks_quorum(row, reachable, recovering) for row in view.table.rows)
     assert partitions_without_quorum(view, reachable, recovering) == expected
+
+
+def test_a_recovering_owner_counts_as_missing():
+    view, everyone = ring(3, 3), {"n1", "n2", "n3"}
+    assert {*availability_by_group(view, everyone, ())} == {"full"}
+    assert {*availability_by_group(view, everyone, {"n2"})} == {"degraded"}
+    assert {*availability_by_group(view, {"n1", "n2"}, {"n2"})} == {"unavailable"}
 
 
 def test_while_the_ring_changes_both_sets_of_owners_need_one():

@@ -67,7 +67,10 @@ async def test_large_keys_are_found_in_all_partitions():
         assert body["keys"][0]["bytes"] == len(b"k199") + records.HEADER_BYTES + 199
         put(node, b"later", 5000)
         again = await node.control.answer("large_keys", {"limit": 3}, 1)
-        assert again == body, "an answer is used for a minute"
+        assert again == body, "several consoles share a search"
+        await trio.sleep(2)
+        fresh = await node.control.answer("large_keys", {"limit": 1}, 1)
+        assert (fresh["keys"][0]["key"], fresh["age_s"]) == ("later", 0)
 
 
 @pytest.mark.slow
@@ -121,6 +124,7 @@ async def test_hot_keys_and_slow_requests():
                 "level": "QUORUM",
                 "outcome": "ok",
                 "reason": "",
+                "coordinator": "n1",
                 "chain": "1f",
                 "keys": ["own:k"],
                 "key_count": 1,

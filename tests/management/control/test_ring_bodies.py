@@ -1,5 +1,8 @@
 """The owners of every partition, as the console draws them."""
 
+import attrs
+
+from cluster.cli.commands.survey import progress_of
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
 from cluster.management.control.ring_bodies import partitions_body
@@ -23,6 +26,15 @@ def test_partitions_have_their_owners_before_and_after_a_change():
         rows = [tuple(body["members"][at]["id"] for at in row) for row in body[name]]
         assert rows == list(table.rows)
     assert partitions_body(ring_of(3))["target"] is None
+
+
+def test_a_join_has_no_progress_while_only_the_old_owners_are_done():
+    status = ring_of(4, joining=1)
+    moves = sum("n5" in row for row in status.view.target_table.rows)
+    done = dict.fromkeys(("n1", "n2", "n3", "n4"), 0)
+    for unsynced, left in (({}, moves), (done, moves), (done | {"n5": 7}, 7)):
+        change = partitions_body(attrs.evolve(status, unsynced=unsynced))["change"]
+        assert progress_of(change) == (moves, left)
 
 
 def test_there_are_no_partitions_without_a_ring():

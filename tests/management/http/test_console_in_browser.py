@@ -29,7 +29,12 @@ CUT_OFF = """() => [...document.querySelectorAll("main :not(.for-readers)")]
 """Texts that do not fit into the width of the window."""
 
 
-def look_around(browser, data):
+async def read_often(cache, key):
+    for _ in range(500):
+        await cache.get(key)
+
+
+def look_around(browser, data, cache):
     page = browser.page()
     page.get_by_text(PASSED).wait_for()
     members = page.get_by_role("table", name="Members")
@@ -48,6 +53,7 @@ def look_around(browser, data):
     page.get_by_label("Value").get_by_text("<b>bold</b>\\u202e").wait_for()
     assert page.locator("main img, main b").count() == 0, "keys and values stay text"
 
+    trio.from_thread.run(read_often, cache, "hot")
     page.get_by_role("link", name="Requests").click()
     page.get_by_role("table", name="Hot keys").get_by_role("link", name="hot", exact=True).click()
     page.get_by_text("This key does not exist.").wait_for()
@@ -76,6 +82,8 @@ def look_around(browser, data):
     page.get_by_text("All actors and their mailboxes").click()
     page.get_by_role("table", name="Actors").get_by_text("replicator").wait_for()
 
+
+def look_on_a_phone(browser):
     phone = browser.page(viewport=PHONE, is_mobile=True, color_scheme="dark")
     phone.get_by_text(PASSED).wait_for()
     assert phone.evaluate(CUT_OFF) == []
@@ -197,10 +205,9 @@ async def test_a_cluster_at_work(tmp_path):
         await cache.set(EVIL, "<b>bold</b>\u202e")
         await cache.set("long" * 250, "x" * 10_000)
         await cache.set_many({f"key-{number}": "x" * 20_000 for number in range(500)})
-        for _ in range(500):
-            await cache.get("hot")
         address = nodes.nodes[0].http
-        assert await in_browser(address, look_around, data) == []
+        assert await in_browser(address, look_around, data, cache) == []
+        assert await in_browser(address, look_on_a_phone) == []
         assert await in_browser(address, look_at_the_load) == []
         assert await in_browser(address, unfold_the_events) == []
         assert await in_browser(address, use_the_keyboard) == []

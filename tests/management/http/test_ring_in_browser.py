@@ -6,7 +6,9 @@ One real node serves the page. The answers about large rings are made by the nod
 import attrs
 import pytest
 
+from cluster.core.owners.availability import availability_by_group
 from cluster.launch import launch_cluster
+from cluster.management.control.member_health import health_of
 from cluster.management.control.ring_bodies import partitions_body, ring_body
 from tests.kit.browser import in_browser
 from tests.management.control.test_ring_bodies import ring_of
@@ -38,9 +40,7 @@ class DrawnRing:
         self.status, self.down = status, down
         self.page = page = browser.page(**options)
         page.route("**/cluster/overview", self.overview)
-        page.route(
-            "**/cluster/partitions", lambda it: it.fulfill(json=partitions_body(self.status))
-        )
+        page.route("**/cluster/partitions", self.partitions)
         page.route("**/cluster/ring*", lambda it: it.fulfill(json=ring_body(self.status, KEY)))
         page.reload()
         page.get_by_role("link", name="Ring", exact=True).click()
@@ -49,11 +49,18 @@ class DrawnRing:
 
     def overview(self, route):
         body = route.fetch().json()
-        body["nodes"] = [
+        rows = [
             {**body["nodes"][0], **each, "error": "it is dead" if each["id"] in self.down else ""}
             for each in partitions_body(self.status)["members"]
         ]
+        body["nodes"] = [each | {"health": health_of(each, is_joining=False)} for each in rows]
         route.fulfill(json=body)
+
+    def partitions(self, route):
+        view, body = self.status.view, partitions_body(self.status)
+        reachable = {each["id"] for each in body["members"]}.difference(self.down)
+        by_group = availability_by_group(view, reachable, ())
+        route.fulfill(json=body | {"availability": [by_group[each] for each in view.groups]})
 
     def close(self):
         self.page.unroute_all(behavior="ignoreErrors")

@@ -74,6 +74,7 @@ def summary_of_piece(piece: KeyPiece) -> dict[str, Any]:
     return {
         "type": "sorted set" if piece.type_name == "zset" else piece.type_name,
         "bytes": size * piece.length // max(1, len(piece.members)),
+        "is_estimate": not piece.is_whole,
         "members": None if piece.type_name == STRING else piece.length,
     }
 

@@ -64,6 +64,7 @@ export class ActorDiagram {
 
   clear() {
     this.readings = [];
+    this.loader.loadedAt = null;
     fill(this.boxes, []);
   }
 

@@ -7,7 +7,7 @@ const TOKEN = "hypercache-token";
 const TIMEOUT_MS = 30000;
 const OVERVIEW_TIMEOUT_MS = 10000; // until then, the page shows old figures as current
 
-let session = new AbortController();
+let session = new window.AbortController();
 let onTokenChange = null;
 
 /** A request failed: `status` is that of HTTP, 0 if there was no answer. */
@@ -15,6 +15,7 @@ export class Refused extends Error {
   constructor(status, message) {
     super(message);
     this.status = status;
+    this.mayHaveEffect = [0, 500, 502, 504].includes(status);
   }
 }
 
@@ -27,7 +28,7 @@ export function keepToken(value, rejection = "") {
   if (value) sessionStorage.setItem(TOKEN, value);
   else sessionStorage.removeItem(TOKEN);
   session.abort();
-  session = new AbortController();
+  session = new window.AbortController();
   onTokenChange(rejection);
 }
 
@@ -68,6 +69,7 @@ async function send(address, timeoutMs, options = {}) {
   try {
     const response = await fetch(address, { ...options, signal, headers, cache: "no-store", credentials: "same-origin" });
     const { ok, status } = response;
+    if (response.headers.get("retry-after") === "0" && !options.method) return await send(address, timeoutMs); // a long search continues
     const body = ok && status !== 204 ? await response.json() : await response.json().catch(() => null);
     return { asker, ok, status, body };
   } catch {

@@ -25,7 +25,7 @@ let stale = ""; // why `latest` is out of date
 let timer = 0;
 let isComplete = false;
 let shownToken = token();
-let visit = history.state?.visit ?? Math.random(); // marks the history entries of the present token
+let visit = window.history.state?.visit ?? Math.random(); // marks the history entries of the present token
 
 /** Adds the pages that the first view does not need. */
 export function addPages(more) {
@@ -36,7 +36,7 @@ export function addPages(more) {
 
 /** Shows the page of the present address. */
 function route() {
-  if ((history.state?.visit ?? visit) !== visit) history.replaceState(null, "", "#/"); // it may name another user's key
+  if ((window.history.state?.visit ?? visit) !== visit) window.history.replaceState(null, "", "#/"); // it may name another user's key
   const [name, ...rest] = location.hash.replace(/^#\/?/, "").split("/").map(decoded);
   if (shown === location.hash || !(pages.has(name) || isComplete)) return;
   shown = location.hash;
@@ -69,7 +69,7 @@ function summarize() {
 
 function show() {
   if (!page) return; // its file still loads
-  if (token()) history.replaceState({ visit }, "");
+  if (token()) window.history.replaceState({ visit }, "");
   page.update(latest);
   if (page.root.parentElement === main) return;
   const hadFocus = main.contains(document.activeElement);

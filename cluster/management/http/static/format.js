@@ -80,9 +80,11 @@ export function databaseText(database) {
   return database < FIRST_ORDERED ? `${database}` : `${database} (${database - FIRST_ORDERED} at the ordered port)`;
 }
 
+const LIKE_ESCAPE = /\\(?=x[\da-f]{2}|u[\da-f{])/g;
+
 /** A key as the node sends it: text, or bytes in base64. */
 export function keyText(key) {
-  if (typeof key === "string") return visible(key, /[\n\t]/g);
+  if (typeof key === "string") return visible(key.replace(LIKE_ESCAPE, escaped), /[\n\t]|^ | $/g);
   const raw = atob(key.b64);
   return Array.from(raw, (each) => {
     const code = each.charCodeAt(0);
@@ -90,8 +92,7 @@ export function keyText(key) {
   }).join("");
 }
 
-// eslint-disable-next-line no-control-regex
-const HIDDEN = /[\0-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ufeff]/g;
+const HIDDEN = /(?![ \n\t])[\p{Cc}\p{Cf}\p{Z}\p{Default_Ignorable_Code_Point}\u2800]/gu;
 
 /** Writes characters as escapes that are invisible, or change the direction of the text around them. */
 export function visible(text, also = /(?!)/g) {
@@ -99,6 +100,7 @@ export function visible(text, also = /(?!)/g) {
 }
 
 function escaped(character) {
-  const code = character.charCodeAt(0).toString(16);
+  const code = character.codePointAt(0).toString(16);
+  if (code.length > 4) return `\\u{${code}}`;
   return code.length > 2 ? `\\u${code.padStart(4, "0")}` : `\\x${code.padStart(2, "0")}`;
 }

@@ -2,10 +2,14 @@
 
 import { post } from "./api.js";
 import { element, fill } from "./dom.js";
-import { bytes, counted, databaseText, keyBase64, keyText, number, span } from "./format.js";
+import { bytes, clock, counted, databaseText, keyBase64, keyText, number, span } from "./format.js";
 
 const SEPARATOR = ":";
 const ROWS = 200; // of a folder, until the user asks for more
+const FLAT_MAX = 1000; // a folder with more rows is divided into ranges
+const RANGES_MAX = 50;
+const END_CHARS_MAX = 14; // of each end of a range
+const SUMMARY_AGE_MS = 10000;
 const OPEN_KEYS_MAX = 20; // with so few keys, all folders are open
 const DESCRIBED_MAX = 100;
 const INDENT_MAX = 8;
@@ -31,6 +35,14 @@ class Folder {
     this.id = `folder ${database} ${prefix}`;
   }
 
+  has({ database, text }) {
+    return database === this.database && text.startsWith(this.prefix);
+  }
+
+  label(parent) {
+    return this.prefix.slice(parent.prefix.length);
+  }
+
   /** The folders and then the keys in this one, sorted. A folder has at least two keys. */
   children() {
     if (this.groupedAt === this.entries.length) return this.grouped;
@@ -48,9 +60,48 @@ class Folder {
       else folders.push(new Folder(this.database, commonPrefix(entries, prefix), entries));
     }
     this.groupedAt = this.entries.length;
-    this.grouped = sorted(folders, (each) => each.prefix).concat(sorted(keys, (each) => each.text));
+    this.grouped = [folders, keys].flatMap((rows) => inRanges(this, sorted(rows, nameOf), FLAT_MAX));
     return this.grouped;
   }
+}
+
+/** Consecutive rows of a folder that has too many to scroll through. */
+class KeyRange extends Folder {
+  constructor(folder, rows) {
+    super(folder.database, folder.prefix, rows.flatMap((each) => each.entries ?? each));
+    this.rows = rows;
+    this.id = `range ${this.database} ${rows.length} ${nameOf(rows[0])}`;
+  }
+
+  has({ database, text }) {
+    return database === this.database && this.entries.some((each) => each.text === text);
+  }
+
+  /** Its first and last names, from about where they differ. */
+  label() {
+    const [first, last] = [this.rows[0], this.rows.at(-1)].map((each) => nameOf(each).slice(this.prefix.length));
+    let common = 0;
+    while (common < first.length && first[common] === last[common]) common += 1;
+    const from = Math.max(first.length, last.length) > END_CHARS_MAX ? Math.max(0, common - END_CHARS_MAX / 2) : 0;
+    const cut = (name) => `${from ? "…" : ""}${name.slice(from, from + END_CHARS_MAX)}${name.length > from + END_CHARS_MAX ? "…" : ""}`;
+    return `${cut(first)} to ${cut(last)}`;
+  }
+
+  children() {
+    this.grouped ??= inRanges(this, this.rows, ROWS);
+    return this.grouped;
+  }
+}
+
+function nameOf(row) {
+  return row.text ?? row.prefix;
+}
+
+function inRanges(folder, rows, rowsMax) {
+  if (rows.length <= rowsMax) return rows;
+  let size = ROWS;
+  while (rows.length > RANGES_MAX * size) size *= 10;
+  return Array.from({ length: Math.ceil(rows.length / size) }, (_, at) => new KeyRange(folder, rows.slice(at * size, (at + 1) * size)));
 }
 
 /** A text up to the first separator after a prefix; empty if it has none. */
@@ -79,12 +130,11 @@ export class KeyTree {
     this.entryOf = new WeakMap();
     this.seen = new Set();
     this.watcher = new IntersectionObserver((changes) => this.notice(changes), { root: this.root, rootMargin: "200px" });
-    this.clear();
+    this.forget();
   }
 
-  clear() {
+  forget() {
     this.databases = new Map();
-    this.draw();
   }
 
   add(database, keys) {
@@ -101,10 +151,9 @@ export class KeyTree {
     if (last?.isConnected && this.root.offsetParent) reveal(last, this.root);
   }
 
-  /** Takes what is known of a key from elsewhere; null if it is gone. */
-  learn(chosen, summary) {
-    const row = this.rows.get(idOf(chosen));
-    if (row) this.note(this.entryOf.get(row), summary);
+  /** Takes the reading of the chosen key from its view, so that both show the same. */
+  learn(chosen, reading) {
+    this.learned = { id: idOf(chosen), reading };
     this.tick();
   }
 
@@ -127,13 +176,14 @@ export class KeyTree {
       else this.list.insertBefore(row, next);
     }
     this.root.hidden = !roots.length;
+    this.tick();
   }
 
   drawChildren(folder, depth) {
     const children = folder.children();
     const limit = this.limits.get(folder.id) ?? ROWS;
     for (const each of children.slice(0, limit)) {
-      if (each instanceof Folder) this.drawFolder(each, each.prefix.slice(folder.prefix.length), depth, children.length === 1);
+      if (each instanceof Folder) this.drawFolder(each, each.label(folder), depth, children.length === 1);
       else this.drawKey(each, folder.prefix, depth);
     }
     if (children.length <= limit) return;
@@ -146,8 +196,8 @@ export class KeyTree {
   }
 
   drawFolder(folder, label, depth, opensAtFirst) {
-    const { id, database, prefix, entries } = folder;
-    if (this.chosen?.database === database && this.chosen.text.startsWith(prefix) && !this.opened.has(id)) this.opened.set(id, true);
+    const { id, prefix, entries } = folder;
+    if (this.chosen && !this.opened.has(id) && folder.has(this.chosen)) this.opened.set(id, true);
     const isOpen = this.opened.get(id) ?? (opensAtFirst || this.hasFew);
     const click = (event) => {
       this.opened.set(id, event.currentTarget.ariaExpanded !== "true");
@@ -155,7 +205,7 @@ export class KeyTree {
     };
     const button = this.row(id, depth, () => element("button", { type: "button", class: "row folder", on: { click } })).firstChild;
     button.ariaExpanded = isOpen;
-    fill(button, [element("span", { class: prefix ? "name key" : "name" }, label), element("span", {}, counted(entries.length, "key"))]);
+    fill(button, [element("span", { class: prefix || folder instanceof KeyRange ? "name key" : "name" }, label), element("span", {}, counted(entries.length, "key"))]);
     if (isOpen) this.drawChildren(folder, depth + 1);
   }
 
@@ -188,15 +238,17 @@ export class KeyTree {
     this.tick();
   }
 
-  /** Brings the rows on the screen up to date, and asks about the keys of which nothing is known. */
+  /** Brings the rows on the screen up to date, and asks about the keys that have no recent reading. */
   tick() {
     const unknown = [];
     for (const row of this.seen) {
       const entry = this.entryOf.get(row);
-      if (entry.summary === undefined) unknown.push(entry);
-      else showSummary(row.firstChild, entry);
+      const isLearned = this.chosen && idOf(entry) === idOf(this.chosen) && this.learned?.id === idOf(entry);
+      if (isLearned) entry.reading = this.learned.reading;
+      else if (!(entry.askedAt > Date.now() - SUMMARY_AGE_MS)) unknown.push(entry);
+      if (entry.reading) showSummary(row.firstChild, entry.reading);
     }
-    if (unknown.length && !this.isAsking) this.describe(unknown);
+    if (unknown.length && !this.isAsking && !document.hidden) this.describe(unknown);
   }
 
   async describe(unknown) {
@@ -213,21 +265,31 @@ export class KeyTree {
     if (this.root.isConnected) this.tick();
   }
 
+  /** `summary` is null for a key that is gone, and has only a `message` for a failure, which keeps the last reading. */
   note(entry, summary) {
-    entry.summary = summary;
-    entry.readAt = Date.now();
+    entry.askedAt = Date.now();
+    entry.reading = summary?.message ? { ...entry.reading, failure: summary.message } : { summary, readAt: entry.askedAt };
   }
 }
 
-function showSummary(link, { summary, readAt }) {
+function showSummary(link, reading) {
+  const { summary, readAt, failure } = reading;
   const [, type, size, expiry] = link.children;
-  const isKnown = Boolean(summary?.type);
   link.classList.toggle("gone", summary === null);
-  fill(type, isKnown ? typeLabel(summary.type) : element("span", { title: summary?.message }, summary ? "unknown" : "gone"));
-  fill(size, isKnown ? bytes(summary.bytes) : "");
-  const left = isKnown && summary.ttl !== null ? summary.ttl - (Date.now() - readAt) / 1000 : null;
-  fill(expiry, !isKnown ? "" : left === null ? "never" : left > 0 ? span(left) : "expired");
+  fill(type, summary ? typeLabel(summary.type) : summary === null ? "gone" : "unknown");
+  fill(size, !summary ? "" : summary.is_estimate ? counted(summary.members, "item") : bytes(summary.bytes)); // a few members say little about the size
+  const left = summary ? secondsLeft(reading) : null;
+  fill(expiry, !summary ? "" : left === null ? "never" : left > 0 ? span(left) : "expired");
   expiry.className = left === null ? "" : "expires";
+  for (const cell of [type, size, expiry]) {
+    cell.classList.toggle("stale", Boolean(failure && readAt));
+    cell.title = failure ? `${readAt ? `As of ${clock(readAt)}: ` : ""}${failure}` : "";
+  }
+}
+
+/** The time until a key expires, given an earlier reading of it; null for never. */
+export function secondsLeft({ summary, readAt }) {
+  return summary.ttl === null ? null : summary.ttl - (Date.now() - readAt) / 1000;
 }
 
 export function typeLabel(type) {

@@ -3,62 +3,79 @@
 import { get, post } from "./api.js";
 import { element, fill } from "./dom.js";
 import { bytes, counted, databaseText, keyBase64, keyText, span, visible } from "./format.js";
-import { typeLabel } from "./keys-tree.js";
-import { confirmed, field } from "./parts.js";
+import { secondsLeft, typeLabel } from "./keys-tree.js";
+import { confirmed, failedAction, field, staleText } from "./parts.js";
 
 const COLUMNS = { hash: ["Field", "Content"], list: ["Index", "Element"], set: ["Member"], "sorted set": ["Member", "Score"], stream: ["Id", "Fields and values"] };
 const UNITS = { seconds: 1, minutes: 60, hours: 3600, days: 86400 };
 const DEPTH_MAX = 16; // deeper levels of JSON are not indented further
 
 export class KeyView {
-  /** `onRead` is told what was read of a key: null if it does not exist. */
+  /** `onRead` is told each reading of a key, whose `summary` is null if it does not exist. */
   constructor(onRead) {
     this.onRead = onRead;
     this.silent = [];
     this.head = element("div", { class: "key-head" });
     this.told = element("div", { role: "status", class: "told" });
+    this.news = element("div", { role: "status", class: "told" });
+    this.reload = button("Show the current state", () => this.read());
     this.body = element("div", { class: "key-body" });
-    this.root = element("section", { "aria-label": "The chosen key" }, this.head, this.told, this.body);
+    this.root = element("section", { "aria-label": "The chosen key" }, this.head, this.told, this.news, this.body);
   }
 
   show(chosen) {
-    this.chosen = chosen;
-    this.isEditing = false;
+    Object.assign(this, { chosen, value: null, reading: null, isEditing: false, asked: null });
     fill(this.head, chosen ? this.title() : []);
     fill(this.told, chosen ? "Loading …" : "Select a key to see its value.");
+    fill(this.news, []);
     this.body.replaceChildren();
     if (chosen) this.read();
   }
 
   refresh() {
     if (this.chosen && !this.isEditing) this.read();
+    else this.check();
+  }
+
+  /** Updates the facts, and reports a change. The value stays, because the user may be reading or editing it. */
+  check() {
+    if (this.chosen && !this.asked && !document.hidden) this.read("", Boolean(this.value));
   }
 
   title() {
     return element("h2", { class: "key" }, keyText(this.chosen.key) || "(empty)");
   }
 
-  async read(message = "") {
+  async read(message = "", keepsValue = false) {
     const { chosen } = this;
-    let value = null;
-    try {
-      value = await get("/v1/browse/value", named(chosen));
-      this.onRead(chosen, value);
-    } catch (error) {
-      if (error.status === 404) this.onRead(chosen, null);
-      message = error.status === 404 ? message || "This key does not exist." : failure(error, "see this value", this.silent);
+    const asked = get("/v1/browse/value", named(chosen));
+    this.asked = asked;
+    const { summary, error } = await asked.then((summary) => ({ summary }), (error) => (error.status === 404 ? { summary: null } : { error }));
+    if (asked !== this.asked) return;
+    this.asked = null;
+    if (error?.status === 403) this.reading = null;
+    this.reading = error ? { ...this.reading, failure: error.message } : { summary, readAt: Date.now() };
+    this.onRead(chosen, this.reading);
+    fill(this.head, [this.title(), ...(this.reading.summary ? [facts(this.reading, chosen.database)] : [])]);
+    if (!this.isEditing && (!keepsValue || !this.reading.readAt)) {
+      this.value = this.reading.summary;
+      fill(this.told, message || (summary === null ? "This key does not exist." : ""));
+      this.showValue();
     }
-    if (chosen !== this.chosen) return;
-    this.value = value;
-    fill(this.head, [this.title(), ...(value ? [facts(value, chosen.database)] : [])]);
-    fill(this.told, message);
-    this.showValue();
+    fill(this.news, this.newsOf(error));
+  }
+
+  /** Why the value that is shown may not be the current one. */
+  newsOf(error) {
+    const { summary, readAt } = this.reading;
+    if (error) return readAt ? problem(staleText(error, readAt)) : failure(error, "see this value", this.silent);
+    if (!this.value || versionOf(summary) === versionOf(this.value)) return [];
+    return element("p", { class: "state warn" }, summary ? "There is a newer value. " : "The key no longer exists. ", this.isEditing ? null : this.reload);
   }
 
   showValue() {
     const { value } = this;
     const hadFocus = this.body.contains(document.activeElement);
-    this.isEditing = false;
     this.body.replaceChildren(...(value ? [this.actions(), content(value), ...limits(value), ...(value.is_ordered ? [] : [links(value.stored_key)])] : []));
     if (hadFocus) this.body.querySelector("button")?.focus();
   }
@@ -100,11 +117,18 @@ export class KeyView {
       await this.change(changeOf(), "Saved.");
       save.disabled = false;
     };
-    const form = element("form", { on: { submit } }, ...fields, element("div", { class: "actions" }, save, button("Cancel", () => this.read())));
+    const form = element("form", { on: { submit } }, ...fields, element("div", { class: "actions" }, save, button("Cancel", () => this.cancel())));
     this.isEditing = true;
     fill(this.told, "");
+    this.reload.remove();
     this.body.replaceChildren(form);
     form.querySelector("textarea, input").focus();
+  }
+
+  cancel() {
+    this.isEditing = false;
+    this.showValue();
+    this.read();
   }
 
   async remove() {
@@ -126,9 +150,12 @@ export class KeyView {
     } catch (error) {
       if (chosen !== this.chosen) return null;
       fill(this.told, refusal(error, this.silent));
+      this.told.scrollIntoView({ block: "nearest" });
       return error.status;
     }
-    if (chosen === this.chosen) await this.read(done);
+    if (chosen !== this.chosen) return null;
+    this.isEditing = false;
+    await this.read(done);
     return null;
   }
 }
@@ -164,8 +191,7 @@ function refusal(error, silent) {
   if (error.status === 412) return [problem("Nothing was changed: the key has changed since you opened it. Cancel to see its new value.")];
   if (error.status === 404) return [problem("Nothing was changed: the key no longer exists.")];
   if (error.status === 400) return [problem(`Nothing was changed: ${error.message}`)];
-  if (![0, 500, 504].includes(error.status)) return failure(error, "change this key", silent);
-  return [problem("It is not known whether the change was made. Check the key before you retry."), details(error)];
+  return error.mayHaveEffect ? [failedAction(error)] : failure(error, "change this key", silent);
 }
 
 function problem(text) {
@@ -176,11 +202,19 @@ function details(error) {
   return element("details", {}, element("summary", {}, "Details"), error.message);
 }
 
-function facts({ type, bytes: size, members, ttl, written_ms: written }, database) {
+/** Keys of ordered databases have no stamp, so their content stands for it. */
+function versionOf(value) {
+  return value && (value.stamp ?? JSON.stringify([value.members, value.rows, value.text, value.b64]));
+}
+
+function facts(reading, database) {
+  const { type, bytes: size, is_estimate: isEstimate, members, written_ms: written } = reading.summary;
+  const ttl = secondsLeft(reading);
   const when = (ms) => new Date(ms).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
   const texts = [
-    members === null ? bytes(size) : `${counted(members, "member")}, ${bytes(size)}`,
-    ttl === null ? "never expires" : `expires in ${span(ttl)}, at ${when(Date.now() + 1000 * ttl)}`,
+    ...(members === null ? [] : [counted(members, "member")]),
+    isEstimate ? `≈ ${bytes(size)} if all are like the first` : bytes(size),
+    ttl === null ? "never expires" : `${ttl > 0 ? `expires in ${span(ttl)},` : "expired"} at ${when(Date.now() + 1000 * ttl)}`,
     ...(written ? [`written ${when(written)}`] : []),
     ...(database ? [`database ${databaseText(database)}`] : []),
   ];

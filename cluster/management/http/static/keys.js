@@ -2,10 +2,10 @@
 
 import { get } from "./api.js";
 import { element, fill } from "./dom.js";
-import { counted, databaseText, keyBase64, keyFrom, number } from "./format.js";
+import { clock, counted, databaseText, keyBase64, keyFrom, number } from "./format.js";
 import { KeyTree } from "./keys-tree.js";
 import { failure, KeyView, nameSilentOwners } from "./keys-value.js";
-import { field } from "./parts.js";
+import { field, staleText } from "./parts.js";
 
 const STEP = 200000; // keys that are listed until the user asks for more
 const KEYS_MAX = 600000;
@@ -14,13 +14,13 @@ const NO_NAME = "-"; // Redis allows an empty key
 
 const browsers = new WeakMap(); // by root element, so that a browser is dropped with its page
 
-/** The address is #/keys/KEY/DATABASE OF THE KEY/SEARCH/SEARCHED DATABASE, with the key in base64. */
+/** The address is #/keys/KEY/DATABASE OF THE KEY/SEARCH/SEARCHED DATABASE/PATTERN, with the key in base64. */
 export class KeysPage {
-  constructor(key = "", database = "", search = "", searched = "") {
+  constructor(key = "", database = "", search = "", searched = "", pattern = "") {
     this.browser = browsers.get(document.querySelector("main > .keys")) ?? new KeyBrowser(); // choosing a key keeps the list
     browsers.set(this.browser.root, this.browser);
     const chosen = key ? { key: key === NO_NAME ? "" : keyFrom(key), database: Number(database) || 0 } : null;
-    this.place = { chosen, search, searched };
+    this.place = { chosen, search, searched, pattern };
     this.root = this.browser.root;
   }
 
@@ -29,31 +29,44 @@ export class KeysPage {
   }
 }
 
-function address({ chosen, search, searched }) {
+function address({ chosen, search, searched, pattern }) {
   const key = chosen ? keyBase64(chosen.key) || NO_NAME : "";
-  const parts = [key, chosen?.database || "", search, searched].map(encodeURIComponent);
+  const parts = [key, chosen?.database || "", search, searched, pattern].map(encodeURIComponent);
   return `#/keys/${parts.join("/")}`.replace(/\/+$/, "");
+}
+
+function isSameSearch(one, other) {
+  return ["search", "searched", "pattern"].every((name) => one[name] === other[name]);
+}
+
+/** A new walk through the keys. The node takes a text with wildcards as a pattern, so a prefix has them escaped. */
+function listingOf({ search, searched, pattern }) {
+  const sent = pattern || !/[*?[]/.test(search) ? search : `${search.replace(/[*?[\\]/g, "\\$&")}*`;
+  return { search: sent, database: searched, cursor: "", count: 0, done: 0, pages: [], at: Date.now() };
 }
 
 class KeyBrowser {
   constructor() {
-    this.input = element("input", { type: "search", placeholder: "user:*:name", spellcheck: "false", autocomplete: "off", autocapitalize: "off" });
+    this.input = element("input", { type: "search", placeholder: "user:42", spellcheck: "false", autocomplete: "off", autocapitalize: "off" });
     this.database = element("select", { on: { change: (event) => this.search(event) } }, element("option", { value: "" }, "All"));
+    this.pattern = element("input", { type: "checkbox", on: { change: (event) => this.search(event) } });
     const form = element(
       "form",
       { class: "key-search", role: "search", on: { submit: (event) => this.search(event) } },
-      field("Prefix or pattern", this.input),
+      field("Key prefix", this.input),
       field("Redis database", this.database),
       element("button", { class: "first" }, "Search"),
+      element("label", { class: "quiet" }, this.pattern, " Redis pattern, such as user:*:name"),
     );
     this.told = element("div", { role: "status", class: "total" });
-    this.more = element("button", { type: "button", hidden: true, on: { click: () => this.list() } }, "List more");
+    this.trouble = element("div", { role: "status", class: "told" });
+    this.more = element("button", { type: "button", hidden: true, on: { click: () => this.list(this.shown) } }, "List more");
     const refresh = element("button", { type: "button", on: { click: () => this.refresh() } }, "Refresh");
     this.tree = new KeyTree((chosen) => address({ ...this.place, chosen }));
-    this.view = new KeyView((chosen, summary) => this.tree.learn(chosen, summary));
+    this.view = new KeyView((chosen, reading) => this.tree.learn(chosen, reading));
     this.back = element("a", { class: "to-list" }, "← Keys");
     const head = element("div", { class: "list-head" }, this.told, this.more, refresh);
-    const list = element("section", { class: "key-list", "aria-label": "Keys" }, form, head, this.tree.root);
+    const list = element("section", { class: "key-list", "aria-label": "Keys" }, form, head, this.trouble, this.tree.root);
     this.root = element("div", { class: "keys" }, list, element("div", { class: "key-pane" }, this.back, this.view.root));
   }
 
@@ -64,11 +77,15 @@ class KeyBrowser {
     this.view.silent = this.silent;
     nameSilentOwners(this.root, this.silent);
     this.tree.tick();
-    if (place === before) return;
+    if (place === before) {
+      this.view.check();
+      return;
+    }
     this.root.classList.toggle("has-key", Boolean(place.chosen));
     this.back.href = address({ ...place, chosen: null });
     this.input.value = place.search;
-    if (place.search !== before?.search || place.searched !== before?.searched) this.begin();
+    this.pattern.checked = Boolean(place.pattern);
+    if (!before || !isSameSearch(place, before)) this.begin();
     this.database.value = place.searched;
     this.tree.choose(place.chosen);
     this.view.show(place.chosen);
@@ -76,53 +93,63 @@ class KeyBrowser {
 
   search(event) {
     event.preventDefault();
-    const wanted = { chosen: null, search: this.input.value, searched: this.database.value };
-    if (wanted.search === this.place.search && wanted.searched === this.place.searched) this.begin();
+    const wanted = { chosen: null, search: this.input.value, searched: this.database.value, pattern: this.pattern.checked ? "pattern" : "" };
+    if (isSameSearch(wanted, this.place)) this.list(listingOf(wanted));
     location.hash = address(wanted);
   }
 
   refresh() {
-    this.begin();
+    this.list(listingOf(this.place));
     this.view.refresh();
   }
 
   begin() {
-    this.listing = { search: this.place.search, database: this.place.searched, cursor: "", count: 0, done: 0 };
-    this.tree.clear();
-    this.list();
+    this.shown = null;
+    this.tree.forget();
+    this.tree.draw();
+    this.list(listingOf(this.place));
   }
 
-  /** Lists further keys, and shows them as they come. */
-  async list() {
-    const { listing } = this;
+  /** Lists further keys, and shows them as they come. A refresh replaces the old keys only once it has succeeded. */
+  async list(listing) {
     const { search, database } = listing;
+    const isRefresh = this.shown && this.shown !== listing;
     const until = listing.count + STEP;
     let drawnAt = -Infinity;
+    this.listing = listing;
     this.more.hidden = true;
+    fill(this.trouble, []);
     if (!listing.count) fill(this.told, "Searching …");
     try {
       do {
         const page = await get("/v1/browse/keys", { search, database, cursor: listing.cursor });
         if (listing !== this.listing || !this.root.isConnected) return;
         this.offer(page.databases);
-        for (const [at, keys] of Object.entries(page.keys)) {
-          this.tree.add(Number(at), keys);
-          listing.count += keys.length;
-        }
+        listing.pages.push(...Object.entries(page.keys));
+        listing.count += Object.values(page.keys).flat().length;
         Object.assign(listing, { cursor: page.cursor, done: page.done });
         fill(this.told, `Searching … ${total(listing)}`);
-        if (listing.count && performance.now() > drawnAt + REDRAW_MS) {
-          this.tree.draw();
+        if (!isRefresh && listing.count && performance.now() > drawnAt + REDRAW_MS) {
+          this.draw(listing);
           drawnAt = performance.now();
         }
       } while (listing.cursor && listing.count < until);
-      fill(this.told, total(listing));
+      this.draw(listing);
     } catch (error) {
       if (listing !== this.listing) return;
+      if (!isRefresh && listing.count) this.draw(listing);
       const what = listing.count ? "the rest of the keys" : "the keys";
-      fill(this.told, failure(error, `see ${what}`, this.silent));
+      fill(this.trouble, isRefresh ? element("p", { class: "warning" }, staleText(error, this.shown.at)) : failure(error, `see ${what}`, this.silent));
     }
-    this.more.hidden = !listing.cursor || listing.count >= KEYS_MAX;
+    const { shown } = this;
+    fill(this.told, shown ? [element("span", {}, total(shown)), element("span", { class: "quiet as-of" }, ` as of ${clock(shown.at)}`)] : []);
+    this.more.hidden = !shown?.cursor || shown.count >= KEYS_MAX;
+  }
+
+  draw(listing) {
+    if (listing !== this.shown) this.tree.forget();
+    this.shown = listing;
+    for (const [database, keys] of listing.pages.splice(0)) this.tree.add(Number(database), keys);
     this.tree.draw();
   }
 

@@ -6,8 +6,7 @@ import { Charts } from "./chart.js";
 import { element, fill, meter, Table } from "./dom.js";
 import { bytes, number, percent, seconds, span, UNKNOWN, visible } from "./format.js";
 import { keyShare, LOAD, memoryOf, stateMark } from "./overview.js";
-import { confirmed, Loader } from "./parts.js";
-import { diskTrouble } from "./summary.js";
+import { confirmed, failedAction, Loader } from "./parts.js";
 
 const AGAIN_MS = 5000;
 const SHARE = 100;
@@ -68,6 +67,7 @@ export class NodePage {
     const before = this.row;
     const row = body.nodes.find((each) => each.id === this.id);
     this.row = row;
+    if (!row?.boot || row.boot !== before?.boot) fill(this.told, ""); // that process has ended
     this.drain.hidden = !row || Boolean(row.error);
     this.live.hidden = this.diagram.root.hidden = this.drain.hidden && !row?.unanswered.length;
     this.chartsLoader.root.hidden = !row;
@@ -76,8 +76,7 @@ export class NodePage {
     if (!row) return;
     this.diagram.update(body);
     if (!document.hidden) this.chartsLoader.load();
-    const isNewProcess = !(before?.uptime_s <= row.uptime_s);
-    if (!this.live.hidden && isNewProcess) this.options.load();
+    if (!this.live.hidden && (!row.boot || row.boot !== before?.boot)) this.options.load();
     if (!this.isRenewing) this.renew();
     this.isRenewing = true;
   }
@@ -96,7 +95,7 @@ export class NodePage {
       await post("/dist/drain", { member: this.id, force: Boolean(needed) });
       fill(this.told, `${this.id} is stopping.`);
     } catch (error) {
-      fill(this.told, `${this.id} keeps running: ${error.message}`);
+      fill(this.told, failedAction(error, `${this.id} keeps running`));
     }
   }
 }
@@ -122,11 +121,11 @@ function factsOf(row, nodes) {
   return [card("Node", node), card("Data", data), card("Load", load), card("Disk", diskFacts(row))];
 }
 
-function diskFacts({ disk, error, unanswered }) {
+function diskFacts({ disk, error, unanswered, health }) {
   if (unanswered.includes("journal")) return [["State", "unknown: the journal actor does not answer"]];
   if (error) return [["State", "unknown: the node does not answer"]];
   if (!disk) return [["State", "none: without --data-dir, the records are in memory only"]];
-  const trouble = diskTrouble(disk);
+  const trouble = health.disk;
   return [
     ["State", trouble ? bad(disk.failure ? `${trouble}: ${disk.failure}` : trouble) : "working"],
     ["Journal", bytes(disk.bytes)],

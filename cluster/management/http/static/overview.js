@@ -6,7 +6,6 @@ import { compare, element, fill, meter, Table } from "./dom.js";
 import { Findings } from "./findings.js";
 import { bytes, clock, counted, keyBase64, number, percent, seconds, span, UNKNOWN } from "./format.js";
 import { keyLink, Part } from "./requests.js";
-import { diskTrouble } from "./summary.js";
 
 const FULL = 0.9;
 const CONTAINER_FULL = 0.8;
@@ -40,7 +39,7 @@ export class OverviewPage {
     this.actors.update(body);
     this.showChange(body.ring.change);
     const rows = body.nodes.map((each) => ({ ...each, key_share: keyShare(each, body.nodes) }));
-    const isInTrouble = (row) => Boolean(stateOf(row)[1] || (row.disk && diskTrouble(row.disk)));
+    const isInTrouble = ({ health }) => health.level !== "well" || Boolean(health.disk);
     this.members.update(rows.sort((a, b) => isInTrouble(b) - isInTrouble(a) || compare(a.id, b.id)));
     const limits = body.nodes.filter((each) => !each.error).map((each) => each.memory_max ?? 0);
     this.charts.update(body, limits.every(Boolean) ? limits.reduce((a, b) => a + b, 0) : 0);
@@ -102,18 +101,18 @@ export function keyShare(row, nodes) {
 
 /** A ring change as it moves. */
 export function changeProgress(change) {
-  const done = change.partitions - change.to_go;
+  const done = change.moves - change.moves_to_go;
+  const comparisons = change.to_go - change.moves_to_go;
+  const rest = comparisons ? ` ${counted(comparisons, "other replica")} must still be compared.` : "";
   const waits = change.waits_for.length ? ` It is waiting for ${change.waits_for.join(", ")}, which cannot be reached.`
     : change.waits_for_disks?.length ? ` It is waiting for the disk of ${change.waits_for_disks.join(", ")}.` : "";
-  const bar = element("progress", { max: change.partitions || 1, value: done, "aria-label": "Replicas that are complete" });
+  const bar = element("progress", { max: change.moves || 1, value: done, "aria-label": "Replicas that have moved" });
   return [
     element("h2", {}, `Ring change in progress: ${change.text}`),
     bar,
-    element("p", {}, `${number(done)} of ${number(change.partitions)} replicas are complete.${waits}`),
+    element("p", {}, `${number(done)} of ${number(change.moves)} replicas have moved.${rest}${waits}`),
   ];
 }
-
-const STATES = { unreachable: ["unreachable", "bad"], suspect: ["suspect", "warn"], dead: ["dead", "bad"], left: ["shut down", "bad"] };
 
 const BUSY = { label: "Busy", means: "Share of the last minute that the node spent running or waiting for a core. At 100 % it is saturated.", number: true, sort: (row) => row.busy, of: busyOf };
 const REFUSED = { label: "Refused/s", means: "Requests that had waited too long and were refused as overloaded, averaged over the last minute.", number: true, sort: (row) => row.shed_per_s, of: (row) => element("span", { class: row.shed_per_s ? "state bad" : "" }, number(row.shed_per_s)) };
@@ -124,7 +123,7 @@ const COLUMNS = [
     sort: (row) => row.id,
     of: (row) => element("a", { href: `#/node/${encodeURIComponent(row.id)}`, title: row.address }, row.id),
   },
-  { label: "State", sort: (row) => stateOf(row)[0], of: stateMark },
+  { label: "State", sort: (row) => row.health.text, of: stateMark },
   { label: "Share of keys", means: "The node has a replica of this share of all keys. Each key has several replicas, so the shares add up to more than 100 %.", number: true, sort: (row) => row.copies, of: (row) => meter(row.key_share, 1, percent(row.key_share), `replicas of ${counted(row.copies, "partition")}`) },
   { label: "Cache keys", means: "Keys stored on this node, excluding ordered databases.", number: true, sort: (row) => row.keys, of: (row) => number(row.keys) },
   { label: "Memory", means: "Memory used by records, and the node's limit (--memory-max).", number: true, sort: (row) => row.memory_bytes, of: memoryOf },
@@ -168,37 +167,13 @@ function diskOf(row) {
   if (row.error) return UNKNOWN;
   if (row.unanswered.includes("journal")) return UNKNOWN;
   if (!row.disk) return element("span", { class: "quiet" }, "none");
-  const trouble = diskTrouble(row.disk);
+  const trouble = row.health.disk;
   return trouble ? element("span", { class: "state bad", title: row.disk.failure }, trouble) : bytes(row.disk.bytes);
 }
 
-/** The state of a member, with a coloured dot. */
-export function stateMark(row) {
-  const [text, level] = stateOf(row);
-  return element("span", { class: `state dot ${level}`, title: row.reason || row.error || null }, text);
-}
-
-/** The state of a member in words, and its class. */
-export function stateOf(row) {
-  if (row.state !== "alive") {
-    const [text, level] = STATES[row.state] ?? [row.state, "warn"];
-    return [text, row.copies ? level : "quiet"]; // the cluster does not miss a node that owns nothing
-  }
-  if (row.unanswered.length) return [`${row.unanswered.join(", ")} stalled`, "bad"];
-  if (row.error) return ["no answer", "bad"];
-  const stuck = actorsThatAre("stuck", row);
-  if (stuck) return [`${stuck} stuck`, "bad"];
-  if (row.ending) return ["stopping", "warn"];
-  if (row.has_ring === false) return ["has no ring yet", "bad"];
-  if (row.warming) return [`recovering ${counted(row.warming, "partition")}`, "warn"];
-  if (!row.ready) return ["not ready", "bad"];
-  const problem = ["slow", "crashed"].find((each) => actorsThatAre(each, row));
-  if (problem) return [`ready, ${actorsThatAre(problem, row)} ${problem}`, "warn"];
-  return [row.role === "owner" ? "ready" : "ready, owns nothing", ""];
-}
-
-function actorsThatAre(problem, row) {
-  return (row.actor_problems ?? []).filter((each) => each.problem === problem).map((each) => each.actor).join(", ");
+/** The state of a member as the node judges it, with a coloured dot. */
+export function stateMark({ health, reason, error }) {
+  return element("span", { class: `state dot ${health.level}`, title: reason || error || null }, health.text);
 }
 
 function longest(answers) {

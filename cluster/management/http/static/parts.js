@@ -1,29 +1,46 @@
 // Parts that several pages use.
 
 import { element, fill } from "./dom.js";
+import { clock } from "./format.js";
 
-/** A part of a page with data of its own: it says while it loads, and why there is nothing. */
+/** A part of a page with data of its own. If loading fails, it keeps its data and says how old that is. */
 export class Loader {
   constructor(content, ask) {
     this.ask = ask;
     this.content = content;
     this.content.hidden = true;
+    this.loadedAt = null;
     this.told = element("p", { class: "quiet", role: "status" }, "Loading …");
     this.root = element("div", {}, this.told, this.content);
   }
 
   async load() {
+    let failure = null;
     try {
       await this.ask();
-      this.told.hidden = true;
-      this.content.hidden = false;
+      this.loadedAt = Date.now();
     } catch (error) {
+      failure = error;
       this.isForbidden = error.status === 403;
-      fill(this.told, error.status === 403 ? `Permission denied: ${error.message}` : error.message);
-      this.told.hidden = false;
-      if (this.isForbidden) this.content.hidden = true;
+      if (this.isForbidden) this.loadedAt = null;
+      fill(this.told, this.isForbidden ? `Permission denied: ${error.message}` : staleText(error, this.loadedAt));
+      this.told.className = this.isForbidden ? "quiet" : "warning";
     }
+    this.told.hidden = !failure;
+    this.content.hidden = !this.loadedAt;
+    this.content.classList.toggle("stale", Boolean(failure));
   }
+}
+
+/** Why loading failed, and the time of the data that is still shown, if any. */
+export function staleText(error, loadedAt) {
+  return loadedAt ? `Refresh failed, so this is as of ${clock(loadedAt)}: ${error.message}` : error.message;
+}
+
+/** Describes an action that failed; `refusal` introduces a failure that certainly had no effect. */
+export function failedAction(error, refusal) {
+  const text = error.mayHaveEffect ? "No result arrived, so it may have taken effect. Check before you retry. Reason" : refusal;
+  return element("span", { class: "warning" }, `${text}: ${error.message}`);
 }
 
 /** Asks a question before a change. Resolves to whether the user agrees. */

@@ -6,6 +6,7 @@ import { bytes, clock, databaseText, keyBase64, keyFrom, keyText, number, second
 import { Loader } from "./parts.js";
 
 const ROWS = 20;
+const AGE_SHOWN_S = 2;
 const SLOW_S = 0.01;
 const EXPLAINED_MAX = 5; // slow requests whose cause is looked up: for each, all nodes search their traces
 
@@ -13,7 +14,7 @@ export class RequestsPage {
   constructor() {
     this.parts = [
       new Part("Busiest clients", "/dist/busiest_clients", BUSIEST, busiest, "No client has sent requests in the last seconds."),
-      new Part("Hot keys", "/dist/hot_keys", HOT, hottest, "No hot keys: there are too few requests."),
+      new Part("Hot keys", "/dist/hot_keys", HOT, hottest, "No hot keys: there were too few requests in the last 10 s."),
       slowRequests(),
       new Part("Large keys", "/dist/large_keys", LARGE, largest, "There are no keys."),
     ];
@@ -32,9 +33,10 @@ export class RequestsPage {
 
   async load() {
     this.button.disabled = true;
-    for (const part of this.parts) await part.load(this.members);
+    await Promise.all(this.parts.map((each) => each.load(this.members)));
     this.button.disabled = false;
-    fill(this.when, `as of ${clock(Date.now())}`);
+    const times = this.parts.map((each) => each.loader.loadedAt).filter(Boolean);
+    fill(this.when, times.length ? `as of ${clock(Math.min(...times))}` : "");
   }
 }
 
@@ -47,11 +49,15 @@ export class Part {
       const asked = running.map(({ id }) => get(path, { member: id, limit: ROWS }));
       const answers = await Promise.allSettled(asked);
       const found = answers.filter((each) => each.status === "fulfilled").map((each) => each.value);
-      if (!found.length && answers.length) throw answers[0].reason;
+      if (!found.length) throw answers[0]?.reason ?? new Error("No node answers.");
       const silent = this.members.filter((each) => answers[running.indexOf(each)]?.status !== "fulfilled").map((each) => each.id);
       const gaps = found.flatMap((each) => each.gaps ?? []).map((gap) => ` Some may be missing: ${gap}.`);
-      fill(this.silent, (silent.length ? `No answer from ${silent.join(", ")}.` : "") + gaps.join(""));
+      const missing = (silent.length ? `No answer from ${silent.join(", ")}.` : "") + gaps.join("");
+      const ageS = Math.max(...found.map((each) => each.age_s ?? 0));
+      const age = ageS >= AGE_SHOWN_S ? ` Measured at ${clock(Date.now() - 1000 * ageS)}.` : "";
       this.table.update((await merge(found)).slice(0, ROWS));
+      fill(this.table.empty, missing ? "Unknown: the answers are incomplete." : empty);
+      fill(this.silent, [element("span", { class: "warning" }, missing), age]);
     });
     this.silent = element("p", { class: "quiet" });
     this.root = element("section", { class: "card", "aria-label": title }, this.loader.root, this.silent);
@@ -132,15 +138,19 @@ async function withCauses(requests) {
       row.cause = (await get("/actors/sequence", { chain: `0x${row.chain}` })).why;
     } catch (error) {
       row.cause = `The cause could not be looked up: ${error.message}`;
-      break;
     }
   }
   return rows;
 }
 
 function largest(answers) {
-  const found = new Map(answers.flatMap((each) => each.keys).map((row) => [keyBase64(row.key), row]));
+  const smallestFirst = answers.flatMap((each) => each.keys).sort((a, b) => a.bytes - b.bytes);
+  const found = new Map(smallestFirst.map((row) => [keyBase64(row.key), row])); // replicas may differ
   return [...found].map(([id, { key, bytes: size }]) => ({ id, key, size })).sort((a, b) => b.size - a.size);
+}
+
+function estimate(rate) {
+  return rate ? `≈ ${number(Number(rate.toPrecision(2)))}` : "0";
 }
 
 const KEY = { label: "Key", wide: true, of: (row) => keyLink(row.key) };
@@ -153,17 +163,17 @@ const BUSIEST = [
 
 const HOT = [
   KEY,
-  { label: "Reads/s", means: "Reads per second, estimated from a sample.", number: true, of: (row) => number(row.reads) },
-  { label: "Writes/s", means: "Writes per second, estimated from a sample.", number: true, of: (row) => number(row.writes) },
+  { label: "Reads/s", means: "Reads per second in the last 10 s, estimated from one in 32 requests.", number: true, of: (row) => estimate(row.reads) },
+  { label: "Writes/s", means: "Writes per second, estimated in the same way.", number: true, of: (row) => estimate(row.writes) },
 ];
 
-const LARGE = [KEY, { label: "Size", means: "Memory used by one replica of the key and its value.", number: true, of: (row) => bytes(row.size) }];
+const LARGE = [KEY, { label: "Size", means: "The size of the key and its value in one replica.", number: true, of: (row) => bytes(row.size) }];
 
 const SLOW = [
   { label: "Request", means: "The operation. The link shows its path through the cluster.", of: requestLink },
   { label: "Latency", means: "From reading the request to answering it.", number: true, of: (row) => seconds(row.took_s) },
   { label: "Time", number: true, of: (row) => clock(row.at_ms) },
-  { label: "Coordinator", means: "The node that received the request and contacted the replicas.", of: (row) => row.node },
+  { label: "Coordinator", means: "The node that received the request and contacted the replicas. None if the client contacted them directly, or reached no node.", of: (row) => (row.coordinator ?? UNKNOWN) || "none" },
   { label: "Consistency", means: "How many replicas had to answer: ONE, a majority (QUORUM), or ALL. LINEARIZABLE: a majority that agrees on the order of changes.", of: (row) => row.level || UNKNOWN },
   { label: "Client", means: "Its address, and the name of a Redis client.", of: (row) => row.client || UNKNOWN },
   { label: "Outcome", of: (row) => element("span", { class: row.outcome === "ok" ? "" : "state bad" }, row.outcome) },

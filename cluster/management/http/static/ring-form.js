@@ -3,7 +3,7 @@
 import { post } from "./api.js";
 import { element, fill, Table } from "./dom.js";
 import { bytes, number } from "./format.js";
-import { confirmed, field } from "./parts.js";
+import { confirmed, failedAction, field } from "./parts.js";
 
 /** What a refused plan may offer to accept: the option that the node names, its argument, and its words. */
 const RISKS = [
@@ -38,6 +38,7 @@ export class ChangeForm {
     this.weight = element("input", { type: "number", min: "0.01", max: "100", step: "any", required: true });
     this.weightField = field("to", this.weight);
     this.told = element("p", { role: "status" });
+    this.outcome = element("p", { class: "outcome", role: "status" }); // the page shows it above the change
     this.loads = new Table("What the plan does", LOADS);
     this.costs = element("ul", { class: "findings" });
     this.risks = RISKS.map((risk) => {
@@ -66,7 +67,7 @@ export class ChangeForm {
   /** `nodes` are the rows of the overview, with their share of the present ring. */
   update(nodes, isChanging) {
     if (isChanging && !this.form.hidden) this.withdraw();
-    if (!isChanging && this.form.hidden && this.told.textContent === BEGUN) fill(this.told, "");
+    if (!isChanging && this.form.hidden && this.outcome.textContent === BEGUN) fill(this.outcome, "");
     this.form.hidden = isChanging;
     this.stop.hidden = this.busy.hidden = !isChanging;
     const known = JSON.stringify(nodes.map((each) => [each.id, each.copies > 0, Boolean(each.error), each.weight]));
@@ -120,6 +121,7 @@ export class ChangeForm {
   reset() {
     this.withdraw();
     fill(this.told, "");
+    fill(this.outcome, "");
   }
 
   wish() {
@@ -150,7 +152,7 @@ export class ChangeForm {
       if (this.planned !== planned) return;
       const risk = this.risks.find((each) => error.message.endsWith(each.option));
       if (risk) risk.root.hidden = false;
-      fill(this.told, `Not possible: ${risk ? error.message.replace(risk.option, `“${risk.words}”`) : error.message}`);
+      fill(this.told, `${error.mayHaveEffect ? "The plan could not be made" : "Not possible"}: ${risk ? error.message.replace(risk.option, `“${risk.words}”`) : error.message}`);
       return;
     }
     if (this.planned !== planned) {
@@ -176,7 +178,6 @@ export class ChangeForm {
     });
     if (!answer) return;
     await this.order("/dist/commit", { ...wish, epoch }, BEGUN);
-    if (this.root.isConnected && this.told.textContent === BEGUN) window.scrollTo(0, 0); // to its progress
   }
 
   async cancel() {
@@ -185,14 +186,15 @@ export class ChangeForm {
   }
 
   async order(path, body, done) {
-    this.withdraw();
+    this.reset();
     try {
       await post(path, body);
-      fill(this.told, done);
-      this.onOrdered();
+      fill(this.outcome, done);
     } catch (error) {
-      fill(this.told, `Refused: ${error.message}`);
+      fill(this.outcome, failedAction(error, "Refused"));
     }
+    this.outcome.scrollIntoView({ block: "center" });
+    this.onOrdered();
   }
 }
 

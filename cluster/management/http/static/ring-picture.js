@@ -32,12 +32,12 @@ export class RingPicture {
   }
 
   /**
-   * `layout` is the answer to /cluster/partitions, `nodes` are sorted by zone, and `health` has a word
-   * for each partition.
+   * `layout` is the answer to /cluster/partitions, `nodes` are sorted by zone, and `health` has the
+   * availability of each partition.
    */
   draw(layout, nodes, health, change) {
     const drawn = layout.members.map(({ id }) => nodes.find((each) => each.id === id));
-    const down = drawn.map((each) => each.isDown).join();
+    const down = `${drawn.map((each) => each.isDown)} ${health}`;
     if (layout !== this.layout) this.arrange(layout, nodes.filter((each) => drawn.includes(each)));
     if (layout !== this.layout || down !== this.down) this.drawCircles(layout, drawn, health);
     Object.assign(this, { layout, down });
@@ -86,8 +86,8 @@ export class RingPicture {
     circle(PRIMARIES.radius, PRIMARIES.width, (partition) => owners[partition][0]);
     for (let rank = 1; rank < copies; rank += 1) circle(REPLICAS.outer - (rank - 0.5) * width, width - 2, (partition) => owners[partition][rank]);
     this.inner = REPLICAS.outer - (copies - 1) * width - 3;
-    const troubles = this.runs(this.inner - 7, step, (partition) => (health[partition] === "well" ? undefined : health[partition]));
-    for (const [kind, d] of troubles) parts.push(shape("path", { d, class: kind, "stroke-width": kind === "lost" ? 12 : 5 }));
+    const troubles = this.runs(this.inner - 7, step, (partition) => (health[partition] === "full" ? undefined : health[partition]));
+    for (const [kind, d] of troubles) parts.push(shape("path", { d, class: kind, "stroke-width": kind === "unavailable" ? 12 : 5 }));
     if (troubles.size) this.inner -= 14;
     if (target) {
       circle(this.inner - 6, 7, (partition) => target[partition].find((each) => !owners[partition].includes(each)));
@@ -108,8 +108,8 @@ export class RingPicture {
     const notes = [
       ["", copies === 1 ? "Each partition has one owner." : "The outer circle shows the primary of each partition, the inner ones its other owners."],
       nodes.some((each) => each.isDown) && ["down", "no answer"],
-      health.includes("short") && ["short", "a majority answers"],
-      health.includes("lost") && ["lost", "too few answer"],
+      health.includes("degraded") && ["degraded", "an owner is absent or recovering"],
+      health.includes("unavailable") && ["unavailable", "unavailable"],
       target && ["", "The innermost circle shows who gets a new replica. The lines lead from old to new owners."],
     ];
     fill(this.legend, notes.filter(Boolean).map(([kind, words]) => element("span", {}, kind ? element("span", { class: `swatch ${kind}` }) : null, words)));

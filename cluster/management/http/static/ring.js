@@ -4,7 +4,7 @@ import { get } from "./api.js";
 import { compare, element, explained, fill, meter, Table } from "./dom.js";
 import { keyBase64, keyFrom, keyText, number, UNKNOWN } from "./format.js";
 import { changeProgress } from "./overview.js";
-import { field } from "./parts.js";
+import { field, staleText } from "./parts.js";
 import { ChangeForm } from "./ring-form.js";
 import { RingPicture } from "./ring-picture.js";
 
@@ -17,7 +17,7 @@ const TERMS = [
   ["Primary", "The first owner of a partition. It coordinates atomic operations on its keys."],
   ["Zone", "A failure domain, such as a host or rack. The replicas of a partition are spread over the zones."],
   ["Weight", "A node with weight 2 owns twice as much as a node with weight 1."],
-  ["Synced", "During a change: how much of the partitions that move the node has pulled, or compared with the other owners."],
+  ["Synced", "During a change: how many of its new replicas the node has received. They count towards quorums once the change is complete."],
   ["Epoch", "The ring's version number. Each decision about a change increments it."],
 ];
 
@@ -40,7 +40,7 @@ export class RingPage {
     for (const name of ["pointerleave", "focusout"]) this.table.root.addEventListener(name, () => this.picture.point());
     const lookup = element("div", { class: "lookup" }, field("Find the owners of a key", this.input), this.owners);
     this.shown = element("div", { class: "ring-parts", hidden: true }, this.picture.root, lookup, element("div", {}, this.table.root, explained("What these words mean", TERMS)));
-    this.root = element("div", { class: "ring" }, this.state, this.trouble, this.change, this.shown, this.form.root);
+    this.root = element("div", { class: "ring" }, this.state, this.trouble, this.form.outcome, this.change, this.shown, this.form.root);
   }
 
   columns() {
@@ -67,21 +67,21 @@ export class RingPage {
     clearTimeout(this.timer);
   }
 
-  /** Asks for the ring, and for the owners of all partitions if they have changed. */
+  /** Asks for the owners and the availability of all partitions. */
   async look() {
     if (this.isLooking) return;
     this.isLooking = true;
     clearTimeout(this.timer);
     let ring;
     try {
-      ring = this.layout && (await get("/cluster/ring"));
-      if (!ring || ring.digest !== this.layout.digest) {
-        ring = await get("/cluster/partitions");
+      ring = await get("/cluster/partitions");
+      this.loadedAt = Date.now();
+      if (ring.digest !== this.layout?.digest) {
         this.layout = ring;
         this.place = null;
       }
     } catch (error) {
-      fill(this.trouble, `${this.layout ? "This may be out of date" : "The ring cannot be shown"}: ${error.message}`);
+      fill(this.trouble, staleText(error, this.loadedAt));
       return;
     } finally {
       this.isLooking = false;
@@ -104,10 +104,8 @@ export class RingPage {
       fill(this.state, element("h2", {}, "There is no ring yet."));
       return;
     }
-    const isDown = layout.members.map(({ id }) => this.node(id).isDown);
-    const health = layout.owners.map((owners, at) => healthOf([owners, layout.target?.[at] ?? owners], isDown));
-    fill(this.state, summary(ring, this.nodes, health));
-    this.picture.draw(layout, this.nodes, health, ring.change);
+    fill(this.state, summary(ring, this.nodes));
+    this.picture.draw(layout, this.nodes, ring.availability ?? [], ring.change);
     this.table.update(this.nodes);
     this.form.update(this.nodes, Boolean(ring.change));
     this.showOwners();
@@ -156,7 +154,7 @@ export class RingPage {
 /** The nodes of the ring and all other members, by zone. The ring may be newer than the overview. */
 function nodesOf(members, ring, layout) {
   const nodes = new Map();
-  const absent = { copies: 0, primaries: 0, error: "it is not known" };
+  const absent = { copies: 0, primaries: 0, error: "it is not known", health: { text: "no answer", level: "bad" } };
   const learn = (id, more) => nodes.set(id, { ...(nodes.get(id) ?? absent), ...more, id });
   for (const each of members) learn(each.id, { ...each, copies: 0, primaries: 0 });
   for (const each of [...ring.nodes, ...layout.members]) learn(each.id, each);
@@ -166,7 +164,7 @@ function nodesOf(members, ring, layout) {
     layout.members.forEach(({ id }, at) => learn(id, { after: counts[at] }));
   }
   const { nodes: receivers = [], join = [], leave = [], remove = [] } = ring.change ?? {};
-  for (const each of receivers) learn(each.id, { done: each.partitions ? 1 - each.to_go / each.partitions : null });
+  for (const each of receivers) learn(each.id, { done: each.moves ? 1 - each.moves_to_go / each.moves : null });
   for (const [move, ids] of Object.entries({ joins: join, leaves: leave, "is removed": remove })) {
     for (const id of ids) learn(id, { move });
   }
@@ -174,30 +172,24 @@ function nodesOf(members, ring, layout) {
   return all.sort((a, b) => !a.zone - !b.zone || compare(a.zone, b.zone) || compare(a.id, b.id));
 }
 
-function stateOf({ isDown, state, move, done, warming, copies }) {
+function stateOf({ health, move, done }) {
   const progress = done === undefined || done === null ? "" : `${Math.floor(100 * done)} % synced`;
-  const own = isDown ? (state === "left" ? "stopped" : "no answer") : warming ? "recovering" : move ? "" : copies ? "up" : "owns nothing";
-  const level = isDown ? "bad" : warming ? "warn" : "";
-  return element("span", { class: `state ${level}` }, [own, move, progress].filter(Boolean).join(", "));
+  const own = move && health.level === "well" ? "" : health.text;
+  return element("span", { class: `state ${health.level}` }, [own, move, progress].filter(Boolean).join(", "));
 }
 
-/** "well" if all owners of a partition answer, "short" if a majority does, else "lost". A change needs old and new owners. */
-function healthOf(rows, isDown) {
-  const down = Math.max(...rows.map((owners) => owners.filter((each) => isDown[each]).length / owners.length));
-  return !down ? "well" : down < 0.5 ? "short" : "lost";
-}
-
-function summary(ring, nodes, health) {
+function summary({ epoch, availability }, nodes) {
   const owners = nodes.filter((each) => each.copies);
   const zones = new Set(owners.map((each) => each.zone).filter(Boolean)).size;
   const who = `${owners.length === 1 ? "1 node owns" : `${owners.length} nodes own`} the keys${zones > 1 ? `, in ${zones} zones` : ""}`;
   const part = (kind, text) => {
-    const count = health.filter((each) => each === kind).length;
-    return count ? [element("p", { class: kind }, `${number(count)} of ${number(health.length)} partitions: ${text}`)] : [];
+    const count = availability?.filter((each) => each === kind).length;
+    return count ? [element("p", { class: kind }, `${number(count)} of ${number(availability.length)} partitions: ${text}`)] : [];
   };
   return [
-    element("h2", {}, `${who}. Epoch ${ring.epoch}.`),
-    ...part("lost", "too few owners answer. Their keys cannot be read or written at QUORUM."),
-    ...part("short", "a majority of the owners answers, but not all."),
+    element("h2", {}, `${who}. Epoch ${epoch}.`),
+    ...(availability ? [] : [element("p", { class: "degraded" }, "Availability is unknown, because an actor of this node does not answer.")]),
+    ...part("unavailable", "too few owners are reachable and fully recovered. These keys are unavailable at QUORUM."),
+    ...part("degraded", "a majority of the owners serves them, but one is absent or has not finished recovering."),
   ];
 }

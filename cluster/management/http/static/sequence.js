@@ -37,7 +37,7 @@ export class SequencePage {
   }
 
   async load(chain, key) {
-    const body = await get("/actors/sequence", chain ? { chain } : { key_b64: key });
+    const body = await get("/actors/sequence", chain ? { chain: /^[\da-f]{1,16}$/.test(chain) ? `0x${chain}` : chain } : { key_b64: key });
     const { participants, steps } = parse(body.mermaid);
     fill(this.silent, body.silent.length ? `${body.silent.join(", ")} did not answer.` : "");
     fill(this.why, body.why ? `This call ${body.reason ? "failed: " : ""}${visible(body.why)}.` : steps.length ? "The end of this call is not recorded." : "");

@@ -59,14 +59,6 @@ function keysText({ keys, is_estimate: isEstimate }, databases = []) {
 function storageOf(owners) {
   if (!owners.length) return "";
   if (!owners.some((each) => each.disk || each.unanswered.includes("journal"))) return "in memory only";
-  const saving = owners.filter((each) => each.disk && !diskTrouble(each.disk)).length;
+  const saving = owners.filter((each) => each.disk && !each.health.disk).length;
   return saving === owners.length ? "saved to disk" : `${saving} of ${owners.length} save to disk`;
-}
-
-const BEHIND_S = 30; // as in `hypercache doctor`
-
-/** What is wrong with a disk, in a word; empty if it keeps up. */
-export function diskTrouble(disk) {
-  if (disk.failure) return "failing";
-  return disk.behind_s > BEHIND_S ? "too slow" : "";
 }

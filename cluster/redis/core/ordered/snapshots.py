@@ -5,9 +5,11 @@ of which the first is needed, and return their result.
 """
 
 import struct
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain, islice
+from math import inf
 from typing import Final, TypeAlias, TypeVar
 
 import attrs
@@ -15,12 +17,19 @@ import attrs
 from cluster.core.types import hash_of
 from cluster.redis.core.commands.answers import number_text, without_negative_zero
 from cluster.redis.core.ordered.commands import layout
-from cluster.redis.core.ordered.commands.all_keys import SAMPLES
 from cluster.redis.core.ordered.commands.entries import RowStream, words_in
-from cluster.redis.core.ordered.commands.keys import KeyRows, key_in
+from cluster.redis.core.ordered.commands.keys import key_in
+from cluster.redis.core.ordered.commands.members import RowSortedSet
 from cluster.redis.core.ordered.commands.stream_notes import ID_BYTES, id_text, words_of
 from cluster.redis.core.ordered.head import Head
-from cluster.redis.core.ordered.pieces import STREAM, STRING, KeyPiece, Member, weight_of
+from cluster.redis.core.ordered.pieces import (
+    MEMBER_WEIGHT,
+    STREAM,
+    STRING,
+    KeyPiece,
+    Member,
+    weight_of,
+)
 from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.tree import MissingPagesError, PageCache, PageId, Row
 
@@ -36,10 +45,11 @@ NEIGHBOURS_FIRST: Final = 4
 EXPIRY_SAMPLES: Final = 8
 """Keys from which the mean time to live is estimated; each may cost a page."""
 _AFTER_EXPIRIES: Final = layout.after(layout.EXPIRY)
-SIZES_BYTES: Final = 4 << 20
-"""`sizes` ends when it has loaded this much."""
+SIZES_BYTES: Final = 1 << 20
+"""A step of measuring ends when it has read this much."""
 
 _TYPE_NAMES: Final = {b"l": "list", b"h": "hash", b"u": "set", b"z": "zset", b"x": STREAM}
+_MEMBER_ID: Final = slice(len(layout.MEMBER), len(layout.MEMBER + layout.number_bytes(0)))
 _PLACE: Final = struct.Struct(f">{layout.DIGEST_BYTES}sQ")
 _NOTES: Final = b"\xff" * (ID_BYTES + 1)
 """The places of a stream's notes begin with this, so they are after all entries."""
@@ -113,23 +123,36 @@ class Snapshot:
         rows, after = yield from self._key_rows(cursor, is_wanted)
         return SnapshotKeys([key_in(row) for _, row in rows], after)
 
-    def sizes(self, cursor: bytes) -> Loading[tuple[list[tuple[int, bytes]], bytes | None]]:
-        """The next pairs of size (as by MEMORY USAGE) and key, and the next cursor.
+    def member_bytes(self, cursor: bytes) -> Loading[tuple[Counter[int], bytes | None]]:
+        """The bytes of the next members, by the id of their collection, and the next cursor."""
 
-        Each collection costs a page, so only the `KEYS_AHEAD` with most members are measured.
-        """
+        def read() -> tuple[Counter[int], bytes | None]:
+            sizes, weight = Counter[int](), 0
+            for key, value in self._rows.scan(cursor or layout.MEMBER, layout.after(layout.MEMBER)):
+                if weight > SIZES_BYTES:
+                    return sizes, key
+                sizes[int.from_bytes(key[_MEMBER_ID]) & ~layout.NOTES] += len(value)
+                weight += MEMBER_WEIGHT + len(value)
+            return sizes, None
+
+        return _loading(read)
+
+    def sizes(
+        self, cursor: bytes, member_bytes: Mapping[int, int]
+    ) -> Loading[tuple[list[tuple[int, bytes]], bytes | None]]:
+        """The next pairs of size and key, given the sizes of collections, and the next cursor."""
         rows, after = yield from self._key_rows(cursor, lambda _: True)
-        collections = [row for _, row in rows if row[:1] in _TYPE_NAMES]
-        longest = sorted(collections, key=lambda row: -_piece_of(row).length)[:KEYS_AHEAD]
-        yield from self._load_ahead(longest)
-        keys, sizes = KeyRows(self._rows, self._wall_ms, 0, 0, ()), list[tuple[int, bytes]]()
+        sizes = list[tuple[int, bytes]]()
         bytes_max = self._cache.memory_bytes + SIZES_BYTES
         for digest, row in rows:
             if self._cache.memory_bytes > bytes_max:
                 return sizes, digest
-            if row[:1] not in _TYPE_NAMES or row in longest:
-                cell = keys.cell_in(row)
-                sizes.append(((yield from _loading(partial(cell.size_bytes, SAMPLES))), cell.key))
+            if row[:1] in _TYPE_NAMES:
+                size = member_bytes.get(layout.CONTENT.unpack(_content_of(row))[0], 0)
+            else:
+                [[string]], _ = yield from _loading(partial(self._members, row, b"", 0))
+                size = len(string)
+            sizes.append((len(key_in(row)) + size, key_in(row)))
         return sizes, after
 
     def first_piece(self, key: bytes, weight_max: int) -> Loading[KeyPiece | None]:
@@ -138,8 +161,22 @@ class Snapshot:
         row = yield from _loading(lambda: self._rows.get(layout.KEY + cursor))
         if row is None or self._has_expired(row):
             return None
-        members, _ = yield from _loading(lambda: self._members(row, b"", weight_max))
+        if row[:1] == RowSortedSet.letter:
+            members = yield from _loading(lambda: self._lowest_scores(row, weight_max))
+        else:
+            members, _ = yield from _loading(lambda: self._members(row, b"", weight_max))
         return attrs.evolve(_piece_of(row), key=key, members=members)
+
+    def _lowest_scores(self, row: bytes, weight_max: int) -> list[Member]:
+        """The first members of a sorted set. Its rows by name are in the order of their digests."""
+        members, left = list[Member](), weight_max
+        sorted_set = RowSortedSet(self._rows, 0, _content_of(row))
+        for score, name in sorted_set.by_score(-inf, inf, is_reversed=False):
+            left -= weight_of(member := [number_text(without_negative_zero(score)), name])
+            if members and left < 0:
+                break
+            members.append(member)
+        return members
 
     def pieces(
         self, cursor: bytes, is_wanted: Callable[[bytes], bool], weight_max: int

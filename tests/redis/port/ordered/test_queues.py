@@ -142,6 +142,27 @@ async def test_hot_and_large_keys_are_those_of_clients():
         assert (await cluster.ask("n1", "slow_requests"))["requests"] == []
 
 
+@pytest.mark.slow
+@virtual()
+async def test_large_keys_are_measured_whatever_their_type_and_first_members():
+    async with ordered(1) as (cluster, connect):
+        link, large = await connect("n1"), "x" * 100_000
+        await ask(link, "RPUSH", "front", large, *["y"] * 2000)
+        await ask(link, "RPUSH", "back", *["y"] * 2000)
+        for _ in range(15):
+            await ask(link, "RPUSH", "back", large)
+        await ask(link, "HSET", "hash", "a", large, "b", large, "c", large)
+        await ask(link, "SADD", "set", large, large + "x")
+        await ask(link, "ZADD", "zset", "1", large[:50_000])
+        await ask(link, "XADD", "stream", "*", "field", large[:25_000])
+        for at in range(40):
+            await ask(link, "RPUSH", f"long{at}", *["y"] * 10)
+        rows = (await cluster.ask("n1", "large_keys", limit=6))["keys"]
+        sizes = {row["key"].removeprefix("redis-db16:"): row["bytes"] for row in rows}
+        expected = {"back": 1502, "hash": 300, "set": 200, "front": 102, "zset": 50, "stream": 25}
+        assert sizes == pytest.approx({key: 1000 * kb for key, kb in expected.items()}, 0.01)
+
+
 @virtual()
 async def test_rankings_do_not_take_the_series_of_a_short_queue():
     async with ordered(1) as (cluster, connect):
