@@ -22,9 +22,11 @@ import trustme
 import chaos
 from chaos.history.result import Verdict
 from tests.chaos.kit.applications import attempt, holds
+from tests.chaos.workers import test_postgres
 
 pytestmark = pytest.mark.slow
 
+postgres_port = test_postgres.port
 PING = b"*1\r\n$4\r\nPING\r\n"
 
 
@@ -183,6 +185,22 @@ def test_a_connection_from_before_the_run_is_refused(stack, server, kind):
     result = run(send_on_trio if kind == "trio" else send)
     check_refused(result, "{}:{}".format(*server.getsockname()))
     assert is_silent(other)
+
+
+@pytest.mark.nightly
+def test_a_connection_of_psycopg_from_before_the_run_is_refused(postgres_port):
+    psycopg = pytest.importorskip("psycopg")
+    with psycopg.connect(
+        host="127.0.0.1", port=postgres_port, user="postgres", autocommit=True
+    ) as db:
+
+        def create():
+            db.execute("CREATE TABLE t ()")
+
+        check_refused(run(create), f"127.0.0.1:{postgres_port}")
+        assert db.execute("SELECT to_regclass('t')").fetchone() == (None,)
+        assert run(create, allowed=[f"localhost:{postgres_port}"]).verdict is Verdict.HELD
+        assert db.execute("SELECT to_regclass('t')").fetchone() == ("t",)
 
 
 def test_the_test_function_is_refused_too(server):

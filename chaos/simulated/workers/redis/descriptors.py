@@ -162,8 +162,8 @@ def _events_of(end: RedisEndpoint) -> int:
     return INVALID if end.is_closed else OUT | IN * end.is_readable | HUNG_UP * end.is_reset
 
 
-def _number(file: Any) -> int:
-    return file.fileno() if hasattr(file, "fileno") else file  # type: ignore[no-any-return]
+def _number(file: Any) -> Any:
+    return file.fileno() if hasattr(file, "fileno") else file
 
 
 def _select(original: Callable[..., Any], /, *arguments: Any) -> Any:
@@ -189,6 +189,11 @@ def _masks_of(lists: Iterable[list[Any]]) -> dict[int, int]:
     return masks
 
 
+def _pollers(host: Host) -> dict[object, dict[int, int]]:
+    """Return the event masks of each poll or epoll object, by descriptor."""
+    return host.local(_pollers, dict)
+
+
 def _simulate_poller(patches: Patches, kind: Any, unit_s: float) -> None:
     """Replace the methods of a class, so that stored references and older objects work too."""
     originals = {name: getattr(kind, name) for name in ("register", "modify", "unregister", "poll")}
@@ -197,7 +202,7 @@ def _simulate_poller(patches: Patches, kind: Any, unit_s: float) -> None:
     def change(poller: Any, name: str, fd: Any, *args: Any, **kwargs: Any) -> Any:
         if not (isinstance(number := _number(fd), int) and (host := current_host())):
             return originals[name](poller, fd, *args, **kwargs)
-        masks: dict[int, int] = host.local(kind, dict).setdefault(poller, {})
+        masks = _pollers(host).setdefault(poller, {})
         if number < FIRST:
             originals[name](poller, fd, *args, **kwargs)
         if name == "unregister":
@@ -208,7 +213,7 @@ def _simulate_poller(patches: Patches, kind: Any, unit_s: float) -> None:
 
     def poll(poller: Any, timeout: float | None = None, *args: Any, **kwargs: Any) -> Any:
         __tracebackhide__ = True
-        masks = host.local(kind, dict).get(poller) if (host := current_host()) else None
+        masks = _pollers(host).get(poller) if (host := current_host()) else None
         if host is None or masks is None or _is_real_wait(host, masks):
             return originals["poll"](poller, timeout, *args, **kwargs)
         if is_epoll:  # it forgets closed files

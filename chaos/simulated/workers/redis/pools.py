@@ -18,6 +18,7 @@ from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.private_names import expected_names
 from chaos.simulated.workers.process import Process
 
+READ_BYTES: Final = 65536
 OWN_SOCKET: Final = (
     "{} brings its own socket, so it cannot reach the simulated Redis. With redis=True, use the "
     "real redis-py client and its connection classes instead of a fake: no server is contacted"
@@ -42,8 +43,8 @@ def _free_slots(pool: Any, _: object) -> object:
     return slots
 
 
-def _parser(connection: Any, parser: Any) -> object:
-    return type(parser)(socket_read_size=connection._socket_read_size)  # noqa: SLF001 - no getter
+def _parser(_: object, parser: Any) -> object:
+    return type(parser)(socket_read_size=READ_BYTES)
 
 
 _CREATE: Final[dict[str, Create]] = {

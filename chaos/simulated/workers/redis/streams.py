@@ -58,7 +58,7 @@ class RedisSocket(socket.socket):
         __tracebackhide__ = True
         wire.connect((timeout_s := end.gettimeout()) or None)
         _socket.socket.close(end)
-        end.__class__ = _class_for(type(end))
+        end.__class__ = _class_for(end.__class__)
         _states[end] = _State(wire, new_descriptor(wire.host, wire.end), timeout_s)
 
     @property
