@@ -72,6 +72,7 @@ UNSAFE_IN_0_9 = {
         "cli/backups/test_backup.py::test_values_of_every_kind_come_back_byte_for_byte",
     ),
     "it fakes or imports a private part that has changed": (
+        "chaos/workers/test_threads.py::test_an_error_of_a_map_that_is_never_read_causes_a_warning",
         "cli/backups/test_backup.py::test_expiry_is_exact_unless_nodes_are_older",
         "cli/backups/test_backup.py::test_keys_that_nodes_refuse_are_named_and_all_others_stored",
         "cli/commands/test_data.py::test_incr_counts_on_from_what_set_has_written",
