@@ -72,6 +72,7 @@ from cluster.services.journal.memory_files import MemoryFiles
 from cluster.services.messages.replicator import GetRecord
 
 NODES_MAX: Final = 50
+DEFAULTS: Final = Config()
 UNITS: Final = {"_ms": "ms", "_s": "s", "_bytes": "B", "_rate": "B"}
 """The unit of an option's value, by the suffix of its field's name."""
 DISK_LATENCY_S: Final = 0.02
@@ -168,9 +169,8 @@ class SimulatedWorld(World):
         self.has_redis = PortKind.ALL in self._redis_ports
         self.begins_readonly = options.get("read_consistency") == Level.ONE
         self.sync_interval_s = options.get("sync_interval_s", self.sync_interval_s)
-        defaults = Config()
-        self._fsync_interval_s: Final = options.get("fsync_interval_s", defaults.fsync_interval_s)
-        self._replicas: Final = options.get("replication_factor", defaults.replication_factor)
+        self._fsync_interval_s: Final = options.get("fsync_interval_s", DEFAULTS.fsync_interval_s)
+        self._replicas: Final = options.get("replication_factor", DEFAULTS.replication_factor)
         self._forgetting: Final = Forgetting(self._fsync_interval_s)
         self._disk_copies: Final[dict[str, MemoryFiles]] = {}
         self._unreachable: set[str] = set()

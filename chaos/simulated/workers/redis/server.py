@@ -239,7 +239,9 @@ class RelayedConnection(RedisEndpoint):
         on_open = partial(self._to_client.send, self._open)
         self._to_server.send(partial(self._server.accept, host, self._end, on_open))
         try:
-            await self._until(lambda: self._is_open or self.is_reset, timeout_s)
+            with trio.move_on_after(math.inf if timeout_s is None else timeout_s):
+                while not (self._is_open or self.is_reset):
+                    await self._changed.park()
         finally:
             if not self._is_open:
                 self._close()
@@ -255,24 +257,20 @@ class RelayedConnection(RedisEndpoint):
 
     async def readable(self) -> None:
         """See `RedisEndpoint.readable`."""
-        await self._until(lambda: self.is_readable, None)
+        while not self.is_readable:
+            await self._changed.park()
 
     def close(self) -> None:
         """Close the connection. What the worker has already sent still arrives."""
         if self.process.is_alive and not self.is_closed:
-            on_loop(self._close)
+            self._close()
 
     def _close(self) -> None:
         if not self.is_closed:
             self.is_closed = True
             self._to_server.send(self._end.feed_end)
             if self._changed:
-                self._changed.unpark_all()
-
-    async def _until(self, condition: Callable[[], object], timeout_s: float | None) -> None:
-        with trio.move_on_after(math.inf if timeout_s is None else timeout_s):
-            while not condition():
-                await self._changed.park()
+                on_loop(self._changed.unpark_all)
 
     # ------------------------------------------------------------------ at the server
 
