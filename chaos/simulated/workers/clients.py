@@ -77,6 +77,14 @@ _WRITES: Final = (AtomicOperation, DeleteOperation, TouchOperation, WriteOperati
 
 def simulate_clients(patches: Patches) -> None:
     """Redirect the trio client, the blocking client, and everything that is built on them."""
+    patches.reuse(_redirect_clients)
+    patches.set(error_log, "_lines", LogThrottle())
+    if URL_VARIABLE not in os.environ:
+        os.environ[URL_VARIABLE] = f"hypercache://{PLACEHOLDER}"
+        patches.callback(os.environ.pop, URL_VARIABLE, None)
+
+
+def _redirect_clients(patches: Patches) -> None:
     patches.redirect(host, "now", lambda process, _: process.simulation.world.now_s())
     patches.redirect(trio_block, "opened", _opened)
     patches.redirect(trio_client, "near_cache", simulated_near_cache)
@@ -86,10 +94,6 @@ def simulate_clients(patches: Patches) -> None:
     patches.redirect(blocking, "elsewhere", _wrong_place)
     patches.redirect(Location, "begin_call", _begin_call)
     patches.set(caching._Results, "_codec", _CodecPerProcess())  # noqa: SLF001 - see the module
-    patches.set(error_log, "_lines", LogThrottle())
-    if URL_VARIABLE not in os.environ:
-        os.environ[URL_VARIABLE] = f"hypercache://{PLACEHOLDER}"
-        patches.callback(os.environ.pop, URL_VARIABLE, None)
 
 
 def add_fault_points(driver: Any, reach: Callable[[Point], bool]) -> None:
