@@ -73,6 +73,7 @@ from cluster.services.messages.replicator import GetRecord
 
 NODES_MAX: Final = 50
 DEFAULTS: Final = Config()
+OPTIONS: Final = {each.field: each for each in options_of(Config)}
 UNITS: Final = {"_ms": "ms", "_s": "s", "_bytes": "B", "_rate": "B"}
 """The unit of an option's value, by the suffix of its field's name."""
 DISK_LATENCY_S: Final = 0.02
@@ -783,11 +784,10 @@ def checked_options(nodes: int, options: Mapping[str, Any]) -> dict[str, Any]:
         raise ScenarioError(f"a simulated cluster has 0 to {NODES_MAX} nodes, not {nodes}")
     if options and not nodes:
         raise needs_nodes(f"the node option {min(options)}")
-    known = {each.field: each for each in options_of(Config)}
-    unknown = sorted(set(options) - set(known))
+    unknown = sorted(set(options) - set(OPTIONS))
     if unknown:
         raise ScenarioError(f"a node has no option {', '.join(unknown)}")
-    return {name: _value(known[name], value) for name, value in options.items()}
+    return {name: _value(OPTIONS[name], value) for name, value in options.items()}
 
 
 def _value(option: Option, value: Any) -> Any:

@@ -168,7 +168,6 @@ size: Final = _ranged(size_bytes, "SIZE")
 count: Final = _ranged(whole, "N")
 
 
-@functools.cache
 def options_of(kind: type) -> tuple[Option, ...]:
     """Return the option table of a class, in the order of its fields."""
     return tuple(
