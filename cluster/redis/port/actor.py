@@ -84,6 +84,7 @@ OVERRUN_S: Final = 3.0
 """How long a client whose pipeline has no room may take to send the rest, and to read why."""
 ENDED_TOTAL: Final = "hypercache_dist_resp_connections_total"
 MAX_CLIENTS: Final = b"-ERR max number of clients reached\r\n"
+_AT_LIMIT: Final = "the node is at its connection limit, which depends on its open file limit"
 SPEAKS_TLS: Final = b"-ERR this port speaks TLS: connect by rediss://, or with --tls\r\n"
 WAITED_TOO_LONG: Final = b"-TRYAGAIN this node is overloaded: no command was executed\r\n"
 GIVEN_UP: Final = (
@@ -331,6 +332,7 @@ class RedisActor(Behaviour[ToRedisPort]):
         try:
             if not self._admit(stranger):
                 outcome = "refused"
+                self._services.reports.log.record_refused(_AT_LIMIT)
                 await _end(tcp, MAX_CLIENTS)
                 return
             self._open[number] = None
@@ -364,6 +366,7 @@ class RedisActor(Behaviour[ToRedisPort]):
 
     def _send_away(self, stranger: _Stranger) -> None:
         self._outcomes[stranger.number] = "refused"
+        self._services.reports.log.record_refused(_AT_LIMIT)
         stranger.stream.close()
 
     async def _opened(self, tcp: RespStream) -> RespStream | None:
@@ -389,7 +392,9 @@ class RedisActor(Behaviour[ToRedisPort]):
         refusal = self._places.take(client.number, principal)
         if refusal is None:
             self._strangers.leave(stranger)
-        elif client.principal is not None:
+            return None
+        self._services.reports.log.record_refused(refusal)
+        if client.principal is not None:
             self._places.take(client.number, client.principal)  # it keeps the place that it had
         return refusal
 

@@ -33,15 +33,16 @@ from cluster.core.telemetry.hot_keys import HotKeys
 from cluster.core.telemetry.slow_requests import KEPT_KEYS_MAX, SlowRequest, SlowRequests
 from cluster.core.telemetry.spans import EndedSpan, SpanKind
 from cluster.core.types import KEY_BYTES_MAX
-from cluster.net.tcp.counters import UNREAD_MIN_S, unread_s
+from cluster.net.tcp.counters import UNREAD_MIN_S, counters_of, unread_s
 from cluster.redis.core.commands.answers import OK as DONE
 from cluster.redis.core.commands.answers import Answer
 from cluster.redis.core.commands.cell import CommandError, integer
 from cluster.redis.core.commands.syntax import wrong_subcommand
-from cluster.redis.core.commands.table import COMMANDS, plan_of
+from cluster.redis.core.commands.table import COMMANDS, RedisCommand, plan_of
 from cluster.redis.core.ordered.pieces import name_of
 from cluster.redis.core.ordered.transactions import Words, command_of
 from cluster.redis.port.client import RespClient
+from cluster.redis.port.parsing import TooLarge
 from cluster.services.call_records import record_call
 from cluster.services.messages.front_door import KeysUsed
 from cluster.services.node_context import NodeContext
@@ -79,6 +80,8 @@ _REASONS: Final = {
 }
 """By outcome, for the failures that no error of the cluster explains."""
 _DROPPED: Final = "the client left before the command could begin: nothing was done"
+GIVE_UP_MIN_S: Final = 0.05
+"""A client that closes its side sooner after its commands may still read the answers."""
 _FIRST: Final = itemgetter(0)
 _SLOWLOG_DEFAULT: Final = 10
 _SLOWLOG_ALL: Final = -1
@@ -159,11 +162,27 @@ class RunningCall:
         if not self.client.principal:
             return
         for words in self.commands:
-            command = command_of(words)
-            if command and command.takes(len(words)):
-                for key in plan_of(command, words).keys:
-                    name = name_of(database, key) if database else key
-                    yield name[: 2 * KEY_BYTES_MAX], command.is_write
+            command, keys = command_and_keys(words)
+            for key in keys:
+                name = name_of(database, key) if database else key
+                yield name[: 2 * KEY_BYTES_MAX], bool(command and command.is_write)
+
+    def note_giving_up(self, took_s: float) -> None:
+        """Fail a slow call whose client closed the connection while it waited."""
+        counters = counters_of(self.stream)
+        if counters.is_broken or GIVE_UP_MIN_S <= counters.closed_after_s < took_s - GIVE_UP_MIN_S:
+            self.fail("lost")
+
+
+def command_and_keys(words: Words) -> tuple[RedisCommand | None, Sequence[bytes]]:
+    """Return a well-formed command and its keys. Of a skipped one, only the first key is known."""
+    if isinstance(words, TooLarge):
+        command = COMMANDS.get(words.name)
+        return command, words.read_words[1:] if command and command.first == 1 else ()
+    command = command_of(words)
+    if command is None or not command.takes(len(words)):
+        return None, ()
+    return command, plan_of(command, words).keys
 
 
 RUNNING: Final = ContextVar[RunningCall | None]("hypercache_redis_call", default=None)
@@ -219,8 +238,21 @@ class CommandLog:
         call.commands, counts = call.commands or commands, call.counts
         call.received += len(commands)
         for word, same in groupby(commands, _FIRST):
+            if not word:
+                for words in same:
+                    self._add_skipped(call, words)
+                continue
             totals = self._spelled.get(word) or self._spelled.get(word.lower(), self._unknown)
             counts[totals] = counts.get(totals, 0) + len([*same])
+
+    def _add_skipped(self, call: RunningCall, words: Words) -> None:
+        """Add a command without a name, which usually stands for one that was too large."""
+        totals = self._unknown
+        if isinstance(words, TooLarge):
+            # A copy of the totals keeps it out of `INFO commandstats`.
+            totals = _CommandTotals(self._spelled.get(words.name.encode(), totals).name)
+            call.fail("error", words.problem.partition(" ")[2])  # it quotes no key or value
+        call.counts[totals] = call.counts.get(totals, 0) + 1
 
     def trace_keys(self, call: RunningCall, commands: Iterable[Words]) -> None:
         """Record the keys of commands that were added to a call, if a trace file is written."""
@@ -236,13 +268,15 @@ class CommandLog:
         ago = 0.0 if call.started is None else self.now() - call.started
         database = call.client.database
         for words in commands:
-            command = command_of(words)
-            if command is None or not command.takes(len(words)):
+            command, keys = command_and_keys(words)
+            if command is None:
                 continue
-            if command.name == "select":  # in a transaction, it applies to the following commands
+            if command.name == "select" and not isinstance(
+                words, TooLarge
+            ):  # in a transaction, it applies to the following commands
                 numbers = {b"%d" % at: each for at, each in enumerate(call.client.port.databases)}
                 database = numbers.get(words[1], database)
-            keys = [name_of(database, x) if database else x for x in plan_of(command, words).keys]
+            keys = [name_of(database, x) if database else x for x in keys]
             if principal.may((Scope.WRITE if command.is_write else Scope.READ,), keys):
                 event = f"Redis {command.name.upper()}"
                 log.add(event, keys, chain=chain, by=principal.traced_as, ago=ago)
@@ -297,6 +331,8 @@ class CommandLog:
         total = sum(counts.values())
         trace = self._trace
         busy_s = now - started - call.blocked_s
+        if busy_s >= 2 * GIVE_UP_MIN_S:
+            call.note_giving_up(now - started)
         for totals, times in counts.items():
             totals.calls += times
             totals.seconds += busy_s * times / total
@@ -340,6 +376,15 @@ class CommandLog:
         now = self.now()
         ended = Call(name, now, now, chain=self.node.new_id(), outcome="lost", reason=_DROPPED)
         record_call(self._trace, self._path, ended, now)
+
+    def record_refused(self, reason: str) -> None:
+        """Record a refused connection as a failed call, within the limit for slow ones."""
+        now = self.now()
+        if self._is_listed(now, 0.0):
+            self._listed += 1
+            chain = self.node.new_id()
+            ended = Call("CONNECT", now, now, chain=chain, outcome="refused", reason=reason)
+            record_call(self._trace, self._path, ended, now)
 
     def _is_listed(self, now: float, took_s: float) -> bool:
         """Whether a slow call goes into the slow lists. Each second begins a new count."""

@@ -194,6 +194,10 @@ class LoneCommands:
         self._served[stream] = served
         try:
             await served.is_over.wait()
+        except trio.Cancelled:
+            if served.parsed is not None:  # so that the connection's end records them as lost
+                self._log.add(call, served.parsed.commands)
+            raise
         finally:
             self._served.pop(stream, None)
         if isinstance(served.outcome, Exception):

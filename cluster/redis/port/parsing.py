@@ -77,6 +77,8 @@ class TooLarge(list[bytes]):
     def __init__(self, words: list[bytes], problem: Problem) -> None:
         super().__init__([b""])
         self.name: Final = b"".join(words[:1]).lower().decode("latin-1")
+        self.read_words: Final = words[:2]
+        """Its name and, if that was read, its first argument."""
         self.problem: Final = problem
 
 

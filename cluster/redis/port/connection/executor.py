@@ -14,6 +14,7 @@ from typing import Final
 
 import trio
 
+from cluster.core.telemetry.large_writes import LARGE_WRITE_BYTES
 from cluster.errors import ClusterError, Unauthorized
 from cluster.redis.core.commands.answers import OK, Answer, Problem, bytes_in
 from cluster.redis.core.commands.cell import CommandError
@@ -31,7 +32,7 @@ from cluster.redis.port.batches import (
     run_large,
 )
 from cluster.redis.port.client import RespClient
-from cluster.redis.port.command_log import RunningCall
+from cluster.redis.port.command_log import RunningCall, command_and_keys
 from cluster.redis.port.connection.checks import refusal_of, unknown
 from cluster.redis.port.connection.subscriptions import ClientSubscriptions
 from cluster.redis.port.connection.writer import AnswerWriter
@@ -177,7 +178,18 @@ class RespConnection:
         """Count received bytes, and pass them to `parser`."""
         self.parser.is_known = self._client.principal is not None
         self._services.reports.activity.input_bytes += len(data)
-        return self.parser.feed(data, is_short=is_short)
+        size_bytes = self.parser.unfinished_bytes
+        parsed = self.parser.feed(data, is_short=is_short)
+        if size_bytes >= LARGE_WRITE_BYTES and parsed.commands:  # a large command has ended
+            self._note_large(parsed.commands[0])
+        return parsed
+
+    def _note_large(self, words: Sequence[bytes]) -> None:
+        command, keys = command_and_keys(words)
+        if command and keys and (principal := self._client.principal):
+            key = prefix_of(self._client.database) + keys[0]
+            size_bytes, now = sum(map(len, words)), self._services.reports.log.now()
+            self._services.access_control.large_writes.add(principal.shown_as, key, size_bytes, now)
 
     async def take(self, requests: Sequence[Sequence[bytes]]) -> None:
         """Begin commands. The last ones on keys wait for further ones, or for `answer`."""
