@@ -43,6 +43,8 @@ NO_FORK: Final = (
 )
 
 _THREAD: Final = "use of real {}", "Start them in the worker, with `threading`"
+_INSPECTORS: Final = ("platform", "uuid", "ctypes.util")
+"""These modules run programs such as `uname`, only to describe the machine."""
 _SOCKET_PAIR: Final = socket.socketpair.__code__
 _getaddrinfo: Final = _socket.getaddrinfo
 _blocks: Final[list[set[str]]] = []
@@ -231,8 +233,11 @@ def is_socket_pair() -> bool:
 
 def _spawn(host: Host, program: Any, *_: object) -> None:
     __tracebackhide__ = True
-    is_worker = isinstance(host, Process) and host.environment is not None and not is_importing()
-    if is_worker and not is_allowed(host, name := PurePath(os.fsdecode(program)).name):
+    if not isinstance(host, Process) or host.environment is None or is_importing():
+        return
+    stack = traceback.walk_stack(sys._getframe())  # noqa: SLF001 - documented
+    is_harmless = any(frame.f_globals.get("__name__") in _INSPECTORS for frame, _ in stack)
+    if not is_harmless and not is_allowed(host, name := PurePath(os.fsdecode(program)).name):
         raise refusal(host, "the subprocess", name, "Replace it with a fake or a worker")
 
 

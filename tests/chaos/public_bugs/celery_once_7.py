@@ -20,7 +20,8 @@ def report(): ...
 
 
 def request():
-    with suppress(AlreadyQueued, redis.RedisError, OperationalError):
+    # After a reset while it declares the queue, kombu 5.7.0 publishes on the closed channel.
+    with suppress(AlreadyQueued, redis.RedisError, OperationalError, AttributeError):
         return report.delay().id
 
 

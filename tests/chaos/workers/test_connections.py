@@ -2,6 +2,7 @@
 
 import _socket
 import asyncio
+import gc
 import http.client
 import select
 import selectors
@@ -9,6 +10,7 @@ import smtplib
 import socket
 import ssl
 import time
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from functools import partial
@@ -262,6 +264,19 @@ def test_any_client_can_wait_for_its_descriptor_in_virtual_time(server, is_reada
     result = holds(scenario, redis=True, nodes=0)
     assert [each.call for _, each in result.points if each.result] == ["BLPOP q 30", "PING"]
     assert is_silent(server)
+
+
+def test_an_open_socket_does_not_keep_its_run_alive(server):
+    store, worlds = redis.Redis(*server.getsockname()), []
+
+    async def scenario(world):
+        worlds.append(weakref.ref(world))
+        await world.run_worker(store.ping)
+
+    for _ in range(2):
+        holds(scenario, redis=True, nodes=0)
+    gc.collect()
+    assert worlds[0]() is None
 
 
 def test_a_listener_thread_that_never_blocks_lets_time_pass(server):

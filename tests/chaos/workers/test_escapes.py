@@ -4,6 +4,7 @@ import _thread
 import asyncio
 import os
 import pickle
+import platform
 import queue
 import socket
 import subprocess
@@ -79,6 +80,10 @@ def uses_the_shell():
 )
 def test_a_subprocess_is_refused(work, name):
     check_refused(work, name)
+
+
+def test_the_standard_library_may_inspect_the_machine():
+    assert escapes_of(lambda: platform.uname_result(*platform.uname()[:5]).processor) == []
 
 
 def test_work_of_trio_code_for_an_existing_pool_is_reported(stack):

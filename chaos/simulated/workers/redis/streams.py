@@ -7,7 +7,7 @@ import os
 import socket
 from functools import cache
 from typing import Any, Final
-from weakref import WeakKeyDictionary
+from weakref import WeakValueDictionary
 
 import attrs
 
@@ -25,13 +25,14 @@ GREETING_S: Final = 1.0
 
 @attrs.define
 class _State:
+    socket: "RedisSocket"
     wire: Wire
     descriptor: int
     timeout_s: float | None
 
 
-_states: Final = WeakKeyDictionary["RedisSocket", _State]()
-"""Those of the open sockets. Instances of `socket.socket` have no room for attributes."""
+_states: Final = WeakValueDictionary[int, _State]()
+"""By the id of each open socket, which has no room for attributes. Their hosts keep them alive."""
 
 
 def _error(code: int) -> OSError:
@@ -59,21 +60,22 @@ class RedisSocket(socket.socket):
         wire.connect((timeout_s := end.gettimeout()) or None)
         _socket.socket.close(end)
         end.__class__ = _class_for(end.__class__)
-        _states[end] = _State(wire, new_descriptor(wire.host, wire.end), timeout_s)
+        state = _states[id(end)] = _State(end, wire, new_descriptor(wire.host, wire.end), timeout_s)
+        wire.host.local(_State, list[_State]).append(state)
 
     @property
     def _state(self) -> _State:
-        if self not in _states:
+        if id(self) not in _states:
             raise _error(errno.EBADF)
-        return _states[self]
+        return _states[id(self)]
 
     def release(self) -> Wire:
         """Hand the connection over to a transport."""
-        return _states.pop(self).wire
+        return _states.pop(id(self)).wire
 
     def fileno(self) -> int:
         """Return a descriptor for `select`, `poll` and `epoll`."""
-        return self._state.descriptor if self in _states else -1
+        return self._state.descriptor if id(self) in _states else -1
 
     def send(self, data: Any, _flags: int = 0, /) -> int:
         """Send everything at once. As over TCP, only the next read reports a reset."""
@@ -143,7 +145,7 @@ class RedisSocket(socket.socket):
     def close(self) -> None:
         """End the connection, and give up the descriptor."""
         __tracebackhide__ = True
-        if self in _states:
+        if id(self) in _states:
             self.release().close()
 
     getsockname, do_handshake = getpeername, setsockopt
