@@ -40,9 +40,10 @@ from chaos.simulated.workers.points import (
     point_here,
 )
 from chaos.simulated.workers.redis.commands import REDIS_REPLY
-from chaos.simulated.workers.redis.server import RETRANSMIT_S
+from chaos.simulated.workers.redis.tcp import RETRANSMIT_S
 from chaos.simulated.world import SimulatedWorld
 from chaos.world.base import UP
+from chaos.world.redis import NEEDS_SERVER
 from cluster.environment import random_stream
 
 KINDS: Final = ("pause", "crash", "isolate", "lose_replies", "network", "nodes")
@@ -420,7 +421,7 @@ def _chosen(kinds: list[str], without: list[str], *, has_redis: bool) -> list[st
         if str(kind) not in known:
             raise ScenarioError(f"unknown fault kind {kind!r}; choose from {', '.join(known)}")
     if not has_redis and any(kind in REDIS_KINDS for kind in kinds):
-        raise ScenarioError(f"random_faults: {redis_faults.NEEDS_SERVER}")
+        raise ScenarioError(f"random_faults: {NEEDS_SERVER}")
     wanted = kinds or (*KINDS, *(redis_faults.DEFAULT_KINDS if has_redis else ()))
     if chosen := [kind for kind in known if kind in wanted and kind not in without]:
         return chosen

@@ -8,9 +8,7 @@ from chaos.errors import NotPossible
 from chaos.simulated.workers.redis.memory_server import MemoryServer
 from chaos.simulated.world import SimulatedWorld
 from chaos.world import FaultHandle
-from chaos.world.redis import LOSS_S_MAX, NEEDS_SERVER
-
-__all__ = ["DEFAULT_KINDS", "NEEDS_SERVER", "OPTIONAL_KINDS", "inject", "is_possible"]
+from chaos.world.redis import LOSS_S_MAX
 
 DEFAULT_KINDS: Final = ("failover",)
 OPTIONAL_KINDS: Final = ("lose_writes", "evict", "evict_volatile", "oom")

@@ -31,7 +31,7 @@ from chaos.simulated.workers.redis.commands import SentCommand, take_values
 from chaos.simulated.workers.redis.memory_server import MemoryServer
 from chaos.simulated.workers.redis.refusals import Refusal
 from chaos.simulated.workers.redis.sockets import RedisEndpoint
-from chaos.simulated.workers.redis.tcp import RETRANSMIT_S, Direction, ServerEnd
+from chaos.simulated.workers.redis.tcp import Direction, ServerEnd
 from chaos.simulated.workers.threads import on_loop
 from cluster.config.redis_ports import PortKind
 from cluster.core.messages.operations import Effect
@@ -43,8 +43,6 @@ from cluster.redis.core.commands.table import Trait
 from cluster.redis.core.redis_errors import is_error_of_redis
 from cluster.redis.core.refused_commands import RefusalReason, RefusedCommand
 from cluster.redis.port.reports.refusals import RefusalLog
-
-__all__ = ["NODE_OPTIONS", "RETRANSMIT_S", "RedisServer", "RelayedConnection"]
 
 NODE_OPTIONS: Final = {
     "resp_ordered": f"0.0.0.0:{RESP_PORTS[PortKind.ORDERED]}",
