@@ -24,6 +24,8 @@ from importlib import import_module
 from types import BuiltinFunctionType, FrameType, ModuleType
 from typing import Any, Final
 
+import attrs
+
 from chaos.simulated.cluster import WALL_START_MS
 from chaos.simulated.workers.in_place import is_replaced, replace_builtin, replace_in_class
 from chaos.simulated.workers.patches import Patches, current_process, is_application
@@ -80,26 +82,40 @@ class _Clock:
 
 
 _active: Final[list[_Clock]] = []
-_frozen: Final[list[BuiltinFunctionType]] = []
-"""The stored functions that a search of the heap no longer finds; see `frozen_heap`."""
+
+
+@attrs.define
+class _FrozenHeap:
+    """The stored functions that a search of the heap no longer finds; see `frozen_heap`."""
+
+    functions: list[BuiltinFunctionType] = attrs.field(factory=list)
+    modules: int = 0
+
+
+_frozen: Final[list[_FrozenHeap]] = []
 
 
 @contextmanager
 def frozen_heap() -> Iterator[None]:
-    """Speed up a series of runs: search the existing objects for stored clocks only once."""
-    _frozen[:] = _stored_functions()
-    gc.freeze()
+    """Speed up a series of runs: hide old objects from the collector and the search for clocks."""
+    _frozen.append(_FrozenHeap())
     try:
         yield
     finally:
         gc.unfreeze()
-        _frozen.clear()
+        _frozen.pop()
 
 
 def _stored_functions() -> list[BuiltinFunctionType]:
     """Return the function objects that each `datetime.now` creates, as stored by a `default=`."""
-    found = (each for each in gc.get_referrers(*_CLASSES) if type(each) is BuiltinFunctionType)
-    return [*_frozen, *(each for each in found if each.__name__ in _DATETIME)]
+    referrers = (each for each in gc.get_referrers(*_CLASSES) if type(each) is BuiltinFunctionType)
+    found = [each for each in referrers if each.__name__ in _DATETIME]
+    for heap in _frozen[-1:]:
+        found = [*{id(each): each for each in heap.functions + found}.values()]
+        if heap.modules != len(sys.modules):  # the first run imports a lot
+            heap.functions, heap.modules = found, len(sys.modules)
+            gc.freeze()
+    return found
 
 
 def simulate_fixture_clock(patches: Patches) -> None:

@@ -29,6 +29,11 @@ _FOREIGN_LOOP: Final = (
 
 def simulate_asyncio(patches: Patches) -> None:
     """Give workers simulated event loops, and refuse all others."""
+    patches.reuse(_redirect_asyncio)
+    simulate_asyncio_client(patches)
+
+
+def _redirect_asyncio(patches: Patches) -> None:
     events = asyncio.events
     for module in (asyncio, events):
         patches.redirect(module, "new_event_loop", _new_loop)
@@ -51,10 +56,10 @@ def simulate_asyncio(patches: Patches) -> None:
     if uvloop := sys.modules.get("uvloop"):
         patches.redirect(uvloop, "new_event_loop", _new_loop)
         patches.redirect(uvloop, "run", _run_uvloop)
+        patches.redirect(uvloop.Loop, "run_forever", _run_loop)  # before it opens its signal socket
     if "anyio" in sys.modules:
         _simulate_anyio(patches)
     separate_asyncio_locks(patches)
-    simulate_asyncio_client(patches)
 
 
 def _new_loop(process: Process, original: Callable[[], Any]) -> Any:

@@ -14,7 +14,7 @@ import sys
 import traceback
 import weakref
 from collections.abc import Callable
-from functools import partial
+from functools import lru_cache, partial
 from itertools import compress
 from multiprocessing import util
 from types import AsyncGeneratorType, CoroutineType, FrameType, FunctionType, GeneratorType
@@ -160,11 +160,12 @@ class Leftovers:
 def _with_cleanup(objects: list[Any]) -> list[Any]:
     """Return the application's objects that have a `__del__`, and its unfinished generators."""
     types = list(map(type, objects))
-    kinds = {kind for kind in set(types) if kind in _FRAMES or _has_del(kind)}
+    kinds = {*filter(_has_del, set(types)), *_FRAMES}
     found = compress(objects, map(kinds.__contains__, types))
     return [each for each in found if type(each) not in _FRAMES or _is_suspended(each)]
 
 
+@lru_cache(maxsize=4096)
 def _has_del(kind: type) -> bool:
     method = getattr(kind, "__del__", None)
     is_python = isinstance(method, FunctionType)

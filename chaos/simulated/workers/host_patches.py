@@ -22,7 +22,7 @@ class SharedPatches:
         self._users += 1
         user.callback(self._release)
         if self._users == 1:
-            self._apply(self._patches)
+            self._patches.reuse(self._apply)
 
     def _release(self) -> None:
         self._users -= 1

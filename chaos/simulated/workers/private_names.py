@@ -8,7 +8,7 @@ differ, it asks `expects`, which consults the installed version.
 import re
 import sys
 import sysconfig
-from functools import cache
+from functools import cache, lru_cache
 from importlib import import_module, metadata
 from types import FunctionType
 from typing import Final, NamedTuple
@@ -136,7 +136,12 @@ def check_support() -> None:
     """
     if sysconfig.get_config_var("Py_GIL_DISABLED"):
         raise NotPossible(FREE_THREADED)
-    for row in PRIVATE_NAMES:
+    _check_imported(PRIVATE_NAMES, len(sys.modules))
+
+
+@lru_cache(maxsize=1)  # until the next import
+def _check_imported(rows: tuple[Names, ...], _modules: int) -> None:
+    for row in rows:
         package = _package_of(row.owner)
         if package in sys.stdlib_module_names or sys.modules.get(package) is not None:
             _check(row)

@@ -46,6 +46,7 @@ def simulate_signals(patches: Patches) -> None:
     if sys.platform != "win32":
         table += [(signal, "alarm", _alarm), (signal, "setitimer", _set_timer)]
         table += [(signal, "pause", _pause), (signal, "pthread_kill", _kill_thread)]
+        table += [(os, "killpg", _kill_group)]
     for owner, name, simulated in table:
         patches.redirect_builtin(owner, name, partial(_in_workers, simulated))
 
@@ -213,6 +214,11 @@ def _kill(signals: Signals, kill: Callable[[int, int], None], pid: int, number: 
         _raise(signals, None, number)
     else:
         kill(pid, number)
+
+
+def _kill_group(signals: Signals, kill: Callable[..., None], group: int, number: int) -> None:
+    __tracebackhide__ = True
+    _kill(signals, kill, 0 if group == os.getpgrp() else group, number)
 
 
 def _kill_thread(signals: Signals, kill: Callable[..., None], ident: int, number: int) -> None:

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from typing import Any, Final, NamedTuple, Self
+from typing import Any, Final, NamedTuple
 
 _MISSING: Final = object()
 
@@ -31,7 +31,9 @@ _prepared: Final[dict[object, tuple[object, list[Swap]]]] = {}
 class Swaps(ExitStack):
     """Changes that are undone on exit."""
 
-    _recorded: list[Swap] | None = None
+    def __init__(self, recorded: list[Swap] | None = None) -> None:
+        super().__init__()
+        self._recorded: Final = recorded
 
     def swap(self, swap: Swap) -> None:
         """Apply a change."""
@@ -76,9 +78,7 @@ class Swaps(ExitStack):
                 each.apply()
             else:
                 return
-        recorder: Self = type(self)()
-        recorder._recorded = applied
-        prepare(recorder, *arguments)
+        prepare(type(self)(applied), *arguments)
         _prepared[prepare] = (arguments, list(sys.modules.values())), applied.copy()
 
     def callback(self, callback: Any, /, *args: Any, **kwargs: Any) -> Any:

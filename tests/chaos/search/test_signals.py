@@ -42,11 +42,15 @@ def test_an_alarm_interrupts_a_wait_that_continues_unless_the_handler_raises():
     assert signal.getsignal(signal.SIGALRM) is before
 
 
-def test_a_thread_signals_its_own_worker():
+@pytest.mark.parametrize(
+    ("send", "target"),
+    [(os.kill, os.getpid), (os.killpg, os.getpgrp), (signal.pthread_kill, threading.get_ident)],
+)
+def test_a_thread_signals_its_own_worker(send, target):
     def work():
         stopped = threading.Event()
         signal.signal(signal.SIGWINCH, lambda *_: stopped.set())  # harmless if it were real
-        threading.Timer(1, os.kill, (os.getpid(), signal.SIGWINCH)).start()
+        threading.Timer(1, send, (target(), signal.SIGWINCH)).start()
         assert stopped.wait(5)
         stopped.clear()
         signal.raise_signal(signal.SIGWINCH)

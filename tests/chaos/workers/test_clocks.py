@@ -3,8 +3,10 @@
 import asyncio
 import calendar
 import datetime as dt
+import gc
 import pickle
 import queue
+import sys
 import threading
 import time
 import weakref
@@ -15,7 +17,7 @@ import time_machine
 import trio
 
 from chaos.simulated.cluster import WALL_START_MS
-from chaos.simulated.workers.clocks import UPTIME_S, simulate_fixture_clock
+from chaos.simulated.workers.clocks import UPTIME_S, frozen_heap, simulate_fixture_clock
 from chaos.simulated.workers.patches import Patches
 from tests.chaos.kit.applications import holds
 
@@ -180,3 +182,17 @@ def test_a_replaced_function_keeps_its_name():
 
     pickled = pickle.dumps(time.sleep)
     holds(scenario)
+
+
+def test_a_series_of_runs_finds_the_clocks_that_are_stored_between_them(monkeypatch):
+    async def scenario(world):
+        years = await world.run_worker(lambda: (time.sleep(1), {now().year for now in stored})[1])
+        assert years == {2023}
+
+    stored = []
+    with frozen_heap():
+        for number in range(4):
+            stored.append(dt.datetime.now)
+            monkeypatch.setitem(sys.modules, f"imported{number // 2}", time)
+            holds(scenario)
+    assert gc.get_freeze_count() == 0

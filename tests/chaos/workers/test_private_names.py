@@ -29,7 +29,7 @@ async def sleeping(world):
     ],
 )
 def test_a_missing_name_is_reported(monkeypatch, row, name):
-    monkeypatch.setattr(private_names, "PRIVATE_NAMES", [row])
+    monkeypatch.setattr(private_names, "PRIVATE_NAMES", (row,))
     with pytest.raises(NotPossible, match=f"relies on {name},"):
         check_support()
 
@@ -43,6 +43,7 @@ def test_a_name_of_another_version_is_not_expected(monkeypatch):
 @pytest.mark.slow
 def test_a_run_fails_by_name(monkeypatch):
     private_names._check.cache_clear()
+    private_names._check_imported.cache_clear()
     monkeypatch.delattr(asyncio.futures, "_chain_future")
     assert "relies on asyncio.futures._chain_future" in attempt(sleeping).run.error
 
