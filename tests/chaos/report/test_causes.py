@@ -4,6 +4,7 @@ from contextlib import suppress
 
 import pytest
 
+from actors.calls import Cause
 from chaos.report.causes import EXAMPLES_MAX, causes_of, grouped
 from cluster.errors import ClusterError
 from tests.chaos.kit.playing import play
@@ -15,7 +16,7 @@ NO_QUORUM = "at ALL needs 3 of 3 owners and 2 can be reached (not {})"
 def call(why, *, outcome="ok", reason="", method="get", seconds=0.1):
     return {
         "why": why, "outcome": outcome, "reason": reason, "type": method, "seconds": seconds,
-        "caller": "c1", "key": "cart", "chain_id": "1",
+        "caller": "c1", "key": "cart", "chain_id": "1", "cause": Cause.FAULT,
     }  # fmt: skip
 
 
