@@ -26,7 +26,7 @@ def test_the_celery_example_finds_a_lost_task(tmp_path):
         code = CELERY.replace("127.0.0.1:1", "{}:{}".format(*held.getsockname()))
         (tmp_path / "test_invoices.py").write_text(code)
         out = run_pytest(tmp_path)
-    assert ("assert [] == [7]" in out, "was killed" in out) == (True, True), out
+    assert ("assert [] == [7]" in out, "BRPOP" in out) == (True, True), out
     assert "replay differed" not in out
 
 
