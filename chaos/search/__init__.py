@@ -6,7 +6,8 @@ fixture_cache  the cache that a simulated test's fixtures use
 fixture_redis  the Redis that they use
 findings       replays, shrinks and describes a failure
 timeline       lists the calls and steps of a failed run
-trials         runs one seed
+trials         runs one seed, or the systematic phase
+systematic     chooses one fault for each fault point
 observer       notes what one run tests
 activity       derives facts from its calls, such as whether workers have raced
 swallowed      finds the errors that its workers have hidden

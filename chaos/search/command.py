@@ -35,8 +35,15 @@ from chaos.runner.pool import Lost, Pool
 from chaos.runner.scenario import Scenario, load
 from chaos.search.doubts import checked_intended, doubts_of_search, objection
 from chaos.search.findings import SearchFinding, is_repeatable, shrink
-from chaos.search.tally import Tally
-from chaos.search.trials import SeedTrial, TrialResult, format_faults, parse_faults, play_trial
+from chaos.search.systematic import RUNS_PER_SEED
+from chaos.search.trials import (
+    SeedTrial,
+    TrialResult,
+    format_faults,
+    parse_faults,
+    play_systematically,
+    play_trial,
+)
 from cluster.cli.terminal.quoting import harmless
 from cluster.unix import IS_UNIX
 
@@ -153,28 +160,32 @@ def _find(arguments: argparse.Namespace) -> SearchFinding:
     if arguments.processes or arguments.faults is not None or not is_repeatable(first):
         return SearchFinding(first, len(first.faults))
     arguments.folder = first.run.trace_dir
-    pool = _pool(_play_quietly, arguments, jobs=1)
-
-    @cache
-    def play(trial: SeedTrial) -> TrialResult:
-        [(_, result)] = pool.run(partial(next, iter([trial]), None))
-        return _checked(result)
-
-    if _jobs(arguments) > 1 and play(SeedTrial(first.run.seed)).has_held:
+    play, again = cache(partial(_play_alone, arguments)), SeedTrial(first.run.seed, first.chosen)
+    if _jobs(arguments) > 1 and first.chosen is None and play(again).has_held:
         return SearchFinding(first, len(first.faults), INTERFERED.format(first.run.seed))
     finding = shrink(first, play)
     if finding.result is first and first.run.trace_dir:  # its traces must not be overwritten
-        return attrs.evolve(finding.confirmed_by(play(SeedTrial(first.run.seed))), result=first)
+        return attrs.evolve(finding.confirmed_by(play(again)), result=first)
     return finding.confirmed_by(play(finding.trial))
+
+
+def _play_alone(arguments: argparse.Namespace, trial: SeedTrial) -> TrialResult:
+    pool = _pool(_play_quietly, arguments, jobs=1)
+    [(_, result)] = pool.run(partial(next, iter([trial]), None))
+    return _checked(result)
 
 
 def _search(arguments: argparse.Namespace) -> TrialResult:
     """Return the lowest seed that fails, or else the last one with the tally of all."""
     seeds = range(arguments.seed, arguments.seed + arguments.seeds)
+    runs_max = 0 if arguments.processes or len(seeds) == 1 else RUNS_PER_SEED * len(seeds)
+    failure, tally = play_systematically(seeds[0], runs_max, partial(_play_alone, arguments))
+    if failure is not None:
+        return failure
+    seeds, held = seeds[tally.seeds :], tally.seeds
     trials = (SeedTrial(seed, is_final=seed == seeds[-1] or arguments.processes) for seed in seeds)
     results = _pool(_play, arguments, _jobs(arguments)).run(partial(next, trials, None))
     early: dict[int, TrialResult | str | Lost] = {}
-    held, tally = 0, Tally()
     with closing(results):
         for seed in seeds:
             while seed not in early:

@@ -106,9 +106,10 @@ def _why_no_writes(tally: Tally) -> str:
             f"the tested workers wrote nothing in any run. They only made calls such as {example}. "
             "Check that they use the same keys and database as the setup."
         )
-    if tally.facts[Fact.WROTE] == 1 and tally.seeds >= RUNS_FOR_LEFTOVERS:
+    runs = tally.seeds + tally.systematic_runs
+    if tally.facts[Fact.WROTE] == 1 and runs >= RUNS_FOR_LEFTOVERS:
         return (
-            f"the tested workers wrote in only one of {tally.seeds} runs. If a global, a file or "
+            f"the tested workers wrote in only one of {runs} runs. If a global, a file or "
             "a database row remains from the first run, reset it in a fixture."
         )
     return ""
@@ -118,7 +119,7 @@ def _why_unused_keys(tally: Tally) -> str:
     facts = tally.examples
     if Fact.MISSED_SETUP in facts and Fact.USED_SETUP not in facts:
         return f"the workers use no key of the setup: {facts[Fact.MISSED_SETUP]}"
-    if 2 * tally.facts[Fact.NEAR_MISS] > tally.seeds:
+    if 2 * tally.facts[Fact.NEAR_MISS] > tally.seeds + tally.systematic_runs:
         return f"the workers miss a key of the setup: {facts[Fact.NEAR_MISS]}"
     if Fact.CHECK_MISSED in facts and Fact.CHECKED not in facts:
         return f"the check reads only keys that no worker has used: {facts[Fact.CHECK_MISSED]}"

@@ -25,6 +25,7 @@ import trio
 from chaos.errors import NotPossible, ScenarioError
 from chaos.runner.drawn_faults import DRAWS, Scene
 from chaos.search import redis_faults
+from chaos.search.systematic import FIRST, HEAD_START_S, HOLDS, OUTLAST, STALL, Steering, stall
 from chaos.search.ttls import Ttls
 from chaos.simulated.fast_forward import fast_forward
 from chaos.simulated.workers.calls import lose_call
@@ -36,6 +37,7 @@ from chaos.simulated.workers.points import (
     BEFORE_QUERY,
     BEFORE_REQUEST,
     IN_SLEEP,
+    NO_PLACE,
     Point,
     point_here,
 )
@@ -79,6 +81,7 @@ LOST_S_MAX: Final = 60.0
 EXPIRED_S: Final = 5.0
 """How long an extended pause continues after the TTL, so that the other workers can act."""
 LATE_S_MAX: Final = 0.05
+PAUSE_S_MAX: Final = 5.0
 GRACE_S: Final = 30.0
 """The time between SIGTERM and a kill, as in Kubernetes."""
 RECOVERY_S: Final = 30.0
@@ -116,6 +119,7 @@ class RandomFaults:
         is_used: whether the scenario has entered a block.
         ttls: those that clients have set in a block.
         outlasted_s: the longest TTL for which a pause was extended.
+        steering: chooses the fault instead, in a run of the systematic phase.
     """
 
     def __init__(self, world: SimulatedWorld, only: Collection[str] | None) -> None:
@@ -124,6 +128,8 @@ class RandomFaults:
         self.is_used = False
         self.ttls: Final = Ttls()
         self.outlasted_s = 0.0
+        aimed = [each for each in only or () if ":" in each]
+        self.steering: Final = Steering(world, aimed[0]) if aimed else None
         self._world: Final = world
         self._only: Final = only
         self._round: Final = (world.seed - 1) // len(THEMES)
@@ -181,7 +187,7 @@ class RandomFaults:
             raise NotPossible("random_faults blocks cannot overlap")
         simulation.on_point = partial(self._visit, kinds)
         self.is_used, self._may_extend, self.ttls.max_s = True, True, max_ttl_s
-        simulation.start_delay_s = self._start_delay_s
+        simulation.start_delay_s = partial(self._start_delay_s, kinds)
         self._left, self._ending, self._began_s = FAULTS_MAX, trio.Event(), self._world.now_s()
         try:
             yield
@@ -212,6 +218,8 @@ class RandomFaults:
         line = client, point.source, point.moment
         site = *line, point.request
         self._visits[site] += 1
+        if self.steering is not None:
+            return self._visit_systematically(self.steering, kinds, client, point)
         rng = random_stream(self._world.seed, f"fault/{site}/{self._visits[site]}")
         fault_id = rng.randbytes(4).hex()
         is_main = rng.random() < THEME_SHARE and self._main_kind in kinds
@@ -222,17 +230,38 @@ class RandomFaults:
         is_due = is_drawn if self._only is None else fault_id in self._only
         if not (is_due and self._is_possible(kind, client, point)):
             return False
-        events = len(self._world.events)
+        self._hits[line] += (has_struck := self._strike(fault_id, kind, client, point, rng))
+        return has_struck
+
+    def _visit_systematically(
+        self, steering: Steering, kinds: list[str], client: str, point: Point
+    ) -> bool:
+        possible = (kind for kind in kinds if self._is_possible(kind, client, point))
+        is_worker = client in self._world.supervisor.workers
+        if not (is_worker and steering.visit(client, point, possible)):
+            return False
+        steering.release()
+        rng = random_stream(self._world.seed, steering.id)
+        return self._strike(steering.id, steering.kind, client, point, rng)
+
+    def _strike(
+        self, fault_id: str, kind: str, client: str, point: Point, rng: random.Random
+    ) -> bool:
+        events, inject = len(self._world.events), self._hold if kind in HOLDS else self._inject
         try:  # in an empty context, or the fault's tasks would belong to the worker
-            what = Context().run(self._inject, kind, client, point, rng)
+            what = Context().run(inject, kind, client, point, rng)
         except NotPossible:  # such as pausing a node that is down
             return False
         self._left -= 1
-        self._hits[line] += 1
         moment = (
             point.moment.replace("before", "during") if kind == "lose_replies" else point.moment
         )
         text = f"{what} at {point.place}, {moment}"
+        self._note(fault_id, "pause" if kind in HOLDS else kind, text, client, point)
+        self.event_numbers.update(range(events, len(self._world.events)))
+        return True
+
+    def _note(self, fault_id: str, kind: str, text: str, client: str, point: Point) -> None:
         self.injected.append(
             InjectedFault(
                 fault_id, self._world.now_s(), text, point.source, kind, point.place,
@@ -240,8 +269,6 @@ class RandomFaults:
             )
         )  # fmt: skip
         self._struck.append((client, point, len(self._world.supervisor.simulation.points)))
-        self.event_numbers.update(range(events, len(self._world.events)))
-        return True
 
     def _rate_at(self, client: str, point: Point) -> float:
         """Return the probability of a fault at the first visit of a point."""
@@ -265,8 +292,18 @@ class RandomFaults:
         living = self._living()
         return living[self._round % len(living)] if living and self._moments else ""
 
-    def _start_delay_s(self, worker: str) -> float:
+    def _start_delay_s(self, kinds: list[str], worker: str) -> float:
         """Give a victim a head start. Otherwise, workers start together in every other round."""
+        if (steering := self.steering) is not None:
+            steering.hold_back(worker, HEAD_START_S if "pause" in kinds else LATE_S_MAX)
+            if steering.kind == FIRST and not self.injected:
+                text = (
+                    f"{steering.first} started first"
+                    if steering.first
+                    else "all workers started at once"
+                )
+                self._note(steering.id, FIRST, text, worker, Point("", NO_PLACE, ""))
+            return 0.0
         victim = self._victim()
         is_late = worker != victim if victim else self._round % 2
         return random_stream(self._world.seed, f"start/{worker}").uniform(0, LATE_S_MAX) * is_late
@@ -286,7 +323,7 @@ class RandomFaults:
     def _inject(self, kind: str, client: str, point: Point, rng: random.Random) -> str:
         """Start a fault, schedule its end, and describe it."""
         world, scene = self._world, Scene(rng=rng, names=self._world.nodes)
-        seconds = round(rng.uniform(0.05, 5.0), 2)
+        seconds = round(rng.uniform(0.05, PAUSE_S_MAX), 2)
         if kind == "crash":
             world.supervisor.workers[client].will_restart = True
             world.kill_client(client)
@@ -325,12 +362,39 @@ class RandomFaults:
         if (ttls_s := self.ttls.short_s(client)) and rng.random() < OUTLAST_SHARE:
             seconds = rng.uniform(1.1, 1.5) * rng.choice(ttls_s)
             self._left -= int(seconds / COUNTED_S)
+        seconds = max(seconds, PAUSE_S_MAX) if self.steering else seconds
         stop = getattr(world, kind)(client).stop
         if kind == "pause":
             self._run(self._end_pause, seconds, stop, client, len(self.injected), rng)
         else:
             self._run(self._stop_after, seconds, stop)
         return f"{client} was {kind}d for {seconds:.3g} s"
+
+    def _hold(self, kind: str, client: str, point: Point, rng: random.Random) -> str:
+        """Like `_inject`, for the pauses of the systematic phase."""
+        world, steering, number = self._world, self.steering, len(self.injected)
+        assert steering is not None, "it has chosen the kind"
+        self._has_hit_clients = True
+        if kind == STALL:
+            who, stop = f"a thread or task of {client}", stall(world, client, point)
+        else:
+            who, stop = client, world.pause(client).stop
+        if kind == OUTLAST:
+            ttl_s = max([0.0, *self.ttls.short_s(client), *self.ttls.checked_s(client, point)])
+            seconds = max(PAUSE_S_MAX, ttl_s + min(ttl_s / 2, EXPIRED_S))
+            self._run(self._end_pause, seconds, stop, client, number, rng)
+            return f"{client} was paused for {seconds:.3g} s"
+
+        async def resume_when_quiet() -> None:
+            with trio.move_on_after(PAUSE_S_MAX):
+                await steering.quiet(self._ending)
+            stop()
+            fault = self.injected[number]
+            text = fault.text.replace("paused", f"paused for {world.now_s() - fault.at_s:.3g} s", 1)
+            self.injected[number] = attrs.evolve(fault, text=text)
+
+        self._run(resume_when_quiet)
+        return f"{who} was paused"
 
     async def _end_pause(
         self, seconds: float, stop: Callable[[], None], client: str, number: int, rng: random.Random
@@ -339,7 +403,7 @@ class RandomFaults:
         await self._stop_after(seconds, lambda: None)
         targets = self.ttls.long_s(client, self._living())
         is_possible = targets and self._may_extend and not self._ending.is_set()
-        if is_possible and rng.random() < OUTLAST_SHARE:
+        if is_possible and (self.steering or rng.random() < OUTLAST_SHARE):
             key, ttl_s = rng.choice(targets)
             self._may_extend, self.outlasted_s = False, max(self.outlasted_s, ttl_s)
             fault, more_s = self.injected[number], ttl_s + EXPIRED_S

@@ -78,7 +78,7 @@ def shrink(first: TrialResult, play: Callable[[SeedTrial], TrialResult]) -> Sear
     if not (first.faults and is_repeatable(first)):
         return found
     seed, durations_s = first.run.seed, list[float]()
-    replay = play(SeedTrial(seed))
+    replay = play(SeedTrial(seed, first.chosen))
     found = found.confirmed_by(replay)
 
     @cache

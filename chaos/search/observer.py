@@ -15,6 +15,7 @@ from chaos.history.result import Run, RunEvent
 from chaos.search.activity import Fact, facts_of
 from chaos.search.faults import WORKER_KINDS, RandomFaults
 from chaos.search.swallowed import ErrorTracer
+from chaos.search.systematic import FIRST
 from chaos.search.tally import PLACED, Mistake, Tally
 from chaos.simulated.workers.points import NO_PLACE, Point, is_users, point_here, point_in
 from chaos.simulated.workers.process import POINTS_KEPT, Process
@@ -149,7 +150,8 @@ class Observer:
         """Return what the run has tested. The error that has ended it is reported elsewhere."""
         supervisor = self._world.supervisor
         calls = sum(run.calls.values()) + self._unsent_calls
-        struck = [each for each in self._faults.injected if calls or each.kind in WORKER_KINDS]
+        injected = (each for each in self._faults.injected if each.kind != FIRST)
+        struck = [each for each in injected if calls or each.kind in WORKER_KINDS]
         faults = Counter(each.kind for each in struck) + Counter({PLACED: self._count_placed(run)})
         mistakes = {each: n for each, n in self._mistakes.items() if each.message not in str(error)}
         points = supervisor.simulation.points

@@ -32,9 +32,17 @@ from chaos.search.doubts import checked_intended, doubts_of_search, objection
 from chaos.search.findings import LEFTOVER, SearchFinding, is_repeatable, shrink
 from chaos.search.fixture_cache import FixtureCache
 from chaos.search.fixture_guard import FixtureGuard, guard_fixtures
+from chaos.search.systematic import RUNS_PER_SEED
 from chaos.search.tally import Tally
 from chaos.search.timeline import steps
-from chaos.search.trials import SeedTrial, TrialResult, format_faults, parse_faults, play_trial
+from chaos.search.trials import (
+    SeedTrial,
+    TrialResult,
+    format_faults,
+    parse_faults,
+    play_systematically,
+    play_trial,
+)
 from chaos.simulated.watch import Stuck
 from chaos.simulated.workers.clocks import frozen_heap, simulate_fixture_clock
 from chaos.simulated.workers.patches import Patches
@@ -65,6 +73,7 @@ def test(
     /,
     *,
     seeds: int = 50,
+    systematic_runs: int | None = None,
     nodes: int | None = None,
     options: Mapping[str, Any] | None = None,
     time_limit: float = 600.0,
@@ -76,6 +85,8 @@ def test(
     Args:
         function: the test, if the decorator is used without arguments.
         seeds: how many seeds to try, starting at 1.
+        systematic_runs: the cap for the runs before the seeds, each of which tries one fault at one
+            fault point. The default is four per seed, and 0 skips them.
         nodes: the size of the cluster. The default is 3, or none with `redis` and no `options`.
         options: node options by their TOML names.
         time_limit: virtual seconds after which a run fails.
@@ -87,13 +98,15 @@ def test(
     if function is None:
         return partial(
             test, seeds=seeds, nodes=nodes, options=options, time_limit=time_limit, redis=redis,
-            intended=intended,
+            intended=intended, systematic_runs=systematic_runs,
         )  # fmt: skip
     parameters = dict(inspect.signature(function).parameters)
     if not inspect.iscoroutinefunction(function) or parameters.pop("world", None) is None:
         raise TypeError(f"chaos.test: write `async def {function.__name__}(world, ...)`")
     if type(seeds) is not int or seeds < 1:
         raise ValueError(f"chaos.test: seeds must be 1 or more, not {seeds!r}")
+    if systematic_runs is not None and (type(systematic_runs) is not int or systematic_runs < 0):
+        raise ValueError(f"chaos.test: systematic_runs must be 0 or more, not {systematic_runs!r}")
     redis = checked_redis(redis)
     nodes = default_nodes(redis, options, NODES_DEFAULT) if nodes is None else nodes
     path = inspect.getfile(inspect.unwrap(function))
@@ -112,7 +125,7 @@ def test(
         current[:] = [_Test(item, scenario, time_limit, declared)]
         vars(item)["hypercache_test"] = current[0]
         with frozen_heap(), current[0].frozen:
-            current[0].search(seeds)
+            current[0].search(seeds, systematic_runs)
 
     signature = inspect.Signature(list(parameters.values()))
     vars(run).update(__signature__=signature, hypercache_search=search)
@@ -191,7 +204,7 @@ class _Test:
                 raise
             self._interruption = error
 
-    def search(self, default_seeds: int) -> None:
+    def search(self, default_seeds: int, systematic_runs: int | None) -> None:
         """Run the unreported trials, and choose the one that pytest will report."""
         option = self._item.config.option
         first = 1 if option.hypercache_seed is None else option.hypercache_seed
@@ -204,8 +217,9 @@ class _Test:
             self._is_replay = True
             self._trial = SeedTrial(first, parse_faults(option.hypercache_faults), is_final=True)
             return
+        runs_max = RUNS_PER_SEED * count if systematic_runs is None else systematic_runs
         try:
-            self._try_seeds(range(first, first + count))
+            self._try_seeds(range(first, first + count), 0 if self._is_replay else runs_max)
         except _SearchOver as error:
             self._fixture_failure = str(error)
         except BaseException as error:
@@ -214,18 +228,26 @@ class _Test:
             self._interruption = error
         self._trial = attrs.evolve(self._trial, is_final=True)
 
-    def _try_seeds(self, seeds: range) -> None:
-        for seed in seeds:
-            if not (result := self._run_unreported(SeedTrial(seed))).has_held:
+    def _try_seeds(self, seeds: range, runs_max: int) -> None:
+        passed: list[SeedTrial] = []
+
+        def play(trial: SeedTrial) -> TrialResult:
+            if (result := self._run_unreported(trial)).has_held and not passed:
+                passed.append(trial)
+            return result
+
+        result, self._tally = play_systematically(seeds[0], runs_max, play)
+        for seed in () if result else seeds[self._tally.seeds :]:
+            if not (latest := play(SeedTrial(seed))).has_held:
+                result = latest
                 break
-            self._tally += result.tally
-        else:
+            self._tally += latest.tally
+        if result is None:
             return
         self._first_error = self._error
         self._finding = SearchFinding(result, len(result.faults))  # in case shrinking cannot finish
         finding = shrink(result, self._run_unreported)
-        may_check = seed > seeds[0] and is_repeatable(result)
-        if may_check and not self._run_unreported(SeedTrial(seeds[0])).has_held:
+        if passed and is_repeatable(result) and not self._run_unreported(passed[0]).has_held:
             warning = f"seed {seeds[0]} passed, but now fails. Likely cause: {LEFTOVER}"
             finding = attrs.evolve(finding, warning=warning)
         self._finding, self._trial = finding, finding.trial
@@ -287,8 +309,11 @@ class _Test:
         passed = counted(self._tally.seeds, "seed")
         interruption.add_note(f"The search was interrupted after {passed} had passed.")
         if self._finding is not None:
-            seed = self._finding.result.run.seed
-            interruption.add_note(f"Seed {seed} had failed: run it with --hypercache-seed={seed}.")
+            seed, ids = self._finding.result.run.seed, self._finding.result.chosen
+            options = f"--hypercache-seed={seed}" + (
+                f" --hypercache-faults={ids[0]}" if ids else ""
+            )
+            interruption.add_note(f"Seed {seed} had failed: run it with {options}.")
         return _shortened(interruption)
 
     def _conclude(self, tally: Tally) -> None:

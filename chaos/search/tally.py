@@ -7,6 +7,7 @@ import attrs
 
 from chaos.checkers.phrases import counted
 from chaos.search.activity import Fact
+from chaos.search.systematic import Coverage
 from chaos.search.ttls import SHORT_S_MAX
 from chaos.simulated.workers.escapes import Escape
 
@@ -28,7 +29,9 @@ class Tally:
     """What some runs have tested.
 
     Attributes:
-        seeds: the number of runs.
+        seeds: the number of runs after the systematic phase.
+        systematic_runs: the number of runs in it.
+        coverage: what those have covered.
         faults: the faults that have reached the application, by kind.
         lines: the random ones among them, by the application's line.
         calls: the number of cache calls.
@@ -47,6 +50,8 @@ class Tally:
     """
 
     seeds: int = 0
+    systematic_runs: int = 0
+    coverage: Coverage = attrs.field(factory=Coverage)
     faults: Counter[str] = attrs.field(factory=Counter)
     lines: Counter[str] = attrs.field(factory=Counter)
     calls: int = 0
@@ -66,6 +71,8 @@ class Tally:
     def __add__(self, other: "Tally") -> "Tally":
         return Tally(
             seeds=self.seeds + other.seeds,
+            systematic_runs=self.systematic_runs + other.systematic_runs,
+            coverage=max(self.coverage, other.coverage),
             faults=self.faults + other.faults,
             lines=self.lines + other.lines,
             calls=self.calls + other.calls,
@@ -95,6 +102,11 @@ class Tally:
             calls += f"; no pause outlasted a TTL of {self.longest_ttl_s:,.0f} s (see max_ttl)"
         if self.workers_at_once:
             calls += f"; {_counted(self.workers_at_once, 'worker')} at a time"
+        covered, points, untried = self.coverage
+        if points:
+            calls += f"; {_counted(self.systematic_runs, 'systematic run')} covered {covered:,} of "
+            calls += _counted(points, "fault point")
+            calls += f" ({untried:,} more are possible: see systematic_runs)" * bool(untried)
         return f"{_counted(self.seeds, 'seed')}, {faults}; {calls}"
 
     def _lines_text(self) -> str:
@@ -108,8 +120,9 @@ class Tally:
 
     def as_json(self) -> dict[str, Any]:
         """Return the figures and findings as plain data."""
-        names = ("seeds", "faults", "lines", "calls", "failed_calls")
+        names = ("seeds", "systematic_runs", "faults", "lines", "calls", "failed_calls")
         return {name: getattr(self, name) for name in names} | {
+            "coverage": self.coverage._asdict(),
             "escapes": [*map(attrs.asdict, self.escapes)],
             "errors": [attrs.asdict(each) | {"count": n} for each, n in self.mistakes.items()],
         }

@@ -2,7 +2,7 @@
 
 import gc
 import traceback
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
@@ -14,6 +14,7 @@ from chaos.runner.scenario import Scenario, run_simulated
 from chaos.search.doubts import doubts_of_run, objection
 from chaos.search.faults import InjectedFault, RandomFaults
 from chaos.search.observer import Observer
+from chaos.search.systematic import Schedule, Target
 from chaos.search.tally import Tally
 from chaos.simulated.workers.points import Point, is_users
 from chaos.simulated.workers.watchdog import WorkerHung
@@ -32,11 +33,13 @@ class SeedTrial:
         seed: the source of all randomness.
         faults: the ids of the random faults to keep; None: all.
         is_final: whether the run is meant to be reported, and so keeps its traces.
+        is_systematic: whether it belongs to the systematic phase, whose faults may miss.
     """
 
     seed: int
     faults: tuple[str, ...] | None = None
     is_final: bool = False
+    is_systematic: bool = False
 
 
 @attrs.frozen
@@ -52,6 +55,8 @@ class TrialResult:
         tally: what the run has tested.
         warnings: the doubts of a run that has failed for another reason, which they may explain.
         intended: the doubts that its scenario has declared.
+        chosen: the `faults` of its trial.
+        targets: what a survey of the systematic phase has found.
     """
 
     run: Run
@@ -62,6 +67,8 @@ class TrialResult:
     tally: Tally = attrs.field(factory=Tally)
     warnings: tuple[str, ...] = ()
     intended: frozenset[str] = frozenset()
+    chosen: tuple[str, ...] | None = None
+    targets: tuple[Target, ...] = ()
 
     @property
     def has_held(self) -> bool:
@@ -132,12 +139,32 @@ def play_trial(
     faults, points = random_faults.with_results(), tuple(world.supervisor.simulation.points)
     run = run if points else rejected_if_untested(run)
     missed = sorted({*(trial.faults or ())} - {each.id for each in faults})
-    if missed and run.verdict is Verdict.HELD:
+    if missed and run.verdict is Verdict.HELD and not trial.is_systematic:
         text = f"fault {missed[0]} did not strike: if the code has changed, search the seeds again"
         run = attrs.evolve(run, verdict=Verdict.USAGE, error=text)
     has_hung = isinstance(error, WorkerHung)
     tally = observer.tally(run, error)
-    return TrialResult(run, faults, points, _origin(error), has_hung, tally), error
+    result = TrialResult(run, faults, points, _origin(error), has_hung, tally, chosen=trial.faults)
+    steering = random_faults.steering
+    return attrs.evolve(result, targets=steering.targets() if steering else ()), error
+
+
+def play_systematically(
+    seed: int, runs_max: int, play: Callable[[SeedTrial], TrialResult]
+) -> tuple[TrialResult | None, Tally]:
+    """Run the systematic phase, and return its failure, if any, and what it has tested.
+
+    Without random faults, the first run is that of the seed, and the tally counts it as such.
+    """
+    schedule, tally = Schedule(runs_max), Tally()
+    for ids in schedule:
+        if not (result := play(SeedTrial(seed, ids, is_systematic=True))).has_held:
+            return result, tally
+        if not (tally.has_random_faults or result.tally.has_random_faults):
+            return None, result.tally
+        schedule.learn(result.targets, (each.id for each in result.faults))
+        tally += attrs.evolve(result.tally, seeds=0, systematic_runs=1)
+    return None, attrs.evolve(tally, coverage=schedule.coverage())
 
 
 def _origin(error: BaseException | None) -> str:

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Final
 
+from chaos.simulated.workers.descriptions import is_empty, key_text
 from chaos.simulated.workers.points import Point
 from cluster.core.storage.record import LOCK_SUFFIX
 
@@ -34,10 +35,13 @@ class Ttls:
         self._locks: Final = set[bytes]()
         self._refused: Final = defaultdict[str, deque[bytes]](partial(deque, maxlen=2))
         """For each client's last two requests: the key if it was an unsuccessful `add`."""
+        self._found: Final = dict[str, tuple[str, ...]]()
+        """The subjects of each client's last request, if it has found something."""
 
     def note(self, client: str, point: Point) -> None:
         """Learn from a visit of a fault point."""
         if point.result:
+            self._found[client] = () if is_empty(point.result) else point.subjects
             is_refused = point.request == "add" and point.ttl_s is None
             self._refused[client].append(point.key if is_refused else b"")
         if point.ttl_s is not None:
@@ -64,6 +68,12 @@ class Ttls:
     def short_s(self, client: str) -> list[float]:
         """Return a client's short TTLs."""
         return [ttl_s for ttl_s in self._ttls_s[client].values() if ttl_s <= SHORT_S_MAX]
+
+    def checked_s(self, client: str, point: Point) -> list[float]:
+        """Return anyone's short TTLs of the keys that a client has just found, and now uses."""
+        keys = {*self._found.get(client, ())}.intersection(() if point.result else point.subjects)
+        pairs = (pair for ttls_s in self._ttls_s.values() for pair in ttls_s.items())
+        return [ttl_s for key, ttl_s in pairs if ttl_s <= SHORT_S_MAX and key_text(key) in keys]
 
     def long_s(self, client: str, living: Iterable[str]) -> list[tuple[bytes, float]]:
         """Return a client's long TTLs that are targets now, each with its key."""

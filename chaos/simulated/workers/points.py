@@ -9,7 +9,8 @@ import traceback
 import zlib
 from collections.abc import Iterable
 from types import FrameType
-from typing import Final
+from typing import Any, Final
+from weakref import WeakValueDictionary
 
 import attrs
 import trio
@@ -40,6 +41,8 @@ PLUMBING: Final = (
 )
 """Modules that only pass on the calls of a library, and so are not shown as its line."""
 CLIENTS: Final = ("redis.", "valkey.")
+ASYNCIO_CALLERS: Final = WeakValueDictionary[int, "asyncio.Task[Any]"]()
+"""The tasks behind the values of `Point.caller`."""
 
 
 @attrs.frozen
@@ -136,7 +139,10 @@ def _caller() -> int:
         task = asyncio.current_task(loop)
     elif trio.lowlevel.in_trio_task():
         task = trio.lowlevel.current_task()
-    return hash((threading.current_thread(), task))
+    caller = hash((threading.current_thread(), task))
+    if isinstance(task, asyncio.Task):
+        ASYNCIO_CALLERS[caller] = task
+    return caller
 
 
 def _located(frame: FrameType, line: int) -> tuple[str, str]:

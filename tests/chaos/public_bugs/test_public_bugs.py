@@ -26,6 +26,13 @@ CASES = [
     ("redis_py_2624", "redis==4.5.5 async-timeout", None),
     ("redis_py_4121", "redis==8.0.0 async-timeout", "the connection has leaked"),
     ("redis_py_4121", "redis==8.2.1 async-timeout", None),
+    ("rq_2061", "rq==1.16.1", "the job is listed as failed"),
+    ("rq_2061", "rq==1.16.2", None),
+    ("dramatiq_431", "dramatiq==2.2.1", "the message ran twice"),
+    ("arq_482", "arq==0.26.1", "the retry ran early"),
+    ("arq_482", "arq==0.26.3", None),
+    ("walrus_183", "walrus==0.9.2 redis==4.5.5 async-timeout", "the limiter raised TypeError"),
+    ("walrus_183", "walrus==0.9.3 redis==4.5.5 async-timeout", None),
 ]
 
 

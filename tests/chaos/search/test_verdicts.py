@@ -89,8 +89,8 @@ def test_outcomes(project):
 def test_a_pass_says_what_was_tested(project):
     lines = dict(re.findall(r"^test_app.py::test_(\w+): (.*)$", project.output, re.MULTILINE))
     assert re.fullmatch(
-        r"2 seeds, 1 fault \(lose_replies 1\) at test_app.py:\d+; 2 cache calls, 1 failed"
-        "; 1 worker at a time",
+        r"2 seeds, 2 faults \(lose_replies 2\) at test_app.py:\d+; 4 cache calls, 2 failed"
+        "; 1 worker at a time; 2 systematic runs covered 1 of 1 fault point",
         lines["random_faults"],
     )
     assert lines["placed_fault"].startswith(
