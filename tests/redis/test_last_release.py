@@ -26,6 +26,7 @@ SIZES = 256, 257, 512, 513, 100_000
 """Around the sizes from which the releases give a string a row of its own, and a large answer."""
 TASK = bytes(1000)
 TASKS = 50
+COLLECTIONS = 2
 PROLONG = "redis.call('EXPIRE', KEYS[1], 600) return redis.call('GET', KEYS[1])" + " " * 2000
 
 
@@ -92,7 +93,7 @@ def read_and_change(node, strings):
             assert client.pipeline().get(key).persist(key).execute() == [value, True]
             strings[key] = random.Random(value).randbytes(len(value))
             assert client.set(key, strings[key], get=True) == value
-        assert client.dbsize() == len(strings)
+        assert client.dbsize() == len(strings) + COLLECTIONS
 
 
 def work_under_load(node):
@@ -112,7 +113,24 @@ def take_all_work(node):
     with redis_at(node, 16) as client:
         assert client.lpop("tasks", 2 * TASKS) == [TASK] * TASKS
         assert client.getdel("bits") == b"@" + bytes(1999) + b"end"
-        wait_for(lambda: client.dbsize() == len(SIZES))
+        wait_for(lambda: client.dbsize() == len(SIZES) + COLLECTIONS)
+
+
+def change_collections(node, elements, fields):
+    """Check a list with gaps and a hash whose leaves are spliced, and then change both."""
+    with redis_at(node, 16) as client:
+        assert client.lrange("list", 0, -1) == elements
+        assert client.lindex("list", 700) == (elements[700] if elements else None)
+        assert client.hgetall("hash") == fields
+        new = [b"%d" % (len(fields) + number) for number in range(200 if fields else 3000)]
+        fields.update(zip(new, new, strict=True))
+        client.hset("hash", mapping=dict(zip(new, new, strict=True)))
+        elements += new
+        client.rpush("list", *new)
+        for at in (500, 500, len(elements) - 50):
+            elements.insert(at, b"inserted %d" % len(elements))
+            assert client.linsert("list", "before", elements[at + 1], elements[at]) == len(elements)
+        assert client.lpop("list") == elements.pop(0)
 
 
 def takeovers(node):
@@ -127,12 +145,14 @@ async def test_each_release_leads_for_the_other_and_reads_what_that_has_stored(t
     command = (*python_with(tmp_path / "{node}"), "-m", "cluster.node")
     options = (*UNHURRIED, "--resp", "127.0.0.1:0")
     strings = {b"s%d" % size: bytes(size) for size in SIZES}
+    elements, fields = [], {}
     logs = tmp_path / "logs"
     async with launch_cluster(3, options=options, command=command, log_dir=logs) as cluster:
         leader, *others = cluster.nodes
         with redis_at(leader, 16) as client:
             client.mset(strings)
         for node in cluster.nodes:
+            await trio.to_thread.run_sync(change_collections, node, elements, fields)
             await trio.to_thread.run_sync(read_and_change, node, strings)
         assert [*map(takeovers, cluster.nodes)] == [1, 0, 0]
 
@@ -140,6 +160,8 @@ async def test_each_release_leads_for_the_other_and_reads_what_that_has_stored(t
         await leader.kill()
         await trio.to_thread.run_sync(take_all_work, others[0])
         await trio.to_thread.run_sync(read_and_change, others[0], strings)
+        for _ in range(2):
+            await trio.to_thread.run_sync(change_collections, others[0], elements, fields)
         await leader.restart()
         await trio.to_thread.run_sync(read_and_change, leader, strings)
         assert takeovers(leader) == 1, "the other release leads now"

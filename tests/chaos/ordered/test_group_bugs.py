@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 
 from chaos.history.violation import QUEUES, REDIS_ANSWERS
-from cluster.redis.core.ordered.commands.stream_notes import PendingEntry, StreamGroup, StreamNotes
+from cluster.redis.core.ordered.commands.stream_notes import StreamGroup, StreamNotes
 from tests.chaos.kit.search import search_runs
 from tests.chaos.ordered.test_planted_bugs import LOAD, play
 
@@ -26,7 +26,7 @@ def groups_never_advance():
 
 
 def nothing_is_pending():
-    return never_noted(lambda note: isinstance(note, PendingEntry))
+    return patch.object(StreamNotes, "put_pending", lambda *_: None)
 
 
 async def queues(world):

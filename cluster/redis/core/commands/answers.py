@@ -6,8 +6,11 @@ writes as lists and values.
 """
 
 import enum
+from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
+from functools import lru_cache
+from itertools import accumulate, chain, islice
 from math import isfinite
 from typing import Any, Final, Self, TypeAlias
 
@@ -222,6 +225,7 @@ PIECE_BYTES: Final = 256 * 1024
 """Writing a list pauses after this many items, or this many bytes of texts."""
 
 _END: Final = b"\r\n"
+_FEW_ITEMS: Final = 4
 _EXACT: Final = 2.0**62
 """Integers up to this are written with all their digits."""
 _ZEROS_MAX: Final = 7
@@ -292,8 +296,23 @@ def _write(parts: list[bytes], answer: Answer, protocol: int) -> None:
     else:
         head, items = _opened(answer, protocol)
         parts.append(head)
+        _write_all(parts, items, protocol)
+
+
+def _write_all(parts: list[bytes], items: Collection[Any], protocol: int) -> None:
+    """Append the items of a list. If all are values, they are encoded in one call."""
+    if len(items) > _FEW_ITEMS and {*map(type, items)} == {bytes}:
+        lines = [b""] * (2 * len(items) + 1)
+        lines[:-1:2], lines[1::2] = map(_length_line, map(len, items)), items
+        parts.append(_END.join(lines))
+    else:
         for each in items:
             _write(parts, each, protocol)
+
+
+@lru_cache(maxsize=1024)
+def _length_line(length: int) -> bytes:
+    return b"$%d" % length
 
 
 def _marked(text: bytes, protocol: int) -> bytes:
@@ -310,7 +329,7 @@ def _opened(
     """The line with which a list, set or map begins, and the items that follow."""
     if isinstance(answer, dict):
         kind, count = (b"%", len(answer)) if protocol >= RESP3 else (b"*", 2 * len(answer))
-        return b"%b%d\r\n" % (kind, count), [part for pair in answer.items() for part in pair]
+        return b"%b%d\r\n" % (kind, count), [*chain.from_iterable(answer.items())]
     if isinstance(answer, MapItems) and protocol >= RESP3:
         return b"%%%d\r\n" % (len(answer) // 2), answer
     if isinstance(answer, MapOfPairs) and protocol == RESP3:
@@ -329,14 +348,17 @@ def pieces(answer: Answer, protocol: int) -> Iterator[bytes]:
         yield encoded(answer, protocol)
         return
     head, items = _opened(answer, protocol)
-    parts, size_bytes = [head], 0
-    for count, each in enumerate(items, 1):
-        _write(parts, each, protocol)
-        size_bytes += len(each) if isinstance(each, bytes) else 0
-        if not count % PIECE_ITEMS or size_bytes >= PIECE_BYTES:
+    parts, rest = [head], iter(items)
+    while some := [*islice(rest, PIECE_ITEMS)]:
+        sizes = [len(each) if isinstance(each, bytes) else 0 for each in some]
+        offsets, end = [*accumulate(sizes, initial=0)], 0
+        while (begin := end) < len(some):
+            end = bisect_left(offsets, offsets[begin] + PIECE_BYTES)
+            _write_all(parts, some[begin:end], protocol)
             yield b"".join(parts)
-            parts, size_bytes = [], 0
-    yield b"".join(parts)
+            parts = []
+    if parts:
+        yield head
 
 
 def bytes_in(answer: Answer) -> int:

@@ -93,7 +93,7 @@ def hget(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 def hmget(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """HMGET key field [field ...]."""
-    return list(map(cell.members(Hash).get, arguments))
+    return list(map(cell.members(Hash).among(arguments).get, arguments))
 
 
 def hgetall(cell: Value, _: Sequence[bytes]) -> Answer:
@@ -179,7 +179,10 @@ def hrandfield(cell: Value, arguments: Sequence[bytes]) -> Answer:
     if len(arguments) > 1 and not has_values:
         raise CommandError(SYNTAX)
     names = chosen(cell, fields, picks_in(arguments[0], has_pairs=has_values))
-    return Pairs([name, fields[name]] for name in names) if has_values else list[Answer](names)
+    if not has_values:
+        return list[Answer](names)
+    values = fields.among(names)
+    return Pairs([name, values[name]] for name in cell.counted(names))
 
 
 # ---------------------------------------------------------------------- sets
@@ -203,8 +206,7 @@ def srem(cell: Value, arguments: Sequence[bytes]) -> Answer:
 def without(cell: Value, members: Named[Any], names: Sequence[bytes]) -> int:
     """Remove members of the collection of a key; returns how many were removed."""
     before = len(members)
-    for name in names:
-        members.pop(name, None)
+    members.remove(names)
     if len(members) < before:
         cell.keep(members)
     return before - len(members)
@@ -222,7 +224,7 @@ def sismember(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 def smismember(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """SMISMEMBER key member [member ...]."""
-    members = cell.members(Set)
+    members = cell.members(Set).among(arguments)
     return [int(name in members) for name in arguments]
 
 

@@ -7,14 +7,13 @@ iterates.
 """
 
 import random
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Protocol, TypeVar, overload
 
 from cluster.redis.core.commands.cell import Patches
 from cluster.redis.core.commands.packed import Hash, List, Ranked, Set, SortedSet
 
 _V = TypeVar("_V")
-_D = TypeVar("_D")
 T = TypeVar("T")
 
 
@@ -23,12 +22,14 @@ class Elements(Protocol):
 
     def __len__(self) -> int: ...
     def __iter__(self) -> Iterator[bytes]: ...
-    def __reversed__(self) -> Iterator[bytes]: ...
     def __getitem__(self, at: int, /) -> bytes: ...
     def __setitem__(self, at: int, element: bytes, /) -> None: ...
 
     def part(self, places: range) -> list[bytes]:
         """The elements at these places."""
+
+    def find(self, element: bytes, compared_max: int, *, is_left: bool) -> Iterator[int]:
+        """The distances from one end of the elements that equal this one, below `compared_max`."""
 
     def push(self, elements: Sequence[bytes], *, is_left: bool) -> None:
         """Add elements at one end, one after the other."""
@@ -52,14 +53,16 @@ class Named(Protocol[_V]):
     def __len__(self) -> int: ...
     def __iter__(self) -> Iterator[bytes]: ...
     def __contains__(self, name: object, /) -> bool: ...
-    def __getitem__(self, name: bytes, /) -> _V: ...
     def __setitem__(self, name: bytes, value: _V, /) -> None: ...
 
     def get(self, name: bytes, /) -> _V | None:
         """The value of a name; None if it is absent."""
 
-    def pop(self, name: bytes, default: _D, /) -> _V | _D:
-        """Remove a name, if it is there."""
+    def among(self, names: Iterable[bytes], /) -> Mapping[bytes, _V]:
+        """The values of those of some names that are there, and maybe of others."""
+
+    def remove(self, names: Iterable[bytes], /) -> None:
+        """Remove those of some names that are there."""
 
     def update(self, pairs: Iterable[tuple[bytes, _V]], /) -> None:
         """Set the values of names."""
@@ -84,9 +87,9 @@ class Scores(Named[float], Protocol):
     """A sorted set."""
 
     def by_score(
-        self, min_score: float, max_score: float, *, is_reversed: bool
+        self, min_score: float, max_score: float, *, is_reversed: bool, skip: int = 0
     ) -> Iterable[Ranked]:
-        """The members with scores from `min_score` to `max_score`, in order."""
+        """The members with scores from `min_score` to `max_score`, in order, after `skip`."""
 
     def count(self, min_score: float, max_score: float) -> int:
         """How many members `by_score` would give."""
@@ -94,11 +97,10 @@ class Scores(Named[float], Protocol):
     def rank(self, name: bytes, score: float) -> int:
         """The place of a member."""
 
-    def part(self, places: range) -> list[Ranked]:
-        """The members at these places."""
-
-    def by_name(self, start: bytes, stop: bytes | None, *, is_reversed: bool) -> Iterable[Ranked]:
-        """The members with names from `start` on and before `stop`, if there is one, in order."""
+    def by_name(
+        self, start: bytes, stop: bytes | None, *, is_reversed: bool, skip: int = 0
+    ) -> Iterable[Ranked]:
+        """The same for the names from `start` on and before `stop`, if there is one."""
 
 
 class Value(Protocol):

@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 from itertools import islice
-from operator import indexOf
 from typing import Final
 
 from cluster.core.storage.integers import INTEGER_MAX
@@ -141,9 +140,8 @@ def linsert(cell: Value, arguments: Sequence[bytes]) -> Answer:
     items = cell.members(List)
     if not items:
         return 0
-    try:
-        at = indexOf(items, pivot)
-    except ValueError:
+    at = next(items.find(pivot, len(items), is_left=True), None)
+    if at is None:
         return -1
     items.insert(at + 1 if where == b"AFTER" else at, element)
     cell.keep(items)
@@ -171,7 +169,7 @@ def lpos(cell: Value, arguments: Sequence[bytes]) -> Answer:
     count = given.get(b"COUNT")
     compared_max = given.get(b"MAXLEN")
     items = cell.members(List)
-    seen = enumerate(islice(items if rank > 0 else reversed(items), compared_max or None))
-    equal = (at if rank > 0 else len(items) - 1 - at for at, item in seen if item == element)
+    distances = items.find(element, compared_max or len(items), is_left=rank > 0)
+    equal = (at if rank > 0 else len(items) - 1 - at for at in distances)
     places = islice(equal, abs(rank) - 1, None)
     return next(places, None) if count is None else list(islice(places, count or None))

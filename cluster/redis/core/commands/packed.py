@@ -14,8 +14,10 @@ empty collection does not exist: its key is deleted. `interface` explains their 
 """
 
 import random
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import compress, repeat
+from operator import eq
 from types import NoneType
 from typing import Any, Final, TypeAlias, TypeVar
 
@@ -38,6 +40,11 @@ class List(list[bytes]):
     def part(self, places: range) -> list[bytes]:
         """The elements at these places."""
         return self[places.start : places.stop]
+
+    def find(self, element: bytes, compared_max: int, *, is_left: bool) -> Iterator[int]:
+        """The distances from one end of the elements that equal this one."""
+        elements = self if is_left else reversed(self)
+        return compress(range(compared_max), map(eq, elements, repeat(element)))
 
     def push(self, elements: Sequence[bytes], *, is_left: bool) -> None:
         """Add elements at one end."""
@@ -70,6 +77,15 @@ class List(list[bytes]):
 class _Names(dict[bytes, _V]):
     __slots__ = ()
 
+    def among(self, names: Iterable[bytes], /) -> Mapping[bytes, _V]:  # noqa: ARG002
+        """All items: they have been read anyway."""
+        return self
+
+    def remove(self, names: Iterable[bytes], /) -> None:
+        """Remove names."""
+        for name in names:
+            self.pop(name, None)
+
     def page(self, cursor: int, count: int) -> tuple[int, Iterable[tuple[bytes, _V]]]:  # noqa: ARG002
         """All items: they have been read anyway."""
         return 0, self.items()
@@ -96,10 +112,12 @@ class SortedSet(_Names[float]):
 
     __slots__ = ()
 
-    def by_score(self, min_score: float, max_score: float, *, is_reversed: bool) -> list[Ranked]:
+    def by_score(
+        self, min_score: float, max_score: float, *, is_reversed: bool, skip: int = 0
+    ) -> list[Ranked]:
         """The members within a range of scores."""
         found = [(score, name) for name, score in self.items() if min_score <= score <= max_score]
-        return sorted(found, reverse=is_reversed)
+        return sorted(found, reverse=is_reversed)[skip:]
 
     def count(self, min_score: float, max_score: float) -> int:
         """How many members `by_score` would give."""
@@ -109,14 +127,12 @@ class SortedSet(_Names[float]):
         """The place of a member."""
         return sum(map((score, name).__gt__, zip(self.values(), self, strict=True)))
 
-    def part(self, places: range) -> list[Ranked]:
-        """The members at these places."""
-        return sorted(zip(self.values(), self, strict=True))[places.start : places.stop]
-
-    def by_name(self, start: bytes, stop: bytes | None, *, is_reversed: bool) -> list[Ranked]:
+    def by_name(
+        self, start: bytes, stop: bytes | None, *, is_reversed: bool, skip: int = 0
+    ) -> list[Ranked]:
         """The members within a range of names."""
         names = [name for name in self if start <= name and (stop is None or name < stop)]
-        return sorted([(self[name], name) for name in names], reverse=is_reversed)
+        return sorted([(self[name], name) for name in names], reverse=is_reversed)[skip:]
 
 
 Collection: TypeAlias = list[bytes] | Hash | Set | SortedSet

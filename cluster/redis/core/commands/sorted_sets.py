@@ -67,15 +67,17 @@ def zadd(cell: Value, arguments: Sequence[bytes]) -> Answer:
     members = cell.members(SortedSet)
     added = changed = 0
     score: float | None = None
-    for given, member in pairs:
-        before = members.get(member)
+    stored, scores = members.among(member for _, member in pairs), dict[bytes, float]()
+    for given, member in cell.counted(pairs):
+        before = scores.get(member, stored.get(member))
         score = _new_score(before, given, options)
         if score is not None and score != before:
-            members[member] = without_negative_zero(score)
+            scores[member] = without_negative_zero(score)
             if before is None:
                 added += 1
             changed += 1
     if changed:
+        members.update(scores.items())
         cell.keep(members)
     if b"INCR" in options:
         return score
@@ -171,7 +173,7 @@ def zscore(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 def zmscore(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZMSCORE key member [member ...]."""
-    return list(map(cell.members(SortedSet).get, arguments))
+    return list(map(cell.members(SortedSet).among(arguments).get, arguments))
 
 
 def zrank(cell: Value, arguments: Sequence[bytes]) -> Answer:
@@ -209,7 +211,10 @@ def zrandmember(cell: Value, arguments: Sequence[bytes]) -> Answer:
     if len(arguments) > 1 and not has_scores:
         raise CommandError(SYNTAX)
     names = chosen(cell, members, picks_in(arguments[0], has_pairs=has_scores))
-    return members_answer([(members[name], name) for name in names], has_scores=has_scores)
+    if not has_scores:
+        return list[Answer](names)
+    scores = members.among(names)
+    return Pairs([name, scores[name]] for name in cell.counted(names))
 
 
 # ---------------------------------------------------------------------- ranges
@@ -269,10 +274,10 @@ def _within(cell: Value, first: bytes, last: bytes, wanted: _Range) -> Iterable[
         return _by_rank(cell, first, last, is_reversed=wanted.is_reversed)
     low, high = (last, first) if wanted.is_reversed else (first, last)
     by = _by_score if wanted.by == b"BYSCORE" else _by_name
-    rows = by(cell, low, high, is_reversed=wanted.is_reversed)
+    rows = by(cell, low, high, is_reversed=wanted.is_reversed, skip=max(0, wanted.offset))
     if wanted.offset < 0:
         return ()
-    return islice(islice(rows, wanted.offset, None), None if wanted.count < 0 else wanted.count)
+    return islice(rows, None if wanted.count < 0 else wanted.count)
 
 
 def _by_rank(cell: Value, first: bytes, last: bytes, *, is_reversed: bool = False) -> list[Ranked]:
@@ -280,19 +285,20 @@ def _by_rank(cell: Value, first: bytes, last: bytes, *, is_reversed: bool = Fals
     start, stop = integer(first), integer(last)
     members = _sorted(cell)
     places = places_of(len(members), start, stop)
-    length = len(members)
     if not places:
         return []
-    if is_reversed:
-        return members.part(range(length - places.stop, length - places.start))[::-1]
-    return members.part(places)
+    behind = len(members) - places.stop
+    is_turned = behind < places.start  # the other end is nearer
+    skip = min(behind, places.start)
+    found = members.by_score(-inf, inf, is_reversed=is_reversed != is_turned, skip=skip)
+    return [*islice(found, len(places))][:: -1 if is_turned else 1]
 
 
 def _by_score(
-    cell: Value, low: bytes, high: bytes, *, is_reversed: bool = False
+    cell: Value, low: bytes, high: bytes, *, is_reversed: bool = False, skip: int = 0
 ) -> Iterable[Ranked]:
     min_score, max_score = _bounds(low, high)
-    return _sorted(cell).by_score(min_score, max_score, is_reversed=is_reversed)
+    return _sorted(cell).by_score(min_score, max_score, is_reversed=is_reversed, skip=skip)
 
 
 def _bounds(low: bytes, high: bytes) -> tuple[float, float]:
@@ -310,7 +316,7 @@ def _bounds(low: bytes, high: bytes) -> tuple[float, float]:
 
 
 def _by_name(
-    cell: Value, low: bytes, high: bytes, *, is_reversed: bool = False
+    cell: Value, low: bytes, high: bytes, *, is_reversed: bool = False, skip: int = 0
 ) -> Iterable[Ranked]:
     """The members between two bounds: `[a` with a, `(a` without; `-` and `+` are none."""
     for bound in (low, high):
@@ -322,7 +328,7 @@ def _by_name(
     # A name with a zero byte appended is the next possible name.
     start = low[1:] + b"\0" * low.startswith(b"(")
     stop = None if high == b"+" else high[1:] + b"\0" * high.startswith(b"[")
-    return members.by_name(start, stop, is_reversed=is_reversed)
+    return members.by_name(start, stop, is_reversed=is_reversed, skip=skip)
 
 
 def range_to_store(cell: Value, arguments: Sequence[bytes]) -> list[Ranked]:

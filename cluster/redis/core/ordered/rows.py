@@ -8,9 +8,11 @@ which it changes in place. The draft becomes an ordinary value when the transact
 """
 
 import struct
+from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from itertools import chain, islice, starmap
 from math import inf
 from typing import Any, Final, TypeAlias, TypeVar
 
@@ -20,6 +22,7 @@ from sortedcontainers import SortedDict, SortedSet
 from cluster.core.types import CoreError
 from cluster.redis.core.ordered.consumer_activity import ConsumerVisits
 from cluster.redis.core.ordered.packing import UnpackError
+from cluster.redis.core.ordered.pages import Columns, size_of
 from cluster.redis.core.ordered.tree import EMPTY, MissingPagesError, PageCache, PageId, Row
 
 T = TypeVar("T")
@@ -30,10 +33,17 @@ STEP_BYTES: Final = 1024
 """A row is one **step** of work, and one more for so many of its bytes."""
 CHANGE_BYTES: Final = 100
 """What a change counts beside its bytes, since small ones take memory, too."""
-MISSED_MAX: Final = 1_000
-"""Most pages that `get_many` asks for at a time."""
+BATCH_ROWS: Final = 500
+BATCH_BYTES: Final = 64 * 1024
+"""Most rows that are read or written between two pauses. A block of a scan has few more bytes."""
+BLOCK_GROWTH: Final = 4
+"""A scan begins with one row, and reads so many times more in each further block."""
+WALKED_MAX: Final = 50
+"""A scan skips up to so many rows by reading them, and more by the counts of pages."""
 KEPT_AT_ONCE: Final = 500
 """Most keys for one call of `on_keep`."""
+REBUILT_SHARE: Final = 5
+"""Sorting the rest of the tail again is quicker than removing more than this share of it."""
 GAP_ROWS: Final = 8
 GAPS_MAX: Final = 16
 """So many runs of so many deleted rows are remembered, or each pop in a loop would pass them."""
@@ -106,6 +116,7 @@ class Rows:
         """For each change: the key, whether it had one before, and that one."""
         self._being_saved: Container[bytes] = ()
         """The keys that `changes` has handed out, and that the next tree may therefore have."""
+        self._saved_up_to = b""
         self._pause: Pause | None = None
         self._slice_steps = self._slice_left = inf
         self.allow(inf, inf)
@@ -145,17 +156,13 @@ class Rows:
     def spend(self, steps: int, size_bytes: int = 0) -> float:
         """Count work, and the bytes that it has read; returns the steps that are left."""
         steps += size_bytes // STEP_BYTES
-        self.steps_left -= steps
-        self._read_left -= size_bytes
-        if (
-            self.steps_left < 0
-            or self._read_left < 0
-            or self._written_bytes > self.command_bytes_max
-        ):
+        self.steps_left = steps_left = self.steps_left - steps
+        self._read_left = read_left = self._read_left - size_bytes
+        if steps_left < 0 or read_left < 0 or self._written_bytes > self.command_bytes_max:
             raise TooManyRowsError("too many steps or bytes")
         if self._pause:
             self._pace(steps)
-        return self.steps_left
+        return steps_left
 
     def foresee(self, steps: int, size_bytes: int) -> None:
         """Raise now if `spend` would raise for this work. Otherwise count nothing."""
@@ -210,76 +217,118 @@ class Rows:
         self.spend(1)
         return value
 
-    def get_many(self, keys: Iterable[bytes]) -> list[bytes | None]:
-        """The values of scattered keys. It misses all their pages at once, but no neighbours."""
-        values = list[bytes | None]()
-        missed = dict[PageId, None]()
+    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        """The values of up to `BATCH_ROWS` scattered keys. It misses all their pages at once."""
+        changes, cache, root = self._changes, self._cache, self.root
+        try:
+            values = [changes[key] if key in changes else cache.get(root, key) for key in keys]
+        except MissingPagesError:
+            values = None
+        if values is None:
+            return [*map(self._loaded(sorted(keys)).get, keys)]
+        self.spend(len(keys), sum(map(len, keys)) + sum(map(len, filter(None, values))))
+        return [bytes(value) if type(value) is bytearray else value for value in values]
+
+    def _loaded(self, keys: Sequence[bytes]) -> dict[bytes, bytes | None]:
+        """Read sorted keys. At a missing page, ask for those of all further keys, in that order."""
+        found = dict[bytes, bytes | None]()
+        stored = [key for key in keys if key not in self._changes]
         for key in keys:
             try:
-                values.append(self.get(key))
+                if key not in self._changes and not self._cache.has_leaf(self.root, key):
+                    self._cache.require(self.root, stored[bisect_left(stored, key) :])
             except MissingPagesError as missing:
-                missed[missing.ids[0]] = None
-                if len(missed) == MISSED_MAX:
-                    break
-        if missed:
-            first, *others = missed
-            raise MissingPagesError([first], others)
-        return values
+                self._wait_for(MissingPagesError(missing.ids[:1], missing.ids[1:]))
+            found[key] = self.get(key)
+        return found
 
-    def scan(self, start: bytes, stop: bytes, *, reverse: bool = False) -> Iterator[Row]:
-        """The rows from one key up to another, which is left out. Do not write meanwhile."""
-        gaps = self._gaps
-        edge = stop if reverse else start
-        # Skip the deleted rows that an earlier scan from this edge has passed.
-        gap_start, gap_stop = gaps.get((edge, reverse), (edge, edge))
-        if reverse:
-            stop = gap_start
-        else:
-            start = gap_stop
-        is_in_gap = True
-        for passed, (key, value) in enumerate(self._merged(start, stop, reverse), 1):
-            self.spend(1, len(key) + len(value or b""))
-            if value is not None:
-                is_in_gap = False
-                yield key, bytes(value)
-            elif is_in_gap and passed > GAP_ROWS:
-                gaps[edge, reverse] = (key, edge) if reverse else (edge, key)
+    def scan(
+        self, start: bytes, stop: bytes, *, reverse: bool = False, skip: int = 0
+    ) -> Iterator[Row]:
+        """The rows from one key up to another, which is left out. Do not write meanwhile.
+
+        It begins after `skip` rows, without reading most of these.
+        """
+        return chain.from_iterable(starmap(zip, self.blocks(start, stop, reverse, skip)))
+
+    def blocks(
+        self, start: bytes, stop: bytes, reverse: bool = False, skip: int = 0, speedup: int = 1
+    ) -> Iterator[Columns]:
+        """The rows of `scan`, in blocks that are not empty.
+
+        A caller that takes less time for each row gives its `speedup`, and gets longer slices.
+        """
+        if skip > WALKED_MAX:
+            start, stop, skip = self._skipped(start, stop, skip, reverse)
+        gaps, edge = self._gaps, stop if reverse else start
+        if gap := gaps.get((edge, reverse)):  # an earlier scan from this edge has passed it
+            start, stop = (start, gap[0]) if reverse else (gap[1], stop)
+        rows_max, deleted = min(1 + skip, BATCH_ROWS), 0.0
+        while start < stop:
+            keys, values, read, end = self._block(start, stop, rows_max, reverse)
+            if not read:
+                return
+            self._slice_left += read - read // speedup
+            self.spend(read, size_of(keys) + size_of(values))
+            start, stop = (start, end) if reverse else (end, stop)
+            if reverse:
+                keys, values = [*keys][::-1], [*values][::-1]
+            deleted += read - len(keys)
+            if deleted > GAP_ROWS:
+                if keys:
+                    end = keys[0] + b"\0" if reverse else keys[0]
+                gaps[edge, reverse] = (end, edge) if reverse else (edge, end)
                 if len(gaps) > GAPS_MAX:
                     del gaps[next(iter(gaps))]
+            if keys:
+                deleted = -inf  # the gap has ended
+            if skip < len(keys):
+                yield (keys[skip : len(keys)], values[skip : len(keys)]) if skip else (keys, values)
+            skip = max(0, skip - len(keys))
+            rows_max = min(BLOCK_GROWTH * rows_max, BATCH_ROWS)
 
-    def _merged(
-        self, start: bytes, stop: bytes, reverse: bool
-    ) -> Iterator[tuple[bytes, bytes | bytearray | None]]:
-        """The stored rows of a range, overlaid with the changes; a deleted row has None."""
-        stored = self._stored(start, stop, reverse)
-        row = next(stored, None)
+    def _block(
+        self, start: bytes, stop: bytes, rows_max: int, reverse: bool
+    ) -> tuple[Sequence[bytes], Sequence[bytes], int, bytes]:
+        """Read the first or last stored rows of a range, and overlay them with the changes.
+
+        Returns their keys and values in ascending order, their number including deleted ones, and
+        the bound of the rest of the range.
+        """
+        keys, values = self._in_tree(self._cache.block, start, stop, rows_max, reverse)
+        if keys:
+            start, stop = (keys[0], stop) if reverse else (start, keys[len(keys) - 1] + b"\0")
+        changed, size_bytes = dict[bytes, bytes | None](), 0
         for key in self._changes.irange(start, stop, inclusive=(True, False), reverse=reverse):
-            while row is not None and (row[0] >= key if reverse else row[0] <= key):
-                if row[0] != key:
-                    yield row
-                row = next(stored, None)
-            yield key, self._changes[key]
-        if row is not None:
-            yield row
-            yield from stored
+            value = self._changes[key]
+            changed[key] = None if value is None else bytes(value)
+            size_bytes += len(value or b"")
+            if len(changed) == rows_max or size_bytes > BATCH_BYTES:
+                start, stop = (key, stop) if reverse else (start, key + b"\0")
+                break
+        read = len(keys)
+        if changed:
+            stored = zip(keys, values, strict=True)
+            rows = {key: value for key, value in stored if start <= key < stop} | changed
+            living = {key: value for key, value in rows.items() if value is not None}
+            keys = sorted(living)
+            read, values = len(rows), [*map(living.__getitem__, keys)]
+        return keys, values, read, start if reverse else stop
 
-    def _stored(self, start: bytes, stop: bytes, reverse: bool) -> Iterator[Row]:
-        """The rows of a range in the tree. After a wait for pages, it resumes behind the last."""
-        row = None
-        while True:
-            try:
-                for row in self._cache.scan(self.root, start, stop, reverse=reverse):
-                    yield row
-            except MissingPagesError as missing:
-                self._wait_for(missing)
-                if row is not None:
-                    last_key, _ = row
-                    if reverse:
-                        stop = last_key
-                    else:
-                        start = last_key + b"\0"
-            else:
-                return
+    def _skipped(
+        self, start: bytes, stop: bytes, skip: int, reverse: bool
+    ) -> tuple[bytes, bytes, int]:
+        """Skip most of some rows by counts; returns the rest of the range, and of `skip`."""
+        added, _ = self._differences(start, stop) if start < stop else (skip, 0)
+        if skip <= added:
+            return start, stop, skip
+        stored, key = self._in_tree(self._cache.skip, start, stop, skip - added, reverse)
+        if not key:
+            return start, start, 0
+        bound = key + b"\0" if reverse else key
+        added, removed = self._differences(*((bound, stop) if reverse else (start, bound)))
+        skip -= stored + added - removed
+        return (start, bound, skip) if reverse else (bound, stop, skip)
 
     def count(self, start: bytes, stop: bytes) -> int:
         """How many rows `scan` would give, without reading them."""
@@ -287,15 +336,6 @@ class Rows:
             return 0
         added, removed = self._differences(start, stop)
         return self._in_tree(self._cache.skip, start, stop, inf)[0] + added - removed
-
-    def near(self, start: bytes, stop: bytes, place: int) -> bytes:
-        """A key of a range with at most `place` rows before it, and not many fewer."""
-        added, _ = self._differences(start, stop)
-        skipped_max = place - added
-        if skipped_max <= 0:
-            return start
-        _, key = self._in_tree(self._cache.skip, start, stop, skipped_max)
-        return key or start
 
     def _differences(self, start: bytes, stop: bytes) -> list[int]:
         """How many rows of a range the changes add to the tree, and how many they remove."""
@@ -322,6 +362,20 @@ class Rows:
         """Delete a key, whether or not it exists."""
         self._change(key, None)
 
+    def change_many(self, rows: Mapping[bytes, bytes | None]) -> None:
+        """Set the values of up to about `BATCH_ROWS` keys; None deletes a key."""
+        changes = self._changes
+        size_bytes = sum(map(len, rows)) + sum(map(len, filter(None, rows.values())))
+        self._written_bytes += size_bytes + CHANGE_BYTES * len(rows)
+        self.spend(len(rows) + size_bytes // STEP_BYTES)
+        self._undo.extend(
+            zip(rows, map(changes.__contains__, rows), map(changes.get, rows), strict=True)
+        )
+        changes.update(rows)
+        if self._uncounted is not None or self._gaps:
+            for key in rows:
+                self._note_change(key)
+
     def patch(self, key: bytes, parts: Mapping[int, bytes], size_bytes: int) -> None:
         """Pad a value with zeros to a size, and overwrite its parts at some offsets."""
         draft = self._draft_of(key)
@@ -344,12 +398,13 @@ class Rows:
         return draft
 
     def _change(self, key: bytes, value: bytes | None) -> None:
-        size_bytes = len(key) + len(value or b"")
+        changes, size_bytes = self._changes, len(key) + len(value or b"")
         self._written_bytes += size_bytes + CHANGE_BYTES
         self.spend(1 + size_bytes // STEP_BYTES)
-        self._undo.append((key, key in self._changes, self._changes.get(key)))
-        self._changes[key] = value
-        self._note_change(key)
+        self._undo.append((key, key in changes, changes.get(key)))
+        changes[key] = value
+        if self._uncounted is not None or self._gaps:
+            self._note_change(key)
 
     def _note_change(self, key: bytes) -> None:
         """Drop what `count` and `scan` remember about a key."""
@@ -446,16 +501,22 @@ class Rows:
         return b"".join(self._written.values())
 
     def changes(self, steps_max: float = inf) -> dict[bytes, bytes | None]:
-        """Return the first changes of the tail for a `TreeRewrite`; they count as being saved."""
+        """Return adjacent changes of the tail for a `TreeRewrite`; they count as being saved.
+
+        Successive calls go round the keys, so each takes the changes that have gathered longest.
+        """
         assert not self._undo, "no transaction is open"
-        first = dict[bytes, bytes | None]()
-        for key in self._changes:
-            first[key] = self._changes[key]
+        tail, some = self._changes, dict[bytes, bytes | None]()
+        at = tail.bisect_right(self._saved_up_to)
+        self._saved_up_to = b""
+        for key in chain(tail.islice(at), tail.islice(0, at)):
+            some[key] = tail[key]
             steps_max -= 1 + len(self._written[key]) // STEP_BYTES
             if steps_max < 0:
+                self._saved_up_to = key
                 break
-        self._being_saved = set(first)
-        return first
+        self._being_saved = set(some)
+        return some
 
     @property
     def tail_rows(self) -> int:
@@ -467,10 +528,21 @@ class Rows:
         assert not self._undo, "no transaction is open"
         self.root, self._uncounted = root, None
         self._being_saved = ()
-        for key, value in changes.items():
-            if self._changes[key] == value:
-                del self._changes[key]
-                self.tail_bytes -= len(self._written.pop(key))
+        tail = self._changes
+        saved = [key for key, value in changes.items() if tail[key] == value]
+        self.tail_bytes -= sum(map(len, map(self._written.pop, saved)))
+        if len(saved) * REBUILT_SHARE > len(tail):
+            self._changes = SortedDict({key: tail[key] for key in self._written})
+        else:
+            for key in saved:
+                del tail[key]
+
+
+def batches(items: Iterable[T]) -> Iterator[list[T]]:
+    """Divide items into lists of up to `BATCH_ROWS`."""
+    rest = iter(items)
+    while some := [*islice(rest, BATCH_ROWS)]:
+        yield some
 
 
 def _overwrite(draft: bytearray, parts: Mapping[int, bytes | bytearray]) -> None:

@@ -105,9 +105,7 @@ class Snapshot:
 
     def _left_ms(self, place: int) -> int:
         """The time left to the key at a place in the order of expiry."""
-        start = self._rows.near(layout.EXPIRY, _AFTER_EXPIRIES, place)
-        skipped = place - self._rows.count(layout.EXPIRY, start)
-        key, _ = next(islice(self._rows.scan(start, _AFTER_EXPIRIES), skipped, None))
+        key, _ = next(self._rows.scan(layout.EXPIRY, _AFTER_EXPIRIES, skip=place))
         end_ms = int.from_bytes(key[len(layout.EXPIRY) : -layout.DIGEST_BYTES])
         return max(0, end_ms - self._wall_ms)
 

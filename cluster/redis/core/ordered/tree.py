@@ -1,9 +1,5 @@
 """A B-tree whose pages never change: a change writes new pages, up to a new root.
 
-A page is its height in one byte, and a packed list of its keys and then its values. A leaf has
-height 0. The values of all other pages are the ids of their children, and the keys the lowest key
-below each child.
-
 The id of a page is never used for another one. So any copy of a page is right, wherever and
 whenever it was read.
 """
@@ -11,21 +7,30 @@ whenever it was read.
 from bisect import bisect_left, bisect_right
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import accumulate, pairwise
+from itertools import accumulate, pairwise, repeat
+from operator import add
 from typing import Final, TypeAlias
 
-import attrs
-
 from cluster.core.types import CoreError
-from cluster.redis.core.ordered.packing import SIZE_BYTES, packed_pieces, unpacked
+from cluster.redis.core.ordered.packing import SIZE_BYTES, packed_pieces
+from cluster.redis.core.ordered.pages import (
+    PACKED_ROWS_MIN,
+    Columns,
+    PackedColumn,
+    TreePage,
+    columns_in,
+)
 
 PageId: TypeAlias = bytes
 Row: TypeAlias = tuple[bytes, bytes]
 
 EMPTY: Final[PageId] = b""
 """The root of a tree without rows."""
-ROW_MEMORY_BYTES: Final = 80
-"""Memory that a row of a page takes beside its bytes."""
+SPLICED_SHARE: Final = 4
+"""A leaf is spliced, not rebuilt, if it has at least so many rows for each change. It is rebuilt
+anyway if it overflows, or if it shrinks to this share of a page, so that it can be merged."""
+SPARE_SHARE: Final = 8
+"""Leaves that are rebuilt together keep this share free, or the next batch would overflow all."""
 COUNTS_MAX: Final = 200_000
 """Most pages of which the number of rows is remembered."""
 
@@ -42,25 +47,6 @@ class MissingPagesError(CoreError):
         super().__init__("a page is not loaded")
         self.ids: Final = ids
         self.others = others
-
-
-@attrs.define
-class TreePage:
-    """One page; see the module."""
-
-    height: int
-    keys: list[bytes]
-    values: list[bytes]
-    memory_bytes: int
-
-    @property
-    def stored_bytes(self) -> int:
-        """Its size in the store."""
-        return self.memory_bytes - ROW_MEMORY_BYTES * len(self.keys)
-
-    def child_at(self, key: bytes) -> int:
-        """The position of the child that a key belongs to."""
-        return max(0, bisect_right(self.keys, key) - 1)
 
 
 class PageCache:
@@ -81,15 +67,14 @@ class PageCache:
 
     def load(self, page_id: PageId, data: bytes) -> None:
         """Add a page as it is stored; raises `UnpackError` if it is none."""
-        items = unpacked(data, 1)
-        count = len(items) // 2
-        self.add(page_id, data, items[:count], items[count:])
+        self.add(page_id, data, *columns_in(data))
 
-    def add(self, page_id: PageId, data: bytes, keys: list[bytes], values: list[bytes]) -> None:
+    def add(
+        self, page_id: PageId, data: bytes, keys: Sequence[bytes], values: Sequence[bytes]
+    ) -> None:
         """Add a page whose keys and values are known."""
         self.drop(page_id)
-        page = TreePage(data[0], keys, values, len(data) + ROW_MEMORY_BYTES * len(keys))
-        self._pages[page_id] = page
+        page = self._pages[page_id] = TreePage(data[0], keys, values, len(data))
         self.memory_bytes += page.memory_bytes
 
     def drop(self, page_id: PageId) -> None:
@@ -131,45 +116,66 @@ class PageCache:
             return None
         page = self.page(root)
         while page.height:
-            page = self.page(page.values[page.child_at(key)], page.values)
-        at = page.child_at(key)
-        return page.values[at] if page.keys[at] == key else None
+            page = self.page(page.values[(bisect_right(page.keys, key) or 1) - 1], page.values)
+        return page.get(key)
 
-    def scan(self, root: PageId, start: bytes, stop: bytes, *, reverse: bool) -> Iterator[Row]:
-        """The rows from one key up to another, which is left out."""
-        return iter(()) if root == EMPTY else self._scan(self.page(root), start, stop, reverse)
+    def has_leaf(self, root: PageId, key: bytes) -> bool:
+        """Whether all pages are loaded that `get` needs in a tree with rows."""
+        page = self._pages.get(root)
+        while page and page.height:
+            page = self._pages.get(page.values[page.child_at(key)])
+        return page is not None
 
-    def _scan(self, page: TreePage, start: bytes, stop: bytes, reverse: bool) -> Iterator[Row]:
-        keys, values = page.keys, page.values
-        first = page.child_at(start) if page.height else bisect_left(keys, start)
-        places = range(first, bisect_left(keys, stop))
-        for at in reversed(places) if reverse else places:
-            if page.height:
-                yield from self._scan(self.page(values[at], values), start, stop, reverse)
-            else:
-                yield keys[at], values[at]
+    def block(
+        self, root: PageId, start: bytes, stop: bytes, rows_max: int, reverse: bool
+    ) -> Columns:
+        """The first or last rows of a range, all from one leaf and in ascending order."""
+        return self._block(self.page(root), start, stop, rows_max, reverse) if root else ((), ())
 
-    def skip(self, root: PageId, start: bytes, stop: bytes, rows_max: float) -> tuple[int, bytes]:
+    def _block(
+        self, page: TreePage, start: bytes, stop: bytes, rows_max: int, reverse: bool
+    ) -> Columns:
+        if page.height:
+            places = range(page.child_at(start), bisect_left(page.keys, stop))
+            for at in reversed(places) if reverse else places:
+                child = self.page(page.values[at], page.values)
+                keys, values = self._block(child, start, stop, rows_max, reverse)
+                if keys:
+                    return keys, values
+            return (), ()
+        count = len(page.keys)
+        last_key = page.keys[count - 1]
+        if last_key < start:
+            return (), ()
+        places = range(page.place(start), count if last_key < stop else page.place(stop))
+        places = places[-rows_max:] if reverse else places[:rows_max]
+        if not places:
+            return (), ()
+        return page.keys[places.start : places.stop], page.values[places.start : places.stop]
+
+    def skip(
+        self, root: PageId, start: bytes, stop: bytes, rows_max: float, reverse: bool = False
+    ) -> tuple[int, bytes]:
         """Skip up to `rows_max` rows of a range; returns how many, and the next key or `b""`."""
         if root == EMPTY:
             return 0, b""
         page = self.page(root)
-        end = bisect_left(page.keys, stop)
+        first, end = page.child_at(start) if page.height else page.place(start), page.place(stop)
+        places = range(first, end)[:: -1 if reverse else 1]
         if not page.height:
-            keys = page.keys[bisect_left(page.keys, start) : end]
-            if rows_max < len(keys):
-                return int(rows_max), keys[int(rows_max)]
-            return len(keys), b""
-        first = page.child_at(start)
+            if rows_max < len(places):
+                return int(rows_max), page.keys[places[int(rows_max)]]
+            return len(places), b""
         skipped = 0
-        children = page.values
-        for at in range(first, end):
-            is_within_range = first < at < end - 1
-            count = self._count(children[at], children) if is_within_range else 0
-            key = b""
+        children, counts = page.values, self._counts
+        for at in places:
             # Look into a child at an end of the range, or one in which the skip ends.
-            if not count or skipped + count > rows_max:
-                count, key = self.skip(children[at], start, stop, rows_max - skipped)
+            if first < at < end - 1:
+                count = counts.get(children[at]) or self._count(children[at], children)
+                if skipped + count <= rows_max:
+                    skipped += count
+                    continue
+            count, key = self.skip(children[at], start, stop, rows_max - skipped, reverse)
             skipped += count
             if key:
                 return skipped, key
@@ -179,8 +185,8 @@ class PageCache:
         """The number of rows in the leaves below a page."""
         if page_id not in self._counts:
             page = self.page(page_id, siblings)
-            below = (self._count(each, page.values) for each in page.values)
-            self._counts[page_id] = sum(below) if page.height else len(page.keys)
+            below = map(self._count, page.values, repeat(page.values)) if page.height else ()
+            self._counts[page_id] = sum(below) or len(page.keys)
         return self._counts[page_id]
 
     def reachable(self, root: PageId) -> set[PageId]:
@@ -286,12 +292,30 @@ class TreeRewrite:
         changed_rows = list[Row]()
         next_child = 0
         for at, child_keys in _by_child(page, keys):
-            if at > next_child:
+            spliced = self._spliced(page.values[at], child_keys)
+            if spliced or at > next_child:
                 rows += self._paged(changed_rows, page.height - 1) + before[next_child:at]
                 changed_rows = []
-            changed_rows += self._changed(page.values[at], child_keys)
+            if spliced:
+                rows.append(spliced)
+            else:
+                changed_rows += self._changed(page.values[at], child_keys)
             next_child = at + 1
         return rows + self._paged(changed_rows, page.height - 1) + before[next_child:]
+
+    def _spliced(self, page_id: PageId, keys: Sequence[bytes]) -> Row | None:
+        """Write a leaf with few changes; returns the row for its parent, or None to rebuild it."""
+        page = self._cache.page(page_id)
+        if type(page.keys) is not PackedColumn or SPLICED_SHARE * len(keys) > len(page.keys):
+            return None
+        pieces = page.spliced(keys, self._changes)
+        page_bytes = self._page_bytes(keys[0])
+        if not page_bytes // SPLICED_SHARE < sum(map(len, pieces)) <= page_bytes:
+            return None
+        self.replaced.append(page_id)
+        self.growth_bytes -= page.stored_bytes
+        data = b"".join(pieces)
+        return self._add(data, *columns_in(data))
 
     def _changed_leaf(self, rows: dict[bytes, bytes], keys: Sequence[bytes]) -> list[Row]:
         for key in keys:
@@ -306,11 +330,13 @@ class TreeRewrite:
         """Write rows into pages of about equal size; returns the rows of their parent."""
         if not rows:
             return []
-        ends = [*accumulate(len(key) + len(value) + 2 * SIZE_BYTES for key, value in rows)]
+        keys, values = zip(*rows, strict=True)
+        sizes = map(add, map(len, keys), map(len, values))
+        ends = [*accumulate(map(add, sizes, repeat(2 * SIZE_BYTES)))]
         total_bytes = ends[-1]
-        middle_key, _ = rows[bisect_left(ends, total_bytes // 2)]
-        page_bytes = self._page_bytes(middle_key)
-        page_count = (total_bytes + page_bytes - 1) // page_bytes
+        page_bytes = self._page_bytes(keys[bisect_left(ends, total_bytes // 2)])
+        filled_bytes = page_bytes if height else page_bytes - page_bytes // SPARE_SHARE
+        page_count = (total_bytes + filled_bytes - 1) // filled_bytes
         target_bytes = total_bytes // page_count + 1
         rows_min = 2 if height else 1  # so that each level has fewer pages than the one below
         cuts = [0]
@@ -320,24 +346,30 @@ class TreeRewrite:
             is_last = total_bytes - done_bytes <= page_bytes
             end = len(rows) if is_last else bisect_right(ends, done_bytes + target_bytes)
             cuts.append(max(end, begin + rows_min))
-        return [self._write(rows[begin:end], height) for begin, end in pairwise(cuts)]
+        return [
+            self._write(keys[begin:end], values[begin:end], height) for begin, end in pairwise(cuts)
+        ]
 
-    def _write(self, rows: Sequence[Row], height: int) -> Row:
+    def _write(self, keys: Sequence[bytes], values: Sequence[bytes], height: int) -> Row:
         """Write rows as one page; returns the row that points to it from its parent."""
-        first_key, _ = rows[0]
-        is_lone_leaf_row = len(rows) == 1 and height == 0
+        first_key = keys[0]
+        is_lone_leaf_row = len(keys) == 1 and height == 0
         if is_lone_leaf_row and first_key in self._unchanged:
             old_page = self._unchanged[first_key]
             self.replaced.remove(old_page)
             self.growth_bytes += self._cache.page(old_page).stored_bytes
             return first_key, old_page
-        keys, values = [key for key, _ in rows], [value for _, value in rows]
-        data = b"".join([bytes((height,)), *packed_pieces(keys + values)])
+        data = b"".join([bytes((height,)), *packed_pieces([*keys, *values])])
+        if height or len(keys) < PACKED_ROWS_MIN:
+            return self._add(data, keys, values)
+        return self._add(data, *columns_in(data))
+
+    def _add(self, data: bytes, keys: Sequence[bytes], values: Sequence[bytes]) -> Row:
         page_id = self._new_id(len(data))
         self.written[page_id] = data
         self.growth_bytes += len(data)
         self._cache.add(page_id, data, keys, values)
-        return first_key, page_id
+        return keys[0], page_id
 
 
 def _by_child(page: TreePage, keys: Sequence[bytes]) -> Iterator[tuple[int, Sequence[bytes]]]:

@@ -85,8 +85,9 @@ def test_rows_are_a_sorted_dict(seed):
         assert found == sorted((i for i in model.items() if start <= i[0] < stop), reverse=reverse)
         assert stored.loading(lambda: rows.get(start)) == model.get(start)  # noqa: B023
         assert stored.loading(partial(rows.count, start, stop)) == len(found)
-        near = stored.loading(partial(rows.near, start, stop, len(found) // 2))
-        assert sum(each < near for each, _ in found) <= len(found) // 2
+        skip = rng.randrange(len(found) + 3)
+        rest = stored.loading(lambda: [*rows.scan(start, stop, reverse=reverse, skip=skip)])  # noqa: B023
+        assert rest == found[skip:]
         if rng.random() < 0.2:
             rows.undo(0)
             model, is_cleared = before, False

@@ -66,6 +66,29 @@ def test_a_tail_that_grows_fast_waits_for_no_commits(monkeypatch, value_max, tai
         assert rows_of(world).tail_bytes <= tail_bytes_max
 
 
+def new_fields(start, stop):
+    return [b"hset", b"h", *(word for each in range(start, stop) for word in (b"%d" % each, b"v"))]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [4_000, 12_000])
+def test_scattered_batches_share_their_pages(monkeypatch, size):
+    world = world_with(monkeypatch)
+    answers_to(world, "n1", new_fields(0, size))
+    at_once(world, [new_fields(size, size + 200)])
+    before = world.counts.pages_written
+    for start in range(size + 200, size + 5200, 200):
+        at_once(world, [new_fields(start, start + 200)])
+        assert rows_of(world).tail_bytes <= LIMITS.tail_bytes_max
+    assert world.counts.pages_written - before <= 200
+    for _ in range(LIMITS.checkpoint_commits + 1):
+        at_once(world, [[b"hlen", b"h"]])
+    assert rows_of(world).tail_bytes < LIMITS.checkpoint_bytes
+    let_n3_lead(world)
+    last = [b"%d" % each for each in range(size + 5100, size + 5200)]
+    assert answers_to(world, "n3", [b"hmget", b"h", *last]) == [[b"v"] * 100]
+
+
 def test_the_next_leader_has_all_of_a_long_tail(monkeypatch):
     world = world_with(monkeypatch)
     at_once(world, [PUSH] * 40)

@@ -1,15 +1,18 @@
 """What all collections in rows have in common: an id, a length, and rows below the id."""
 
 from collections.abc import Iterator
-from itertools import islice
+from itertools import chain, islice, starmap
 from typing import ClassVar, Final
 
 from cluster.redis.core.commands.cell import TOO_LARGE, CommandError
 from cluster.redis.core.ordered.commands import layout
-from cluster.redis.core.ordered.rows import Rows
+from cluster.redis.core.ordered.pages import Columns
+from cluster.redis.core.ordered.rows import Rows, batches
 
 DELETED_AT_ONCE: Final = 16
 """A deleted collection leaves its rows as garbage if it has more, or the transaction is long."""
+BLOCK_SPEEDUP: Final = 4
+"""Decoding a block of rows is about so many times as fast as reading them one by one."""
 _EMPTY: Final = bytes(layout.CONTENT.size)
 
 
@@ -57,8 +60,10 @@ class RowCollection:
         """A collection with the same members in rows of its own."""
         # The first 8 bytes are the id. With 0 there, the copy gets a new one.
         other = type(self)(self._rows, self._value_max, bytes(8) + self.content()[8:])
-        for key, value in list(layout.below(self._rows, self._prefix)):
-            other._put(key[len(self._prefix) :], value)  # noqa: SLF001 - of the same class
+        for some in batches([*layout.below(self._rows, self._prefix)]):
+            other.create()
+            old, new = len(self._prefix), other._prefix  # noqa: SLF001 - of the same class
+            self._rows.change_many({new + key[old:]: value for key, value in some})
         return other
 
     def size_bytes(self, samples: int) -> int:
@@ -82,9 +87,21 @@ class RowCollection:
         self._rows.put(self._prefix + member, value)
 
     def _scan(
-        self, start: bytes, stop: bytes, *, is_reversed: bool = False
+        self, start: bytes, stop: bytes, *, is_reversed: bool = False, skip: int = 0
     ) -> Iterator[tuple[bytes, bytes]]:
-        """The rows of the members from `start` on and before `stop`."""
-        if not self._length or start >= stop:
+        """The rows of the members from `start` on and before `stop`, after the first `skip`."""
+        return chain.from_iterable(starmap(zip, self._blocks(start, stop, is_reversed, skip, 1)))
+
+    def _blocks(
+        self,
+        start: bytes,
+        stop: bytes,
+        is_reversed: bool = False,
+        skip: int = 0,
+        speedup: int = BLOCK_SPEEDUP,
+    ) -> Iterator[Columns]:
+        """The same in blocks; see `Rows.blocks`."""
+        if not self._length:
             return iter(())
-        return self._rows.scan(self._prefix + start, self._prefix + stop, reverse=is_reversed)
+        prefix = self._prefix
+        return self._rows.blocks(prefix + start, prefix + stop, is_reversed, skip, speedup)

@@ -1,15 +1,23 @@
 """A list in rows: `Elements` of `redis.core.commands.interface`.
 
-An element is found by its place at once while the list has no gaps, which LREM leaves. Otherwise
-the elements are counted from the nearer end, as in Redis.
+An element is found by its place at once while the list has no gaps, which LREM and LINSERT leave.
+Otherwise it is found from the nearer end, by the counts of pages.
 """
 
 from collections.abc import Iterator, Sequence
-from itertools import islice
+from itertools import chain, compress, islice, repeat
+from operator import eq
 from typing import Final
 
 from cluster.redis.core.ordered.commands.collection import RowCollection
 from cluster.redis.core.ordered.commands.layout import delete_all, number_bytes
+from cluster.redis.core.ordered.pages import Columns
+from cluster.redis.core.ordered.rows import batches
+
+SPACING: Final = 1 << 20
+"""LINSERT leaves this much room between the elements that it moves towards an end."""
+SEARCH_SPEEDUP: Final = 16
+"""A search unpacks only the pages that contain its element."""
 
 _MIDDLE: Final = 1 << 63
 
@@ -21,35 +29,52 @@ class RowList(RowCollection):
     type_name = "list"
 
     def __iter__(self) -> Iterator[bytes]:
-        return (element for _, element in self._from_end(is_left=True))
-
-    def __reversed__(self) -> Iterator[bytes]:
-        return (element for _, element in self._from_end(is_left=False))
+        return (element for _, element in self._scan(*self._bounds))
 
     def __getitem__(self, at: int, /) -> bytes:
-        _, element = self._at(range(at, at + 1))[0]
-        return element
+        return self.part(range(at, at + 1))[0]
 
     def __setitem__(self, at: int, element: bytes, /) -> None:
         self._check(element)
-        ((key, _),) = self._at(range(at, at + 1))
-        self._rows.put(key, element)
+        self._put(number_bytes(self._position_at(at)), element)
 
     def part(self, places: range) -> list[bytes]:
         """The elements at these places."""
-        return [element for _, element in self._at(places)] if places else []
+        if not places:
+            return []
+        first = self._position_at(places[0])
+        last = self._position_at(places[-1]) if len(places) > 1 else first
+        blocks = self._blocks(number_bytes(first), number_bytes(last + 1))
+        return [*chain.from_iterable(elements for _, elements in blocks)]
+
+    def find(self, element: bytes, compared_max: int, *, is_left: bool) -> Iterator[int]:
+        """The distances from one end of the elements that equal this one."""
+        passed = 0
+        for _, elements in self._from_end(is_left=is_left):
+            if element in elements:
+                distances = range(passed, compared_max)
+                yield from compress(distances, map(eq, elements, repeat(element)))
+            passed += len(elements)
+            if passed >= compared_max:
+                return
 
     def push(self, elements: Sequence[bytes], *, is_left: bool) -> None:
         """Add elements at one end."""
         self._check(*elements)
-        self._push(elements, is_left=is_left)
+        if not self._length:
+            self._low = self._high = _MIDDLE
+        if is_left:
+            self._place(elements, self._low - 1, -1)
+        else:
+            self._place(elements, self._high, 1)
+        self._length += len(elements)
 
     def take(self, count: int, *, is_left: bool) -> list[bytes]:
         """Remove elements at one end."""
-        found = list(islice(self._from_end(is_left=is_left), count))
+        found = list(islice(self._scan(*self._bounds, is_reversed=not is_left), count))
         self._remove(found)
         if found:
-            position = int.from_bytes(found[-1][0][len(self._prefix) :])
+            position = self._position_of(found[-1][0])
             self._low, self._high = (position + 1, self._high) if is_left else (self._low, position)
         return [element for _, element in found]
 
@@ -59,41 +84,65 @@ class RowList(RowCollection):
         self.take(places.start, is_left=True)
 
     def insert(self, at: int, element: bytes, /) -> None:
-        """Add an element, and move those between it and the nearer end."""
+        """Add an element, and spread out as few of those towards the nearer end as leaves room."""
+        if at in (0, self._length):
+            self.push([element], is_left=not at)
+            return
         self._check(element)
         is_left = at < self._length - at
-        moved = self.take(at if is_left else self._length - at, is_left=is_left)
-        self._push([element, *reversed(moved)], is_left=is_left)
+        anchor = self._position_at(at if is_left else at - 1)
+        moved, spacing = list[tuple[bytes, bytes]](), SPACING
+        start, stop = map(
+            number_bytes, (self._low, anchor) if is_left else (anchor + 1, self._high)
+        )
+        for row in self._scan(start, stop, is_reversed=is_left):
+            room = abs(self._position_of(row[0]) - anchor) // (len(moved) + 2)
+            # The more elements move, the more room they need, so that they seldom move again.
+            if room > len(moved):
+                spacing = room
+                break
+            moved.append(row)
+        delete_all(self._rows, moved)
+        step = -spacing if is_left else spacing
+        self._place([element, *(each for _, each in moved)], anchor + step, step)
+        self._length += 1
 
     def remove_equal(self, element: bytes, count: int) -> int:
         """Remove elements that equal this one."""
-        equal = (row for row in self._from_end(is_left=count >= 0) if row[1] == element)
+        equal = (
+            row
+            for keys, elements in self._from_end(is_left=count >= 0)
+            if element in elements
+            for row in zip(keys, elements, strict=True)
+            if row[1] == element
+        )
         return self._remove(list(islice(equal, min(abs(count), self._length) or None)))
 
-    def _push(self, elements: Sequence[bytes], *, is_left: bool) -> None:
-        if not self._length:
-            self._low = self._high = _MIDDLE
-        for element in elements:
-            if is_left:
-                self._low -= 1
-            else:
-                self._high += 1
-            self._put(number_bytes(self._low if is_left else self._high - 1), element)
-        self._length += len(elements)
+    def _place(self, elements: Sequence[bytes], first: int, step: int) -> None:
+        """Write elements at equal distances, and widen the range of positions to include them."""
+        self.create()
+        prefix, positions = self._prefix, range(first, first + step * len(elements), step)
+        for some in batches(zip(positions, elements, strict=True)):
+            self._rows.change_many({prefix + at.to_bytes(8): element for at, element in some})
+        self._low, self._high = min(self._low, positions[-1]), max(self._high, positions[-1] + 1)
 
     def _remove(self, found: list[tuple[bytes, bytes]]) -> int:
         self._length -= len(found)
         return delete_all(self._rows, found)
 
-    def _from_end(self, *, is_left: bool) -> Iterator[tuple[bytes, bytes]]:
-        start, stop = number_bytes(self._low), number_bytes(self._high)
-        return self._scan(start, stop, is_reversed=not is_left)
+    @property
+    def _bounds(self) -> tuple[bytes, bytes]:
+        return number_bytes(self._low), number_bytes(self._high)
 
-    def _at(self, places: range) -> list[tuple[bytes, bytes]]:
-        """The rows of the elements at these places."""
-        start, stop, length = places.start, places.stop, self._length
-        if self._high - self._low == length:  # the list has no gaps
-            return list(self._scan(number_bytes(self._low + start), number_bytes(self._low + stop)))
-        if start <= length - stop:
-            return list(islice(self._from_end(is_left=True), start, stop))
-        return list(islice(self._from_end(is_left=False), length - stop, length - start))[::-1]
+    def _from_end(self, *, is_left: bool) -> Iterator[Columns]:
+        return self._blocks(*self._bounds, not is_left, speedup=SEARCH_SPEEDUP)
+
+    def _position_at(self, at: int) -> int:
+        if self._high - self._low == self._length:  # the list has no gaps
+            return self._low + at
+        behind = self._length - 1 - at
+        key, _ = next(self._scan(*self._bounds, is_reversed=behind < at, skip=min(at, behind)))
+        return self._position_of(key)
+
+    def _position_of(self, key: bytes) -> int:
+        return int.from_bytes(key[len(self._prefix) :])

@@ -1,7 +1,7 @@
 """A stream in rows."""
 
-from collections.abc import Iterator, Sequence
-from itertools import islice
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import compress, islice
 
 from cluster.redis.core.commands.cell import CommandError
 from cluster.redis.core.ordered.commands import layout
@@ -17,6 +17,7 @@ from cluster.redis.core.ordered.commands.stream_notes import (
     StreamNotes,
     StreamPast,
 )
+from cluster.redis.core.ordered.rows import batches
 
 
 class RowStream(RowCollection):
@@ -68,16 +69,28 @@ class RowStream(RowCollection):
             return past.removed + len(self)
         return past.removed + 1 if past.deleted_id < entry_id == self.first_id() else UNKNOWN
 
-    def remove(self, first: int, last: int, count: int) -> int:
-        """Remove up to `count` entries from one id to another; returns how many.
+    def trim(self, last: int, count: int) -> int:
+        """Remove up to `count` of the oldest entries, up to an id; returns how many."""
+        return self._removed(layout.delete_all(self._rows, islice(self._within(0, last), count)), 0)
 
-        Trimming begins at 0. Any other removal may leave a gap.
-        """
-        if removed := layout.delete_all(self._rows, islice(self._within(first, last), count)):
-            self._length -= removed
-            past = self.notes.past()
-            self.notes.put(StreamPast(0, past.removed + removed, max(past.deleted_id, first)))
+    def remove(self, ids: Iterable[int]) -> int:
+        """Remove entries, which may leave gaps; returns how many there were."""
+        removed = 0
+        for some in batches(ids):
+            keys = [self._prefix + each.to_bytes(ID_BYTES) for each in some]
+            found = dict.fromkeys(compress(keys, self._rows.get_many(keys)))
+            self._rows.change_many(found)
+            highest_id = int.from_bytes(max(found, default=b"")[-ID_BYTES:])
+            removed += self._removed(len(found), highest_id)
         return removed
+
+    def _removed(self, count: int, deleted_id: int) -> int:
+        """Note that so many entries were removed; returns that number."""
+        if count:
+            self._length -= count
+            past = self.notes.past()
+            self.notes.put(StreamPast(0, past.removed + count, max(past.deleted_id, deleted_id)))
+        return count
 
     def drop(self) -> None:
         """Delete the rows of entries and notes, now or later."""

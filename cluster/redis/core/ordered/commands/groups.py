@@ -195,8 +195,8 @@ def _deliver(stream: RowStream, group: StreamGroup, read: StreamRead, wall_ms: i
         entries_read = group.read + 1 if has_no_gap else stream.rank(entry_id, past)
         group.read = min(entries_read, INTEGER_MAX)
         group.last_id = entry_id
-        if read.needs_ack:
-            notes.put(PendingEntry(group.name, consumer, entry_id, wall_ms))
+    if read.needs_ack:
+        notes.put_pending(PendingEntry(group.name, consumer, each, wall_ms) for each, _ in entries)
     if entries:
         notes.put(group)
     return entries_answer(entries)
@@ -204,24 +204,25 @@ def _deliver(stream: RowStream, group: StreamGroup, read: StreamRead, wall_ms: i
 
 def _deliver_again(stream: RowStream, read: StreamRead, after: int, wall_ms: int) -> list[Answer]:
     """Give a consumer its pending entries behind the id `after`; deleted ones have no fields."""
-    found = list[Answer]()
+    found, handed = list[Answer](), list[PendingEntry]()
     for each in [*islice(stream.notes.pending(*read.reader, first=after + 1), read.count)]:
         if words := stream.entry(each.entry_id):
-            _hand_over(stream, each, each.consumer, wall_ms, each.count + 1)
+            handed.append(_handed(each, each.consumer, wall_ms, each.count + 1))
         found.append([id_text(each.entry_id), words or NO_LIST])
+    stream.notes.put_pending(handed)
     return found
 
 
-def _hand_over(stream: RowStream, old: PendingEntry, to: bytes, at_ms: int, count: int) -> None:
-    """Make an entry pending at the consumer `to`, with the time and number of its deliveries."""
-    stream.notes.put(PendingEntry(old.group, to, old.entry_id, at_ms, min(count, INTEGER_MAX)))
+def _handed(old: PendingEntry, to: bytes, at_ms: int, count: int) -> PendingEntry:
+    """An entry as pending at the consumer `to`, with the time and number of its deliveries."""
+    return PendingEntry(old.group, to, old.entry_id, at_ms, min(count, INTEGER_MAX))
 
 
 @ON_ROWS.executes("xack")
 def _xack(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     key, name, *ids = arguments
     notes = keys.cell(key).collection(RowStream).notes
-    return sum(notes.acknowledge(name, id_in(each)) for each in ids) if notes.group(name) else 0
+    return notes.acknowledge(name, map(id_in, ids)) if notes.group(name) else 0
 
 
 @ON_ROWS.executes("xclaim")
@@ -237,21 +238,22 @@ def _xclaim(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
         stream.notes.put(StreamGroup(name, options["LASTID"], group.read))
     at_ms = options["TIME"] if 0 <= options["TIME"] <= now else now
     is_just_id = "JUSTID" in options
-    claimed = list[Answer]()
+    claimed, handed, notes = list[Answer](), dict[int, PendingEntry](), stream.notes
     for entry_id in ids:
-        old = stream.notes.pending_at(name, entry_id)
+        old = handed.get(entry_id) or notes.pending_at(name, entry_id)
         fields = stream.entry(entry_id)
         may_claim = max(0, now - old.at_ms) >= idle_ms if old else "FORCE" in options
         if not fields:
-            stream.notes.acknowledge(name, entry_id)
+            stream.notes.acknowledge(name, [entry_id])
         elif may_claim:
             old = old or PendingEntry(name, consumer, entry_id, at_ms)
             deliveries = options["RETRYCOUNT"]
             if deliveries < 0:  # not given
                 deliveries = old.count if is_just_id else old.count + 1
-            _hand_over(stream, old, consumer, at_ms, deliveries)
+            handed[entry_id] = _handed(old, consumer, at_ms, deliveries)
             claimed.append(id_text(entry_id) if is_just_id else [id_text(entry_id), fields])
-    _visit(keys, key, stream.notes, name, consumer, got=claimed)
+    notes.put_pending(handed.values())
+    _visit(keys, key, notes, name, consumer, got=claimed)
     return claimed
 
 
@@ -287,24 +289,24 @@ def _xautoclaim(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     count, is_just_id = _autoclaim_options(options)
     stream, _ = group_at(keys, key, group)
     looks_max = count * LOOKS_PER_CLAIM
-    # Read them before any is changed, and one more for the cursor.
-    pending = iter([*islice(stream.notes.pending(group, first=first), looks_max + 1)])
-    claimed, deleted = list[Answer](), list[Answer]()
+    pending = stream.notes.pending(group, first=first)
+    claimed, deleted, handed = list[Answer](), list[int](), list[PendingEntry]()
     for old in islice(pending, looks_max):
         entry_id = id_text(old.entry_id)
         fields = stream.entry(old.entry_id)
         if not fields:
-            stream.notes.acknowledge(group, old.entry_id)
-            deleted.append(entry_id)
+            deleted.append(old.entry_id)
         elif max(0, keys.wall_ms - old.at_ms) >= idle_ms_min:
             deliveries = old.count if is_just_id else old.count + 1
-            _hand_over(stream, old, consumer, keys.wall_ms, deliveries)
+            handed.append(_handed(old, consumer, keys.wall_ms, deliveries))
             claimed.append(entry_id if is_just_id else [entry_id, fields])
         if len(claimed) + len(deleted) == count:
             break
-    _visit(keys, key, stream.notes, group, consumer, got=claimed)
     cursor = next((each.entry_id for each in pending), 0)
-    return [id_text(cursor), claimed, deleted]
+    stream.notes.acknowledge(group, deleted)
+    stream.notes.put_pending(handed)
+    _visit(keys, key, stream.notes, group, consumer, got=claimed)
+    return [id_text(cursor), claimed, [*map(id_text, deleted)]]
 
 
 def _autoclaim_options(words: Sequence[bytes]) -> tuple[int, bool]:

@@ -115,7 +115,9 @@ class KeyRows:
 
     def _rows_without_string(self, digests: Sequence[bytes]) -> Iterator[bytes]:
         for start in range(0, len(digests), ROWS_AT_ONCE):
-            some = self.rows.get_many(KEY + each for each in digests[start : start + ROWS_AT_ONCE])
+            some = self.rows.get_many(
+                [KEY + each for each in digests[start : start + ROWS_AT_ONCE]]
+            )
             yield from map(self.without_string, filter(None, some))
 
     def without_string(self, row: bytes) -> bytes:

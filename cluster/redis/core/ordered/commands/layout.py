@@ -52,7 +52,8 @@ from typing import Final
 
 from cluster.core.types import KEY_BYTES_MAX
 from cluster.redis.core.commands.answers import without_negative_zero
-from cluster.redis.core.ordered.rows import Rows
+from cluster.redis.core.ordered.packing import packed_numbers, unpacked_numbers
+from cluster.redis.core.ordered.rows import Rows, batches
 
 KEY: Final = b"k"
 STRING: Final = b"t"
@@ -82,7 +83,8 @@ KEPT_BYTES: Final = KEY_BYTES_MAX - DIGEST_BYTES
 CONTENT: Final = struct.Struct(">QQQQ")
 DOUBLE: Final = struct.Struct(">d")
 
-_LENGTH_BYTES: Final = 4
+_LENGTH: Final = struct.Struct(">I")
+_LENGTH_BYTES: Final = _LENGTH.size
 _SIGN: Final = 1 << 63
 _ALL_BITS: Final = (1 << 64) - 1
 
@@ -124,16 +126,33 @@ def sized_at(data: bytes, at: int = 0) -> tuple[bytes, int]:
     return data[start:end], end
 
 
+def joined_parts(firsts: Iterable[bytes], seconds: Iterable[bytes]) -> list[bytes]:
+    """Write rows that have a `sized` part, and then a second one."""
+    pairs = zip(firsts, seconds, strict=True)
+    return [len(first).to_bytes(_LENGTH_BYTES) + first + second for first, second in pairs]
+
+
+def first_parts(rows: Iterable[bytes]) -> list[bytes]:
+    """The `sized` part of each such row."""
+    at, length_of = _LENGTH_BYTES, _LENGTH.unpack_from
+    return [row[at : at + length_of(row)[0]] for row in rows]
+
+
+def second_parts(rows: Iterable[bytes], firsts: Iterable[bytes]) -> list[bytes]:
+    """The rest of each, given the first parts."""
+    return [row[_LENGTH_BYTES + len(first) :] for row, first in zip(rows, firsts, strict=True)]
+
+
 def sortable(score: float) -> bytes:
     """Bytes that have the order of the scores."""
     bits = int.from_bytes(DOUBLE.pack(without_negative_zero(score)))
     return number_bytes(bits ^ (_ALL_BITS if bits & _SIGN else _SIGN))
 
 
-def score_of(data: bytes) -> float:
-    """Read what `sortable` has written."""
-    bits = int.from_bytes(data)
-    return float(DOUBLE.unpack(number_bytes(bits ^ (_SIGN if bits & _SIGN else _ALL_BITS)))[0])
+def scores_in(data: bytes) -> tuple[float, ...]:
+    """Read what `sortable` has written for several scores."""
+    doubles = [bits ^ (_SIGN if bits >= _SIGN else _ALL_BITS) for bits in unpacked_numbers(data)]
+    return struct.unpack(f">{len(doubles)}d", packed_numbers(doubles))
 
 
 def after(prefix: bytes) -> bytes:
@@ -189,6 +208,6 @@ def add(rows: Rows, key: bytes, amount: int) -> int:
 def delete_all(rows: Rows, found: Iterable[tuple[bytes, bytes]]) -> int:
     """Delete the rows that a scan finds; returns how many."""
     keys = [key for key, _ in found]
-    for key in keys:
-        rows.delete(key)
+    for some in batches(keys):
+        rows.change_many(dict.fromkeys(some))
     return len(keys)

@@ -2,10 +2,10 @@
 
 import random
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator
-from itertools import groupby, islice
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain, islice
 from math import inf
-from operator import indexOf
+from operator import indexOf, itemgetter
 from typing import Final, Generic, TypeVar
 
 from cluster.redis.core.commands.answers import without_negative_zero
@@ -19,72 +19,80 @@ from cluster.redis.core.ordered.commands.layout import (
     after,
     digest_of,
 )
+from cluster.redis.core.ordered.pages import Columns
+from cluster.redis.core.ordered.rows import batches
 
 ONE_PAGE_MAX: Final = 128
 """A scan returns a collection of up to this many members at once, as in Redis."""
-NEAR_END: Final = 50
-"""Places up to this far from an end of a sorted set are found by walking."""
+COPIED_BYTES_MAX: Final = 1 << 20
+"""The members of a larger batch are written one by one, so that its transaction can pause."""
 FAIR_MAX: Final = 32
 SPARE_CANDIDATES: Final = 15
 """Up to `FAIR_MAX` members, all have the same chance to be picked. Beyond that, picks are among
 neighbours: the more they are, the less do the gaps between digests matter."""
 
 _V = TypeVar("_V")
-_D = TypeVar("_D")
 _SCORE_END: Final = len(BY_SCORE) + layout.DOUBLE.size
+_HEAD_END: Final = _SCORE_END + SHORT_BYTES
 
 
 class _RowNames(RowCollection, ABC, Generic[_V]):
     """Names with values, in the order of their digests."""
 
     @abstractmethod
-    def _encoded(self, value: _V) -> bytes: ...
+    def _encoded(self, values: Iterable[_V]) -> Iterable[bytes]: ...
 
     @abstractmethod
-    def _decoded(self, data: bytes) -> _V: ...
+    def _decoded(self, data: list[bytes]) -> Iterable[_V]: ...
 
     def __iter__(self) -> Iterator[bytes]:
-        return (name for name, _ in self.items())
+        return chain.from_iterable(layout.first_parts(rows) for _, rows in self._by_name())
 
     def __contains__(self, name: object, /) -> bool:
-        return isinstance(name, bytes) and self._find(digest_of(name)) is not None
-
-    def __getitem__(self, name: bytes, /) -> _V:
-        item = self._find(digest_of(name))
-        if item is None:
-            raise KeyError(name)
-        return item[1]
+        return isinstance(name, bytes) and self._row(digest_of(name)) is not None
 
     def __setitem__(self, name: bytes, value: _V, /) -> None:
-        digest, data = digest_of(name), self._encoded(value)
-        self._check(name)
-        if before := self._find(digest):
-            self._unlist(*before)
-        else:
-            self._length += 1
-        self._put(BY_NAME + digest, layout.sized(name) + data)
-        self._list(name, value)
+        self.update([(name, value)])
 
     def get(self, name: bytes, /) -> _V | None:
         """The value of a name."""
         item = self._find(digest_of(name))
         return None if item is None else item[1]
 
-    def pop(self, name: bytes, default: _D, /) -> _V | _D:
-        """Remove a name."""
-        digest = digest_of(name)
-        item = self._find(digest)
-        if item is None:
-            return default
-        self._rows.delete(self._prefix + BY_NAME + digest)
-        self._unlist(*item)
-        self._length -= 1
-        return item[1]
+    def among(self, names: Iterable[bytes], /) -> dict[bytes, _V]:
+        """Those of some names that it has, with their values."""
+        found = dict[bytes, _V]()
+        for some in batches(names):
+            if stored := self._stored(self._keys_of(some)):
+                found.update(self._items(stored.values()))
+        return found
+
+    def remove(self, names: Iterable[bytes], /) -> None:
+        """Remove names."""
+        for some in batches(names):
+            stored = self._stored(self._keys_of(some))
+            self._rows.change_many(dict.fromkeys([*stored, *self._entries(stored.values())]))
+            self._length -= len(stored)
 
     def update(self, pairs: Iterable[tuple[bytes, _V]], /) -> None:
         """Set the values of names."""
-        for name, value in pairs:
-            self[name] = value
+        for some in map(dict, batches(pairs)):
+            self._check(*some)
+            data = [*self._encoded(some.values())]
+            if len(some) > 1 and sum(map(len, chain(some, data))) > COPIED_BYTES_MAX:
+                for pair in some.items():
+                    self.update([pair])
+                continue
+            self.create()
+            rows = layout.joined_parts(some, data)
+            keys = self._keys_of(some)
+            stored = self._stored(keys)
+            outdated = self._entries(stored.values()) if stored else ()
+            changes: dict[bytes, bytes | None] = dict.fromkeys(outdated)
+            changes.update(dict.fromkeys(self._entries(rows), b""))
+            changes.update(zip(keys, rows, strict=True))
+            self._rows.change_many(changes)
+            self._length += len(keys) - len(stored)
 
     def copy(self) -> dict[bytes, _V]:
         """All names with their values, as a `dict`."""
@@ -92,38 +100,52 @@ class _RowNames(RowCollection, ABC, Generic[_V]):
 
     def items(self) -> Iterator[tuple[bytes, _V]]:
         """All names with their values."""
-        return (self._item(row) for _, row in self._scan(BY_NAME, after(BY_NAME)))
+        return chain.from_iterable(self._items(rows) for _, rows in self._by_name())
 
     def values(self) -> Iterator[_V]:
         """All values."""
-        return (value for _, value in self.items())
+        return map(itemgetter(1), self.items())
 
     def page(self, cursor: int, count: int) -> tuple[int, Iterable[tuple[bytes, _V]]]:
         """A page of a scan."""
         count = max(count, self._length) if self._length <= ONE_PAGE_MAX else count
         cursor, found = layout.page_of(self._rows, self._prefix + BY_NAME, cursor, count)
-        return cursor, map(self._item, found)
+        return cursor, chain.from_iterable(map(self._items, batches(found)))
 
     def candidates(self, rng: random.Random, count: int) -> list[bytes]:
         """The names that follow a random digest."""
         digest = rng.randbytes(layout.DIGEST_BYTES)
         found = layout.around(self._rows, self._prefix + BY_NAME, digest)
         wanted = min(self._length, count + SPARE_CANDIDATES) if self._length > FAIR_MAX else None
-        return [self._item(row)[0] for row in islice(found, wanted)]
+        return [*chain.from_iterable(map(layout.first_parts, batches(islice(found, wanted))))]
+
+    def _row(self, digest: bytes) -> bytes | None:
+        return self._rows.get(self._prefix + BY_NAME + digest) if self._length else None
 
     def _find(self, digest: bytes) -> tuple[bytes, _V] | None:
-        row = self._rows.get(self._prefix + BY_NAME + digest) if self._length else None
-        return None if row is None else self._item(row)
+        row = self._row(digest)
+        return None if row is None else next(self._items([row]))
 
-    def _item(self, row: bytes) -> tuple[bytes, _V]:
-        name, end = layout.sized_at(row)
-        return name, self._decoded(row[end:])
+    def _by_name(self) -> Iterator[Columns]:
+        return self._blocks(BY_NAME, after(BY_NAME))
 
-    def _list(self, name: bytes, value: _V) -> None:
-        """Add an item to the index by value, if there is one."""
+    def _keys_of(self, names: Iterable[bytes]) -> list[bytes]:
+        prefix = self._prefix + BY_NAME
+        return [prefix + digest_of(name) for name in names]
 
-    def _unlist(self, name: bytes, value: _V) -> None:
-        """Remove it from there."""
+    def _stored(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
+        """The rows that exist among some row keys."""
+        rows = self._rows.get_many(keys) if self._length else ()
+        return {key: row for key, row in zip(keys, rows, strict=False) if row is not None}
+
+    def _items(self, rows: Iterable[bytes]) -> Iterator[tuple[bytes, _V]]:
+        listed = [*rows]
+        names = layout.first_parts(listed)
+        return zip(names, self._decoded(layout.second_parts(listed, names)), strict=True)
+
+    def _entries(self, rows: Iterable[bytes]) -> list[bytes]:  # noqa: ARG002
+        """The row keys of some members in the index by value, if there is one."""
+        return []
 
 
 class RowHash(_RowNames[bytes]):
@@ -132,11 +154,11 @@ class RowHash(_RowNames[bytes]):
     letter = b"h"
     type_name = "hash"
 
-    def _encoded(self, value: bytes) -> bytes:
-        self._check(value)
-        return value
+    def _encoded(self, values: Iterable[bytes]) -> Iterable[bytes]:
+        self._check(*values)
+        return values
 
-    def _decoded(self, data: bytes) -> bytes:
+    def _decoded(self, data: list[bytes]) -> Iterable[bytes]:
         return data
 
 
@@ -146,11 +168,11 @@ class RowSet(_RowNames[None]):
     letter = b"u"
     type_name = "set"
 
-    def _encoded(self, _: None) -> bytes:
-        return b""
+    def _encoded(self, values: Iterable[None]) -> Iterable[bytes]:
+        return [b"" for _ in values]
 
-    def _decoded(self, _: bytes) -> None:
-        return None
+    def _decoded(self, data: list[bytes]) -> Iterable[None]:
+        return [None] * len(data)
 
 
 class RowSortedSet(_RowNames[float]):
@@ -160,11 +182,11 @@ class RowSortedSet(_RowNames[float]):
     type_name = "zset"
 
     def by_score(
-        self, min_score: float, max_score: float, *, is_reversed: bool
+        self, min_score: float, max_score: float, *, is_reversed: bool, skip: int = 0
     ) -> Iterator[Ranked]:
         """The members within a range of scores."""
         start, last = BY_SCORE + layout.sortable(min_score), BY_SCORE + layout.sortable(max_score)
-        return self._ranked(start, after(last), is_reversed=is_reversed)
+        return self._ranked(start, after(last), is_reversed, skip)
 
     def count(self, min_score: float, max_score: float) -> int:
         """How many members are within a range of scores."""
@@ -175,30 +197,15 @@ class RowSortedSet(_RowNames[float]):
 
     def rank(self, name: bytes, score: float) -> int:
         """The place of a member."""
-        before, found = self._from(_entry(name, score))
-        return before + indexOf(found, (score, name))
-
-    def part(self, places: range) -> list[Ranked]:
-        """The members at these places."""
-        index, behind = self._prefix + BY_SCORE, self._length - places.stop
-        if behind < min(NEAR_END, places.start):
-            found = self.by_score(-inf, inf, is_reversed=True)
-            return [*islice(found, behind, behind + len(places))][::-1]
-        if places.start > NEAR_END:
-            index = self._rows.near(index, after(index), places.start)
-        before, found = self._from(index[len(self._prefix) :])
-        return [*islice(found, places.start - before, places.stop - before)]
-
-    def _from(self, entry: bytes) -> tuple[int, Iterator[Ranked]]:
-        """Return the number of members before an entry of the index, and the members from there on.
-
-        Long names with the same score and beginning as the entry belong to the second part.
-        """
-        start = entry[: _SCORE_END + SHORT_BYTES]
+        start = _entry(name, score)[:_HEAD_END]  # long names with this beginning are not in order
         before = self._rows.count(self._prefix + BY_SCORE, self._prefix + start)
-        return before, self._ranked(start, after(BY_SCORE), is_reversed=False)
+        if len(name) < SHORT_BYTES:
+            return before
+        return before + indexOf(self._ranked(start, after(start), False), (score, name))
 
-    def by_name(self, start: bytes, stop: bytes | None, *, is_reversed: bool) -> Iterator[Ranked]:
+    def by_name(
+        self, start: bytes, stop: bytes | None, *, is_reversed: bool, skip: int = 0
+    ) -> Iterator[Ranked]:
         """The members within a range of names; all are read unless they have the same score."""
         ends = (self.by_score(-inf, inf, is_reversed=each) for each in (False, True))
         scores = {score for end in ends for score, _ in islice(end, 1)}
@@ -209,46 +216,73 @@ class RowSortedSet(_RowNames[float]):
             first = score + start[:SHORT_BYTES]
             if stop is not None:
                 end = score + stop if len(stop) < SHORT_BYTES else after(score + stop[:SHORT_BYTES])
-        found = self._ranked(first, end, is_reversed=is_reversed)
-        return (
+            if max(len(start), len(stop or b"")) < SHORT_BYTES:  # so the bounds are exact
+                return self._ranked(first, end, is_reversed, skip)
+        found = (
             (score, name)
-            for score, name in found
+            for score, name in self._ranked(first, end, is_reversed)
             if start <= name and (stop is None or name < stop)
         )
+        return islice(found, skip, None)
 
     def size_bytes(self, samples: int) -> int:
         """A member has two rows."""
         return 2 * super().size_bytes(samples)
 
-    def _ranked(self, start: bytes, stop: bytes, *, is_reversed: bool) -> Iterator[Ranked]:
-        """Read the index. Long names with the same score and beginning are sorted here."""
-        found = self._scan(start, stop, is_reversed=is_reversed)
-        entries = (key[len(self._prefix) :] for key, _ in found)
-        end = _SCORE_END + SHORT_BYTES
-        for head, alike in groupby(entries, lambda entry: entry[:end]):
-            score = layout.score_of(head[len(BY_SCORE) : _SCORE_END])
-            if len(head) < end:
-                yield score, head[_SCORE_END:]
-            else:
-                rows = [(score, self._name_of(entry[end:])) for entry in alike]
-                yield from sorted(rows, reverse=is_reversed)
+    def _ranked(
+        self, start: bytes, stop: bytes, is_reversed: bool, skip: int = 0
+    ) -> Iterator[Ranked]:
+        """Read the index, after its first `skip` entries."""
+        if skip:
+            key, _ = next(self._scan(start, stop, is_reversed=is_reversed, skip=skip), (b"", b""))
+            entry = key[len(self._prefix) :]
+            if not entry:
+                return iter(())
+            # Go back to the first of the long names with the same score and beginning.
+            low = entry[:_HEAD_END]
+            high = after(low) if len(low) == _HEAD_END else low + b"\0"
+            passed = (
+                (key + b"\0", self._prefix + high) if is_reversed else (self._prefix + low, key)
+            )
+            skip = self._rows.count(*passed)
+            start, stop = (start, high) if is_reversed else (low, stop)
+        return islice(chain.from_iterable(self._sorted(start, stop, is_reversed)), skip, None)
+
+    def _sorted(self, start: bytes, stop: bytes, is_reversed: bool) -> Iterator[Iterable[Ranked]]:
+        """Read the index in blocks. Long names with the same score and beginning are sorted."""
+        score_at, name_at = len(self._prefix + BY_SCORE), len(self._prefix) + _SCORE_END
+        alike, head = list[Ranked](), (0.0, b"")
+        for column, _ in self._blocks(start, stop, is_reversed):
+            keys = [*column]
+            scores = layout.scores_in(b"".join([key[score_at:name_at] for key in keys]))
+            names = [key[name_at:] for key in keys]
+            if not alike and max(map(len, names)) < SHORT_BYTES:
+                yield zip(scores, names, strict=True)
+                continue
+            for score, name in zip(scores, names, strict=True):
+                if alike and head != (score, name[:SHORT_BYTES]):
+                    yield sorted(alike, reverse=is_reversed)
+                    alike = []
+                if len(name) < SHORT_BYTES:
+                    yield [(score, name)]
+                else:
+                    head = score, name[:SHORT_BYTES]
+                    alike.append((score, self._name_of(name[SHORT_BYTES:])))
+        yield sorted(alike, reverse=is_reversed)
 
     def _name_of(self, digest: bytes) -> bytes:
         item = self._find(digest)
         assert item is not None, "the index has only members"
         return item[0]
 
-    def _list(self, name: bytes, value: float) -> None:
-        self._put(_entry(name, value), b"")
+    def _entries(self, rows: Iterable[bytes]) -> list[bytes]:
+        return [self._prefix + _entry(name, score) for name, score in self._items(rows)]
 
-    def _unlist(self, name: bytes, value: float) -> None:
-        self._rows.delete(self._prefix + _entry(name, value))
+    def _encoded(self, values: Iterable[float]) -> Iterable[bytes]:
+        return map(layout.DOUBLE.pack, values)
 
-    def _encoded(self, value: float) -> bytes:
-        return layout.DOUBLE.pack(value)
-
-    def _decoded(self, data: bytes) -> float:
-        return without_negative_zero(layout.DOUBLE.unpack(data)[0])
+    def _decoded(self, data: list[bytes]) -> Iterable[float]:
+        return [without_negative_zero(each) for (each,) in map(layout.DOUBLE.unpack, data)]
 
 
 def _entry(name: bytes, score: float) -> bytes:

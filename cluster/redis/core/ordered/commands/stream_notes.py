@@ -5,7 +5,8 @@ words, so later releases have to read them. `layout` has the row keys.
 """
 
 import re
-from collections.abc import Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Final, TypeAlias
 
@@ -16,7 +17,7 @@ from cluster.redis.core.ordered.commands import layout
 from cluster.redis.core.ordered.commands.collection import DELETED_AT_ONCE
 from cluster.redis.core.ordered.commands.layout import digest_of
 from cluster.redis.core.ordered.packing import packed, unpacked
-from cluster.redis.core.ordered.rows import Rows
+from cluster.redis.core.ordered.rows import Rows, batches
 
 SEQUENCES: Final = 1 << 64
 """The id of an entry is one number here: milliseconds * `SEQUENCES` + sequence."""
@@ -91,33 +92,30 @@ _WORDS: Final = {kind: word for word, kind in KINDS.items()}
 _PAST, _GROUP, _CONSUMER, _PENDING, _OWNED, _COUNT = b"c", b"g", b"n", b"p", b"q", b"r"
 
 
+def _format_of(field: Any) -> tuple[str, Callable[[bytes], Any], Callable[[Any], bytes]]:
+    """The name of a field, and the functions that read and write its word."""
+    if field.type is bytes:
+        return field.name, bytes, bytes
+    if field.name.endswith("id"):
+        return field.name, id_in, id_text
+    return field.name, integer, b"%d".__mod__
+
+
+_FIELDS: Final = {kind: [*map(_format_of, attrs.fields(kind))] for kind in KINDS.values()}
+
+
 def note_in(words: Sequence[bytes]) -> Any:
     """Read a note; raises `CommandError` if these words are none."""
     kind = KINDS.get(words[0])
-    if kind is None or len(words) != 1 + len(attrs.fields(kind)):
+    if kind is None or len(words) != 1 + len(_FIELDS[kind]):
         raise CommandError(SYNTAX)
-    values = list[Any]()
-    for field, word in zip(attrs.fields(kind), words[1:], strict=True):
-        if field.type is bytes:
-            values.append(word)
-        elif field.name.endswith("id"):
-            values.append(id_in(word))
-        else:
-            values.append(integer(word))
-    return kind(*values)
+    return kind(*[read(word) for (_, read, _), word in zip(_FIELDS[kind], words[1:], strict=True)])
 
 
 def words_of(note: Note) -> list[bytes]:
     """A note as words: its kind, then its fields. `note_in` reads them."""
-    words = [_WORDS[type(note)]]
-    for name, value in attrs.asdict(note, recurse=False).items():
-        if isinstance(value, bytes):
-            words.append(value)
-        elif name.endswith("id"):
-            words.append(id_text(value))
-        else:
-            words.append(b"%d" % value)
-    return words
+    fields = _FIELDS[type(note)]
+    return [_WORDS[type(note)], *[write(getattr(note, name)) for name, _, write in fields]]
 
 
 class StreamNotes:
@@ -234,23 +232,47 @@ class StreamNotes:
             case StreamConsumer():
                 key = self._key(_CONSUMER, note.group, note.name)
                 self._rows.visits.note(key, note.seen_ms)
-            case PendingEntry(group, consumer, entry_id):
-                key = self._key(_PENDING, group, entry_id=entry_id)
-                self.acknowledge(group, entry_id)
-                self._rows.put(self._key(_OWNED, group, consumer, entry_id=entry_id), b"")
-                layout.add(self._rows, self._key(_COUNT, group, consumer), 1)
-        words = words_of(note)
+            case PendingEntry():
+                self.put_pending([note])
+                return
+        self._rows.put(key, self._row_of(words_of(note)))
+
+    def _row_of(self, words: Sequence[bytes]) -> bytes:
         if sum(map(len, words[1:])) > self._value_max:
             raise CommandError(TOO_LARGE)
-        self._rows.put(key, packed(words))
+        return packed(words)
 
-    def acknowledge(self, group: bytes, entry_id: int) -> bool:
-        """Remove a pending entry; returns whether there was one."""
-        if found := self.pending_at(group, entry_id):
-            self._rows.delete(self._key(_PENDING, group, entry_id=entry_id))
-            self._rows.delete(self._key(_OWNED, group, found.consumer, entry_id=entry_id))
-            layout.add(self._rows, self._key(_COUNT, group, found.consumer), -1)
-        return found is not None
+    def put_pending(self, entries: Iterable[PendingEntry]) -> None:
+        """Make distinct entries pending, all at the same consumer."""
+        for some in batches(entries):
+            owner = some[0].group, some[0].consumer
+            self.acknowledge(owner[0], [each.entry_id for each in some])
+            pending, owned = self._key(_PENDING, owner[0]), self._key(_OWNED, *owner)
+            rows = dict[bytes, bytes]()
+            for each in some:
+                end = each.entry_id.to_bytes(ID_BYTES)
+                rows[pending + end], rows[owned + end] = self._row_of(words_of(each)), b""
+            self._rows.change_many(rows)
+            layout.add(self._rows, self._key(_COUNT, *owner), len(some))
+
+    def acknowledge(self, group: bytes, ids: Iterable[int]) -> int:
+        """Remove pending entries; returns how many there were."""
+        pending, owned = self._key(_PENDING, group), self._key(_OWNED, group)
+        removed = 0
+        for some in batches(ids):
+            keys = [*dict.fromkeys([pending + each.to_bytes(ID_BYTES) for each in some])]
+            by_consumer = defaultdict[bytes, list[bytes]](list)
+            for key, row in zip(keys, self._rows.get_many(keys), strict=True):
+                if row is not None:
+                    _, _, consumer, *_ = unpacked(row)
+                    by_consumer[consumer].append(key)
+            for consumer, found in by_consumer.items():
+                prefix = owned + digest_of(consumer)
+                gone = [*found, *[prefix + key[-ID_BYTES:] for key in found]]
+                self._rows.change_many(dict.fromkeys(gone))
+                layout.add(self._rows, self._key(_COUNT, group, consumer), -len(found))
+                removed += len(found)
+        return removed
 
     def remove(self, *owner: bytes) -> int:
         """Remove a group, or one of its consumers; returns how many entries were pending."""

@@ -93,9 +93,9 @@ class _Options:
         removed_max = limit or len(stream)
         if self.by == b"MAXLEN":
             excess = max(0, len(stream) - self.threshold)
-            return stream.remove(0, ID_MAX, min(removed_max, excess))
+            return stream.trim(ID_MAX, min(removed_max, excess))
         if self.by == b"MINID":
-            return stream.remove(0, self.threshold - 1, removed_max)
+            return stream.trim(self.threshold - 1, removed_max)
         return 0
 
 
@@ -163,7 +163,7 @@ def _xdel(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     cell = keys.cell(arguments[0])
     stream = cell.collection(RowStream)
     ids = [] if cell.is_absent else list(map(id_in, arguments[1:]))
-    if removed := sum(stream.remove(each, each, 1) for each in ids):
+    if removed := stream.remove(ids):
         cell.keep(stream)
     return removed
 

@@ -3,10 +3,13 @@
 Each commit writes the whole tail, so a short tail makes lone commands cheap. Under load, many
 transactions share that cost, and fill a short tail within a commit or two. Then checkpoints wait
 for a number of commits, and many rows of a queue are deleted before any page has them.
+
+A batch of scattered keys, such as new fields of a large hash, would replace a page for each of its
+rows. While such batches arrive, the tail stays nearly full, so that several rows share each page.
 """
 
 from bisect import bisect_right
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Sequence, Sized
 from functools import partial
 from itertools import accumulate
 from math import inf
@@ -42,6 +45,10 @@ CHECKPOINT_STEPS: Final = 1_000
 """A longer tail takes several checkpoints, so that none holds up the node."""
 BUSY_TAILS: Final = 8
 """Under load, the tail grows to at most so many times its usual size before a checkpoint."""
+BATCH_ROWS_MIN: Final = 100
+SCATTERED_GROWTH: Final = 4
+"""A commit in which clients change so many rows is a batch. It counts as scattered if the last
+checkpoint of that size wrote so many times the bytes that it took from the tail."""
 MEMBER_PAGES: Final = 4
 """Pages of members are so many times as large as those of keys, which change one row at a time."""
 LOADED_KEYS: Final = 64
@@ -211,7 +218,15 @@ class Checkpoints(LoadedTree):
         """One of these two: a longer tail is due for a checkpoint."""
         self._commits = 0
         """Since the last checkpoint began. Checks of the stamp count, since they read the tail."""
-        self.rows.on_keep.append(lambda _: scheduler.nudge())  # `run` waits for a long tail
+        self._batch_bytes: Final = tail_bytes_max * 3 // 4
+        self._batch_commits = 0
+        """For so many further commits, only a tail beyond `_batch_bytes` is due."""
+        self._kept_rows, self._is_scattered = 0, False
+        self.rows.on_keep.append(self._note_rows)
+
+    def _note_rows(self, rows: Sized) -> None:
+        self._kept_rows += len(rows)
+        self._scheduler.nudge()  # `run` waits for a long tail
 
     def note_commit(self, transactions: int) -> None:
         """Note that a commit of so many transactions begins. More than one are a sign of load.
@@ -219,6 +234,12 @@ class Checkpoints(LoadedTree):
         Full owners allow no delay: only checkpoints free their memory, and charge the reserve.
         """
         self._commits += 1
+        if self._kept_rows >= BATCH_ROWS_MIN and self._is_scattered and not self._space.is_full:
+            self._batch_commits = self._host.limits.checkpoint_commits
+        elif self._batch_commits:
+            self._batch_commits = 0 if self._space.is_full else self._batch_commits - 1
+            self._scheduler.nudge()
+        self._kept_rows = 0
         if self._commits >= self._host.limits.checkpoint_commits or self._space.is_full:
             if self._due_bytes > self._calm_bytes:
                 self._due_bytes = self._calm_bytes
@@ -229,11 +250,18 @@ class Checkpoints(LoadedTree):
     @property
     def keeps_up(self) -> bool:
         """Whether no checkpoint is under way, and the tail is too short for one."""
-        bytes_max = max(self._due_bytes, self._host.limits.checkpoint_bytes)
-        return not self.is_running and self.rows.tail_bytes <= bytes_max
+        is_short = self.rows.tail_bytes <= self._host.limits.checkpoint_bytes
+        return not self.is_running and (is_short or not self._is_tail_due)
+
+    @property
+    def _is_tail_due(self) -> bool:
+        return self.rows.tail_bytes > (
+            self._batch_bytes if self._batch_commits else self._due_bytes
+        )
 
     def changed(self) -> None:
         """Note that rows have changed."""
+        self._kept_rows = 0  # those of upkeep are no batch
         self._changed_at = min(self._changed_at, self._scheduler.now)
         if self.rows.clears != self._clears:
             self._clears, self.damage = self.rows.clears, ""
@@ -266,7 +294,7 @@ class Checkpoints(LoadedTree):
         while True:
             if self.is_running or self.rows.is_held or self._changed_at == inf:
                 due_at = inf  # answers to polls lengthen the tail, too, but need not be saved
-            elif self.rows.tail_bytes > self._due_bytes:
+            elif self._is_tail_due:
                 due_at = self._not_before
             else:
                 quiet_s = RETRY_S if self._space.is_full else QUIET_S
@@ -292,11 +320,12 @@ class Checkpoints(LoadedTree):
                 self.trim()
 
     def _checkpoint(self) -> Flow[None]:
-        """Write the first changes of the tail into new pages; raises `StoreFailedError`."""
+        """Write some changes of the tail into new pages; raises `StoreFailedError`."""
         rows, store = self.rows, self._store
         root, clears, tail_rows = rows.root, rows.clears, rows.tail_rows
         all_changes = rows.changes(CHECKPOINT_STEPS)
         changed_at = self._changed_at
+        leaves_rest = self._batch_commits > 0 and self._is_tail_due
         self._changed_at = inf
         self._commits = 0
         self._due_bytes = self._calm_bytes
@@ -306,9 +335,13 @@ class Checkpoints(LoadedTree):
             yield from self._shared.before_copy(filter(None, all_changes.values()))
             changes = yield from self._loaded_among(root, all_changes)
             if len(changes) < tail_rows:
-                self._changed_at = -inf  # the rest is due at once
+                self._changed_at = self._scheduler.now if leaves_rest else -inf
             new = TreeRewrite(self._cache, root, changes, self._page_bytes, self._names.new_id)
             self._writing = [*new.written]
+            if len(changes) >= BATCH_ROWS_MIN:
+                taken_bytes = sum(map(len, [*changes, *filter(None, changes.values())]))
+                written_bytes = sum(map(len, new.written.values()))
+                self._is_scattered = written_bytes > SCATTERED_GROWTH * taken_bytes
             self._space.note_room((yield from store.has_room()), rows.tail_bytes)
             yield from store.save(new.written)
             if rows.clears == clears:  # else a FLUSHDB has made the new tree useless

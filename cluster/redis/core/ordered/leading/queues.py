@@ -7,6 +7,7 @@ once, and only when it is asked for them. Nothing is written.
 from collections.abc import Mapping
 from heapq import nlargest
 from itertools import islice
+from operator import methodcaller
 from typing import Final
 
 import attrs
@@ -29,6 +30,7 @@ SEARCH_S: Final = 0.2
 """Keys in a step of the search, the pause after it, and its time for one answer."""
 
 _TYPES: Final = {b"l": "list", b"z": "sorted-set", b"x": "stream"}
+_is_key_row: Final = methodcaller("startswith", layout.KEY)
 _PRIORITY: Final = b"\x06\x16"
 """Celery waits for a key with this for each priority, also if it is never used."""
 
@@ -81,9 +83,8 @@ class QueueWatch:
             self._newer = self._scheduler.now, self._rows.copy()
         if self._clears != self._tree.rows.clears:
             self._clears, self._rows, self._has_forgotten = self._tree.rows.clears, {}, False
-        for key, row in rows.items():
-            if key[:1] != layout.KEY:
-                continue
+        for key in filter(_is_key_row, rows):
+            row = rows[key]
             if row is None or row[:1] not in _TYPES:
                 self._rows.pop(key, None)
                 continue

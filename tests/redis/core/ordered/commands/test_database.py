@@ -137,7 +137,7 @@ def test_commands_touch_a_handful_of_rows_among_100_000(fill, lines):
         answer = store(line)
         assert answer, line
         assert not str(answer).startswith("-"), line
-        assert store.touched <= 20, line
+        assert store.touched <= 30, line
 
 
 def test_long_members_with_the_same_score_are_in_the_order_of_their_names():

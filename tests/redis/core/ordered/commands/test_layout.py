@@ -3,7 +3,7 @@
 from itertools import pairwise
 from math import inf
 
-from cluster.redis.core.ordered.commands.layout import digest_of, score_of, sortable
+from cluster.redis.core.ordered.commands.layout import digest_of, scores_in, sortable
 from tests.redis.core.ordered.commands.run import Store
 
 LONG = b"x" * 1100
@@ -61,5 +61,5 @@ def test_each_type_has_the_rows_that_the_docstring_describes():
 def test_scores_keep_their_order():
     scores = [-inf, -1e308, -1.5, -5e-324, 0.0, 5e-324, 1.0, 1e308, inf]
     assert all(sortable(low) < sortable(high) for low, high in pairwise(scores))
-    assert [score_of(sortable(each)) for each in scores] == scores
+    assert [*scores_in(b"".join(map(sortable, scores)))] == scores
     assert sortable(-0.0) == sortable(0.0)
