@@ -9,7 +9,7 @@ commands turn out to be written exactly as clients write them. This module reads
 import re
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 import attrs
 
@@ -33,6 +33,8 @@ UNKNOWN_BYTES_MAX: Final = 16 * 1024
 """Limits of a client that has not authenticated yet: words of a command, and bytes of each."""
 WORDS_AT_ONCE: Final = 500
 """Words that are read before other tasks run."""
+FEW_WORDS: Final = 8
+"""A command with more than a few words is read in runs of up to `AT_ONCE_BYTES_MAX`."""
 AT_ONCE_BYTES_MAX: Final = 8 * 1024
 """Most bytes that hiredis may read before they are checked."""
 
@@ -136,7 +138,7 @@ class RequestParser:
         else:
             self._new_reader: Final = partial(hiredis.Reader, encoding=None)
             self._error: Final = hiredis.HiredisError
-            self._write: Final = hiredis.pack_command
+            self._write: Final[Callable[[Any], bytes]] = hiredis.pack_command
             self._reader = self._new_reader()
         self._value_max: Final = value_max
         self._bytes_max: Final = request_max
@@ -241,9 +243,13 @@ class RequestParser:
             if count is None:
                 return None
             self._words = max(0, count)  # a list without words is no command
+        tries_at_once = self.is_known and self._reader is not None and self._words > FEW_WORDS
         while self._words:
             if self._left <= 0:
                 return None
+            if tries_at_once and not self._due:
+                tries_at_once = self._words_at_once()  # else further attempts would be wasted
+                continue
             has_begun = self._due or self._begin_word()
             if not has_begun or not self._end_word():
                 return None
@@ -254,6 +260,27 @@ class RequestParser:
         self._command_bytes = 0
         self._words = None
         return command
+
+    def _words_at_once(self) -> bool:
+        """Take the next small words of a long command; False if they have to be read one by one.
+
+        That is safe if these words, written as clients write them, are the same bytes.
+        """
+        assert self._words is not None, "the command has begun"
+        data = bytes(self._buffer[: self._at_once_max])
+        words = data.split(_END, 2 * min(self._words, self._left))[1:-1:2]
+        written = self._write(tuple(words)).partition(_END)[2] if words else b""
+        command_bytes = self._command_bytes + sum(map(len, words)) + WORD_BYTES * len(words)
+        if not words or not data.startswith(written) or isinstance(self._command, TooLarge):
+            return False
+        if command_bytes > min(self._bytes_max, max(2 * self._value_max, self._budget())):
+            return False
+        del self._buffer[: len(written)]
+        self._command += words
+        self._command_bytes = command_bytes
+        self._words -= len(words)
+        self._left -= len(words)
+        return True
 
     def _begin_word(self) -> bool:
         """Read the length of a word; False if it has not arrived."""

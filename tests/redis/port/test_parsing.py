@@ -34,6 +34,23 @@ def test_commands_arrive_in_any_pieces(commands, cuts):
     assert found == commands
 
 
+@pytest.mark.parametrize("odd", [b"plain", b"", b"\r\n", b"a\r\n$1\r\nb", bytes(VALUE_MAX)])
+@pytest.mark.parametrize("piece_bytes", [7, 333, 10_000])
+def test_a_long_command_has_any_words_and_arrives_in_any_pieces(odd, piece_bytes):
+    commands = [[b"RPUSH", *[b"%d" % number for number in range(300)], odd, b"z"], [b"PING"]]
+    data, reader, found = b"".join(map(packed, commands)), parser(), []
+    for start in range(0, len(data), piece_bytes):
+        found += reader.feed(data[start : start + piece_bytes]).commands
+    assert found == commands
+
+
+def test_the_small_words_of_a_long_command_are_read_in_runs(monkeypatch):
+    pytest.importorskip("hiredis")
+    monkeypatch.delattr(RequestParser, "_begin_word")
+    command = [b"RPUSH", *[b"%d" % number for number in range(400)]]
+    assert parser().feed(packed(command)).commands == [command]
+
+
 def test_a_long_pipeline_is_checked_wherever_it_is_cut():
     commands = [[b"SET", b"%d" % number, b"x" * (number % 90)] for number in range(600)]
     data, reader, found = b"".join(map(packed, commands)) + b"*1\r\n:1\r\n", parser(), []
