@@ -108,9 +108,9 @@ async def test_commands_on_nodes():
         await cache.set("hot", "x" * 2000)
         with suppress(ClusterError):
             await cache.incr("hot")  # a failed call is among the slow requests
-        for _ in range(100):
+        await trio.sleep(25)
+        for _ in range(200):
             await cache.get("hot")
-            await trio.sleep(0.25)
         check_fields("commands-on-nodes", await documents_of(cluster, ON_NODES))
         cluster.kill("n3")
         await trio.sleep(10)

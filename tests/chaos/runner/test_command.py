@@ -252,7 +252,7 @@ def test_a_name_that_nobody_has_ends_the_run_with_trace_and_seed_kept(
     assert len(list(kept.glob("n*.trace"))) == 3
 
 
-@pytest.mark.parametrize("arguments", [["--nodes", "0"], ["--option", "replication_factor=abc"]])
+@pytest.mark.parametrize("arguments", [["--nodes=-1"], ["--option", "replication_factor=abc"]])
 def test_a_usage_error_before_there_are_nodes_leaves_no_folder(
     written, arguments, capsys, tmp_path, monkeypatch
 ):
