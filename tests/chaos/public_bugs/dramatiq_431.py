@@ -5,28 +5,34 @@ import time
 
 import dramatiq
 from dramatiq.brokers.redis import RedisBroker
+from dramatiq.middleware import CurrentMessage
 
 import chaos
 
-runs = []
+copies = set()  # a crash may redeliver one copy, but must not create another
+
+
+def report():
+    copies.add(CurrentMessage.get_current_message().options["redis_message_id"])
 
 
 def new_actor():
-    broker = RedisBroker(url=os.environ["REDIS_URL"])
-    return dramatiq.actor(lambda: runs.append(1), actor_name="report", broker=broker)
+    broker = RedisBroker(
+        url=os.environ["REDIS_URL"], heartbeat_timeout=3000, maintenance_chance=1_000_000
+    )
+    broker.add_middleware(CurrentMessage())
+    return dramatiq.actor(report, broker=broker)
 
 
 def work():
-    worker = dramatiq.Worker(new_actor().broker, worker_threads=1)
-    worker.start()
-    time.sleep(8)
-    worker.stop()
+    dramatiq.Worker(new_actor().broker, worker_threads=1).start()
+    time.sleep(10)
 
 
 @chaos.test(redis=True)
-async def test_a_delayed_message_runs_once(world):
-    runs.clear()
-    await world.run_worker(lambda: new_actor().send_with_options(delay=2000))
-    async with world.random_faults("lose_replies"):  # after a crash, a second run is expected
-        await world.run_workers(work)
-    assert len(runs) <= 1, "the message ran twice"
+async def test_a_delayed_message_is_queued_once(world):
+    copies.clear()
+    await world.run_worker(lambda: new_actor().send_with_options(delay=500))
+    async with world.random_faults("crash"):
+        await world.run_worker(work)
+    assert len(copies) <= 1, "the message ran twice"

@@ -26,7 +26,7 @@ def test_bugs_are_found_at_the_applications_lines(project):
     out = run_pytest(project, "-W", "error", "--tb=short", "--hypercache-seeds=3")
     assert "4 failed, 4 passed in" in out, out
     assert len(re.findall(r"^FAILED \S+-bug\]", out, re.MULTILINE)) == 4
-    assert [line for line in story(out) if "test_app.py:" not in line] == []
+    assert [line for line in story(out) if not re.search("test_app.py:| started ", line)] == []
 
 
 @pytest.mark.nightly

@@ -126,9 +126,10 @@ def test_the_command_says_what_all_seeds_have_tested(written, capsys):
     declared = written(f"{SWALLOWS}INTENDED = ['invalid_calls', 'no_overlap']")
     assert main(["run", declared, "--seeds", "2", "--jobs", "1", "--json"]) == 0
     tested = json.loads(capsys.readouterr().out)["tested"]
-    assert (tested["seeds"], tested["calls"], tested["failed_calls"]) == (2, 4, 2)
+    assert (tested["seeds"], tested["systematic_runs"]) == (2, 5)
+    assert (tested["calls"], tested["failed_calls"]) == (14, 7)
     assert tested["faults"] == {"pause": sum(tested["lines"].values())}
-    assert [(each["error"], each["count"]) for each in tested["errors"]] == [("InvalidKey", 2)]
+    assert [(each["error"], each["count"]) for each in tested["errors"]] == [("InvalidKey", 7)]
 
 
 @pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
