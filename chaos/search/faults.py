@@ -196,7 +196,8 @@ class RandomFaults:
             self._ending.set()
         if self._visits.total() == visits:
             raise ScenarioError(
-                "random_faults had nothing to hit: wait for workers or use a client in its block"
+                "random_faults had nothing to hit: wait for workers or use a client in its block. "
+                "If they returned early because of a global from an earlier run, reset it"
             )
         await self._recover()
 
@@ -336,7 +337,10 @@ class RandomFaults:
             self._run(self._restart_after_exit, seconds, client)
             return f"{client} got SIGTERM (and restarted {seconds:g} s after its exit)"
         if kind == "lose_replies" and point.moment == BEFORE_CALL:
-            text = f"{client} {lose_call(world.supervisor.workers[client].process, rng)}"
+            # The systematic phase has one try, and a lost reply is what duplicates an effect.
+            lost = rng.choice((BEFORE_CALL, AFTER_CALL, AFTER_CALL))
+            process = world.supervisor.workers[client].process
+            text = f"{client} {lose_call(process, AFTER_CALL if self.steering else lost)}"
             world.event("fault", text, client)
             return text
         if kind == "lose_replies" and point.replies == REDIS_REPLY:

@@ -27,6 +27,7 @@ from chaos.simulated.workers.points import (
     AFTER_CALL,
     AFTER_REQUEST,
     ASYNCIO_CALLERS,
+    BEFORE_CALL,
     BEFORE_REQUEST,
     IN_SLEEP,
     Point,
@@ -50,6 +51,8 @@ RANKS: Final = {
 """The faults of this phase, and how long each waits for its turn."""
 LESSER_RANK: Final = 3
 """Is added for a hold after a request, and for other faults at a read."""
+WRAPPED_RANK: Final = -1
+"""Faults at a wrapped call go first, or a library's own requests could use up the cap."""
 REPEAT_RANK: Final = 2
 RUNS_PER_SEED: Final = 4
 """The default cap."""
@@ -259,6 +262,8 @@ def _ranked(kinds: Iterable[str], last: Point | None, point: Point) -> Iterator[
         elif kind == "isolate":  # so that a timeout cancels the task while it awaits the reply
             is_awaited = point.moment == BEFORE_REQUEST and point.caller in ASYNCIO_CALLERS
             yield from [(kind, RANKS[kind])] * (is_awaited and not is_in_pipeline)
+        elif kind in RANKS and point.moment in (BEFORE_CALL, AFTER_CALL):
+            yield kind, WRAPPED_RANK
         elif kind in RANKS and not (is_in_pipeline and last and (last.key or not point.key)):
             yield kind, RANKS[kind] + LESSER_RANK * (not point.key and point.moment != IN_SLEEP)
 

@@ -2,7 +2,6 @@
 
 import asyncio
 import inspect
-import random
 from collections.abc import Awaitable, Callable
 from functools import partial, wraps
 from typing import Any, Final, ParamSpec, TypeVar
@@ -63,9 +62,8 @@ def fault_point(
     return wrapper  # type: ignore[no-any-return]
 
 
-def lose_call(process: Process, rng: random.Random) -> str:
-    """Make the call at the current fault point fail, and describe how."""
-    moment = rng.choice((BEFORE_CALL, AFTER_CALL, AFTER_CALL))
+def lose_call(process: Process, moment: str) -> str:
+    """Make the call at the current fault point fail before or after its effect, and say how."""
     process.local(lose_call, list[str]).append(moment)
     return f"lost a {LOSSES[moment]}"
 
