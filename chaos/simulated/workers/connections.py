@@ -16,7 +16,6 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from chaos.errors import NotPossible
 from chaos.simulated.workers.boundary import (
     Host,
     add_audit_hook,
@@ -116,8 +115,9 @@ def _connect(result: int | None, host: Host, connect: Any, end: Any, address: An
         elif not is_socket_pair() and _is_simulated(host, name_of(address)):
             RedisSocket.adopt(end, open_wire(host, name_of(address)))
             return result
-    except NotPossible:
-        end.close()  # clients do this only after an OSError
+    except BaseException as error:  # such as a refusal, or the end of the run
+        if not isinstance(error, OSError):  # clients close the socket only after that
+            end.close()
         raise
     return connect(end, address)
 
