@@ -58,6 +58,8 @@ class Fact(enum.Enum):
     CHECKED = enum.auto()
     CHECK_MISSED = enum.auto()
     """The check has read only unused keys, and one of them resembles a written key."""
+    CHECKED_EARLY = enum.auto()
+    """The test's last assertion has run between the start of a worker and its first step."""
 
 
 def facts_of(

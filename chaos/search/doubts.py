@@ -19,6 +19,7 @@ class Doubt(enum.StrEnum):
     NO_WRITES = enum.auto()
     NO_OVERLAP = enum.auto()
     UNUSED_KEYS = enum.auto()
+    EARLY_CHECK = enum.auto()
     INVALID_CALLS = enum.auto()
     SWALLOWED_ERRORS = enum.auto()
 
@@ -72,6 +73,9 @@ def doubts_of_search(tally: Tally) -> Iterator[tuple[Doubt | None, str]]:
         yield Doubt.NO_WRITES, why
     elif tally.workers and tally.has_random_faults and (why := _why_no_overlap(tally)):
         yield Doubt.NO_OVERLAP, why
+    if place := tally.examples.get(Fact.CHECKED_EARLY):
+        advice = "Move it after `await worker.wait()`, or use `run_workers`."
+        yield Doubt.EARLY_CHECK, f"its last assertion, in {place}, ran before the workers. {advice}"
     if why := _why_unused_keys(tally):
         yield Doubt.UNUSED_KEYS, f"{why}. Is one of the keys misspelt?"
     if why := _why_no_faults(tally):

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from chaos.history.result import Run, RunEvent
 from chaos.search.activity import Fact, facts_of
+from chaos.search.early_checks import WorkerStart
 from chaos.search.faults import WORKER_KINDS, RandomFaults
 from chaos.search.swallowed import ErrorTracer
 from chaos.search.systematic import FIRST
@@ -44,6 +45,8 @@ class Observer:
         self._faults: Final = faults
         self._workers_run: Final = set[str]()
         self._alive_together: Final = set[frozenset[str]]()
+        self._last_start: WorkerStart | None = None
+        self._early_check = ""
         self._blocks: Final = list[range]()
         """The indexes of the points in each block of random faults."""
         self._origin_depth: Final = sys.get_coroutine_origin_tracking_depth()
@@ -84,10 +87,13 @@ class Observer:
         __tracebackhide__ = True
         if iscoroutinefunction(args[0]):
             self._tracer.watch_tasks()
+        self._last_start = WorkerStart.of_caller() or self._last_start
         return start(owner, *args, **kwargs)
 
     def _run_thread(self, process: Process, run: Callable[..., None], thread: object) -> None:
         self._workers_run.add(process.name)
+        if (start := self._last_start) is not None:
+            self._last_start, self._early_check = None, start.early_check()
         workers = self._world.supervisor.workers.values()
         self._alive_together.add(frozenset(each.name for each in workers if each.process.is_alive))
         sys.set_coroutine_origin_tracking_depth(self._origin_depth)  # each thread has its own
@@ -158,6 +164,8 @@ class Observer:
         together = {pair for names in self._alive_together for pair in permutations(names, 2)}
         apart = {*permutations(supervisor.workers, 2)} - together
         examples = dict(facts_of(points, self._blocks if len(points) < POINTS_KEPT else (), apart))
+        if self._early_check:
+            examples[Fact.CHECKED_EARLY] = self._early_check
         examples.update((Fact.HAD_FAULT, each.text) for each in run.events if _is_fault(each))
         return Tally(
             seeds=1,

@@ -115,6 +115,26 @@ async def test_workers_run_in_turn(world):
 
 
 @quick
+async def test_the_assertion_precedes_the_workers(world):
+    """ran before the workers"""
+    results = []
+    async with world.random_faults():
+        workers = [world.start_worker(lambda: results.append(count())) for _ in range(2)]
+        assert len({*results}) == len(results)
+        for worker in workers:
+            await worker.wait()
+
+
+@quick
+async def test_an_assertion_after_an_early_one_is_enough(world):
+    async with world.random_faults():
+        workers = [world.start_worker(count) for _ in range(2)]
+        assert len(workers) == 2
+        results = [await worker.wait() for worker in workers]
+    assert len(results) == 2
+
+
+@quick
 async def test_one_worker_has_no_rival(world):
     """nothing could race with `GET coupon:7"""
     await race(world, redeem, count=1)
