@@ -36,6 +36,7 @@ from chaos.simulated.workers.process import Process, Simulation
 from chaos.simulated.workers.process_globals import ProcessGlobals, State
 from chaos.simulated.workers.redis.pools import PerProcess
 from chaos.simulated.workers.threads import current_worker_thread, on_loop
+from cluster.unix import IS_UNIX
 
 GAVE_UP: Final = (
     "Celery's worker has exited because of this error. If a supervisor would restart it in "
@@ -55,7 +56,7 @@ def simulate_celery(patches: Patches, simulation: Simulation) -> None:
 
     patches.redirect(kombu.common, "get_node_id", lambda *_: 0)
     patches.redirect(kombu.common, "generate_oid", _generate_id)
-    if sys.platform != "win32":
+    if IS_UNIX:
         patches.redirect(os, "getloadavg", lambda *_: (0.0, 0.0, 0.0))  # heartbeats contain it
     for kind in (Channel, Request, vine.promise):  # they are kept in sets
         patches.redirect(kind, "__hash__", lambda process, _, item: _number(process, item))

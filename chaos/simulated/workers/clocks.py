@@ -33,6 +33,7 @@ from chaos.simulated.workers.points import IN_SLEEP, is_importing, is_users, poi
 from chaos.simulated.workers.private_names import check_support, expected_names
 from chaos.simulated.workers.threads import wait_at
 from chaos.simulated.workers.waits import can_wait
+from cluster.unix import IS_UNIX
 
 NS_PER_S: Final = 10**9
 UPTIME_S: Final = 100_000.0
@@ -171,7 +172,7 @@ def _replace_all(patches: Patches) -> None:
 
 def _replace_readers(patches: Patches, *classes: type) -> None:
     for name, simulated in _TIME.items():
-        if sys.platform == "win32" and name.startswith("clock_gettime"):
+        if not IS_UNIX and name.startswith("clock_gettime"):
             continue
         if type(function := getattr(time, name)) is not BuiltinFunctionType:  # a mock
             patches.set(time, name, _Reader(simulated, function))

@@ -38,6 +38,7 @@ from chaos.simulated.workers.redis.descriptors import own_pairs, simulate_descri
 from chaos.simulated.workers.redis.streams import RedisSocket, RedisTransport
 from chaos.simulated.workers.redis.wire import open_wire
 from chaos.simulated.workers.threads import current_worker_thread
+from cluster.unix import IS_UNIX
 
 _TRANSFERS: Final = ("send", "sendall", "sendfile", "recv", "recv_into", "recvfrom")
 
@@ -52,7 +53,7 @@ def guard_connections(patches: Patches) -> None:
     replace(socket.socket, "connect_ex", partial(_connect, 0))
     replace(socket.socket, "accept", _accept)
     replace(socket, "socketpair", _create_pair)
-    for name in _TRANSFERS if sys.platform == "win32" else (*_TRANSFERS, "sendmsg"):
+    for name in (*_TRANSFERS, "sendmsg") if IS_UNIX else _TRANSFERS:
         replace(socket.socket, name, _transfer)
     for name in ("send", "read", "write"):
         replace(ssl.SSLSocket, name, _transfer)

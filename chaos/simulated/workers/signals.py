@@ -13,7 +13,6 @@ import inspect
 import math
 import os
 import signal
-import sys
 import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -26,6 +25,7 @@ import trio
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.threads import block_on, current_worker_thread, on_loop, unsimulated
+from cluster.unix import IS_UNIX
 
 HARMLESS: Final = ("SIGCHLD", "SIGCONT", "SIGINFO", "SIGPIPE", "SIGURG", "SIGWINCH", "SIGXFSZ")
 """The signals that Python ignores by default."""
@@ -43,7 +43,7 @@ def simulate_signals(patches: Patches) -> None:
         (signal, "raise_signal", _raise),
         (signal, "set_wakeup_fd", _set_wakeup_fd),
     ]
-    if sys.platform != "win32":
+    if IS_UNIX:
         table += [(signal, "alarm", _alarm), (signal, "setitimer", _set_timer)]
         table += [(signal, "pause", _pause), (signal, "pthread_kill", _kill_thread)]
         table += [(os, "killpg", _kill_group)]

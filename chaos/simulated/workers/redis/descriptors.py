@@ -22,6 +22,7 @@ from chaos.simulated.workers.in_place import replace_builtin, replace_in_class
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.redis.sockets import RedisEndpoint
 from chaos.simulated.workers.threads import STEP_S, back_off, block_on, current_worker_thread
+from cluster.unix import IS_UNIX
 
 FIRST: Final = 1 << 24
 FREE_POLLS: Final = 10
@@ -230,7 +231,7 @@ def _simulate_poller(patches: Patches, kind: Any, unit_s: float) -> None:
 def simulate_descriptors(patches: Patches) -> None:
     """Replace the functions that wait for descriptors."""
     replace_builtin(patches, select.select, lambda original: partial(_select, original))
-    if sys.platform != "win32":
+    if IS_UNIX:
         _simulate_poller(patches, type(select.poll()), 0.001)
     if sys.platform == "linux":
         _simulate_poller(patches, select.epoll, 1.0)
