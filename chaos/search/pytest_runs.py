@@ -12,7 +12,7 @@ import re
 import shlex
 import unittest
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from functools import partial, wraps
 from pathlib import Path
 from types import TracebackType
@@ -124,7 +124,7 @@ def test(
     def search(item: pytest.Function) -> None:
         current[:] = [_Test(item, scenario, time_limit, declared)]
         vars(item)["hypercache_test"] = current[0]
-        with frozen_heap(), current[0].frozen:
+        with frozen_heap():
             current[0].search(seeds, systematic_runs)
 
     signature = inspect.Signature(list(parameters.values()))
@@ -149,7 +149,6 @@ class _Test:
         time_limit_s: float,
         intended: frozenset[str],
     ) -> None:
-        self.frozen: Final = ExitStack()
         self._item: Final = item
         self._scenario: Final = scenario
         self._time_limit_s: Final = time_limit_s
@@ -259,8 +258,6 @@ class _Test:
         reports = runtestprotocol(item, log=False, nextitem=item.parent)
         item._report_sections.clear()  # noqa: SLF001 - the captured output
         item.user_properties.clear()
-        if not self._unreported_s:  # the first run has imported modules and prepared patches
-            self.frozen.enter_context(frozen_heap())
         self._unreported_s += sum(each.duration for each in reports)
         failed = [each for each in reports if each.failed or _has_xfailed(each)]
         texts = [each.longreprtext for each in failed]

@@ -154,7 +154,7 @@ NODES = 1
 async def scenario(world):
     async with world.cache() as cache:
         await cache.get("k")
-    if world.seed == 1:
+    if world.seed == 2:
         mark = Path(__file__).with_suffix(".ran")
         assert mark.exists() or mark.touch()
 """
@@ -163,7 +163,7 @@ async def scenario(world):
 @pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
 def test_a_seed_that_fails_only_in_parallel(written, capsys, monkeypatch, tmp_path):
     monkeypatch.setattr(os, "cpu_count", lambda: 2)
-    line = ["run", written(COLLIDES_ONCE), "--seeds", "2", "--trace", str(tmp_path / "kept")]
+    line = ["run", written(COLLIDES_ONCE), "--seeds", "3", "--trace", str(tmp_path / "kept")]
     assert main(line) == 5
     assert "--jobs 1" in capsys.readouterr().out
 
