@@ -211,7 +211,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
             case JournalAnswerDue():
                 self._journal.on_timer()
             case ChangesSaved():
-                self._journal.on_saved(message)
+                self._journal.on_saved(ctx, message)
             case VoteCast():
                 self._journal.save_vote(message)
             case RootsChanged():
@@ -329,8 +329,6 @@ class Replicator(Behaviour[ReplicatorMessage]):
                 # The reply to a read may be waiting for an earlier batch's changes to be saved.
                 self._parts.journal.answer_question(ctx)
             return
-        if self._parts.journal is not None:
-            self._parts.journal.send_saved(ctx)
         while self._coordinator.flush():
             # Send large writes before applying them here, so that all owners work in parallel.
             self._parts.outbox.flush(ctx)

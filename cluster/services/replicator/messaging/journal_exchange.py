@@ -67,8 +67,6 @@ class JournalExchange:
         self._trace: Final = trace
         self._flush = 0
         """The number of the most recently started flush."""
-        self._released = 0
-        """The latest flush whose replies have been sent."""
         self._timer: Final = Timer(JournalAnswerDue())
         self._on_saved: Final = on_saved
         self._send_released: Final = send_released
@@ -121,21 +119,12 @@ class JournalExchange:
         """Only mark the timer as fired, because `answer_question` runs when the batch ends."""
         self._timer.fired()
 
-    def on_saved(self, report: ChangesSaved) -> None:
-        """Record a completed save. The replies that waited for it are sent when the batch ends."""
+    def on_saved(self, ctx: Context[Never], report: ChangesSaved) -> None:
+        """Record a completed save, and send the replies that waited for it."""
         self._ledger.note_saved(report)
         self._on_saved()
-
-    def send_saved(self, ctx: Context[Never]) -> None:
-        """Send the replies whose changes are saved.
-
-        Between two batches they are written to the sockets at once, without an event loop pass.
-        """
-        saved = self._ledger.saved
-        if saved.flush > self._released:
-            self._released = saved.flush
-            for batch in self._held.release(saved.flush):
-                self._send_released(ctx, batch, saved.disk_s)
+        for batch in self._held.release(report.flush):
+            self._send_released(ctx, batch, report.disk_s)
 
     # ------------------------------------------------------------------ the state of other actors
 

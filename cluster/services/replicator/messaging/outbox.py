@@ -107,18 +107,21 @@ class ReplicatorOutbox:
             links.peers.send(node, Outgoing(header, remaining))
 
     def send_released(self, ctx: Context[Never], batch: ReplyBatch, disk_s: float) -> None:
-        """Send answers and replies that have waited for the disk, and trace that wait."""
-        if self._output.replies:  # later replies must not overtake these
-            self._send_replies(self._links.header(), self._output.replies)
+        """Send answers and replies that have waited for the disk, and trace that wait.
+
+        The replies leave in `flush`, which writes them to the sockets without an event loop pass.
+        """
+        queued = self._output.replies
         self._output.replies = batch.replies  # collects the replies that the local answers complete
         for round_id in batch.rounds:
             self._own_saved(round_id)
-        self._output.replies = {}
+        self._output.replies = queued
         header = self._links.header()
         batch.trace_wait(self._trace, ctx.path, self._time.now - batch.at, disk_s)
         for node, answers in batch.answers.items():
             self._links.peers.send(node, Outgoing(header, answers))
-        self._send_replies(header, batch.replies)
+        for session_id, replies in batch.replies.items():
+            queued.setdefault(session_id, []).extend(replies)
 
     def _send_requests(
         self,

@@ -108,6 +108,5 @@ def test_a_report_releases_only_the_replies_of_its_flush():
     journal.end_batch(now=0.0)
     journal.ledger.unsaved.note([b"a"])
     journal.held.hold_own(2, [b"a"])
-    journal.exchange.on_saved(ChangesSaved(flush=1))
-    journal.exchange.send_saved(context())
+    journal.exchange.on_saved(context(), ChangesSaved(flush=1))
     assert journal.events == ["saved", [1]]
