@@ -12,7 +12,7 @@ RUNS_FOR_LEFTOVERS: Final = 10
 """From this many runs on, it is no coincidence if only the first one writes."""
 
 
-class Doubt(enum.StrEnum):
+class PassDoubt(enum.StrEnum):
     """A reason to doubt a pass. A test that is meant to be like that names it in `intended`."""
 
     NO_FAULTS = enum.auto()
@@ -28,12 +28,12 @@ def checked_intended(names: object) -> frozenset[str]:
     """Return the doubts that a test has declared. Raises `ValueError` for anything else."""
     listed = [*names] if isinstance(names, list | tuple | set | frozenset) else [names]
     for name in listed:
-        if name not in [*Doubt]:
-            raise ValueError(f"intended takes any of {', '.join(Doubt)}, not {name!r:.80}")
+        if name not in [*PassDoubt]:
+            raise ValueError(f"intended takes any of {', '.join(PassDoubt)}, not {name!r:.80}")
     return frozenset(map(str, listed))
 
 
-def objection(doubts: Iterable[tuple[Doubt | None, str]], intended: frozenset[str]) -> str:
+def objection(doubts: Iterable[tuple[PassDoubt | None, str]], intended: frozenset[str]) -> str:
     """Describe the doubts that a test has not declared; empty if there are none."""
     found = [(doubt, text) for doubt, text in doubts if doubt not in intended]
     lines = [text for _, text in found]
@@ -47,39 +47,42 @@ def objection(doubts: Iterable[tuple[Doubt | None, str]], intended: frozenset[st
     return "\n".join(lines)
 
 
-def doubts_of_run(tally: Tally) -> Iterator[tuple[Doubt | None, str]]:
+def doubts_of_run(tally: Tally) -> Iterator[tuple[PassDoubt | None, str]]:
     """Yield the doubts that one run can establish. Those without a name have their own remedy."""
     for escape in tally.escapes:
-        doubt = Doubt.SWALLOWED_ERRORS if escape.kind == NEVER_RETRIEVED else None
+        doubt = PassDoubt.SWALLOWED_ERRORS if escape.kind == NEVER_RETRIEVED else None
         yield doubt, f"{escape.kind}: {escape.what} at {escape.place}. {escape.remedy}"
     for each in tally.mistakes:
         text = f"{each.error} was raised at {each.place}, and no fault caused it: {each.message}"
-        yield Doubt.INVALID_CALLS, f"{text}. Fix that call."
+        yield PassDoubt.INVALID_CALLS, f"{text}. Fix that call."
     for each in tally.swallowed:
         text = f"a worker raised {each.error} at {each.place}, and it was swallowed {each.message}"
-        yield Doubt.SWALLOWED_ERRORS, f"{text}\nFix its cause, or catch that error by name."
+        yield PassDoubt.SWALLOWED_ERRORS, f"{text}\nFix its cause, or catch that error by name."
 
 
-def doubts_of_search(tally: Tally) -> Iterator[tuple[Doubt | None, str]]:
+def doubts_of_search(tally: Tally) -> Iterator[tuple[PassDoubt | None, str]]:
     """Yield what none of the runs has tested."""
     if idle := ", ".join(sorted(tally.workers - tally.workers_run)):
         advice = "`await world.sleep(...)` before you crash or pause a worker"
         yield None, f"worker {idle} never ran: {advice}"
     if tally.seeds == 1 and not tally.has_random_faults:  # a scripted example, and no search
         if Fact.HAD_FAULT in tally.examples and not tally.faults:
-            yield Doubt.NO_FAULTS, _why_no_faults(tally)
+            yield PassDoubt.NO_FAULTS, _why_no_faults(tally)
         return
     if tally.workers and (why := _why_no_writes(tally)):
-        yield Doubt.NO_WRITES, why
+        yield PassDoubt.NO_WRITES, why
     elif tally.workers and tally.has_random_faults and (why := _why_no_overlap(tally)):
-        yield Doubt.NO_OVERLAP, why
+        yield PassDoubt.NO_OVERLAP, why
     if place := tally.examples.get(Fact.CHECKED_EARLY):
         advice = "Move it after `await worker.wait()`, or use `run_workers`."
-        yield Doubt.EARLY_CHECK, f"its last assertion, in {place}, ran before the workers. {advice}"
+        yield (
+            PassDoubt.EARLY_CHECK,
+            f"its last assertion, in {place}, ran before the workers. {advice}",
+        )
     if why := _why_unused_keys(tally):
-        yield Doubt.UNUSED_KEYS, f"{why}. Is one of the keys misspelt?"
+        yield PassDoubt.UNUSED_KEYS, f"{why}. Is one of the keys misspelt?"
     if why := _why_no_faults(tally):
-        yield Doubt.NO_FAULTS, why
+        yield PassDoubt.NO_FAULTS, why
 
 
 def _why_no_faults(tally: Tally) -> str:

@@ -79,7 +79,9 @@ def shrink(first: TrialResult, play: Callable[[SeedTrial], TrialResult]) -> Sear
         return found
     seed, durations_s = first.run.seed, list[float]()
     replay = play(SeedTrial(seed, first.chosen))
-    found = found.confirmed_by(replay)
+    # A library's first use differs from later ones, so compare only replays if this one has failed.
+    is_same = replay.failure == first.failure
+    found = attrs.evolve(found, result=replay) if is_same else found.confirmed_by(replay)
 
     @cache
     def fails(ids: tuple[str, ...]) -> bool:
@@ -92,7 +94,7 @@ def shrink(first: TrialResult, play: Callable[[SeedTrial], TrialResult]) -> Sear
             found = attrs.evolve(found, result=result)
         return result.failure == first.failure
 
-    if replay.failure == first.failure:
+    if is_same:
         minimize([each.id for each in replay.faults], fails)
     return found
 

@@ -64,7 +64,7 @@ HEAD_START_S: Final = 2.0
 VARYING: Final = re.compile(r"[\da-f.-]*\d[\da-f.-]{3,}")
 
 
-class Target(NamedTuple):
+class FaultTarget(NamedTuple):
     """A fault that a survey has found a place for.
 
     Attributes:
@@ -100,7 +100,7 @@ class Steering:
     def __init__(self, world: SimulatedWorld, fault_id: str) -> None:
         self.id: Final = fault_id
         self.kind, self.first, self._visit_id = [*self.id.split(":"), "", ""][:3]
-        self._targets: Final[list[Target]] = []
+        self._targets: Final[list[FaultTarget]] = []
         self._callers: Final = set[tuple[str, int]]()
         self._world: Final = world
         self._visits: Final = Counter[tuple[str, int]]()
@@ -127,10 +127,10 @@ class Steering:
             seen[situation] += 1
             for kind, rank in _ranked(kinds, last, point) if seen[situation] <= VISITS_MAX else ():
                 fault_id = f"{kind}:{self.first}:{visit_id}"
-                self._targets.append(Target(fault_id, client, site, situation, rank))
+                self._targets.append(FaultTarget(fault_id, client, site, situation, rank))
         return visit_id == self._visit_id
 
-    def targets(self) -> tuple[Target, ...]:
+    def targets(self) -> tuple[FaultTarget, ...]:
         """After a survey, return what it has found."""
         callers = Counter(client for client, _ in self._callers)
         is_useful = lambda each: callers[each.client] > 1 or not each.id.startswith(STALL)  # noqa: E731
@@ -169,7 +169,7 @@ class Steering:
                 await ending.wait()
 
 
-class Schedule:
+class PhaseSchedule:
     """Chooses the runs of the phase. Call `learn` after each one.
 
     Args:
@@ -178,7 +178,7 @@ class Schedule:
 
     def __init__(self, runs_max: int) -> None:
         self._runs_max: Final = runs_max
-        self._targets: Final = dict[str, Target]()
+        self._targets: Final = dict[str, FaultTarget]()
         self._runs = 0
         self._covered: Final = set[tuple[str, int]]()
         self._untried = 0
@@ -194,7 +194,7 @@ class Schedule:
         self._untried = len(ordered[left:])
         yield from ((each.id,) for each in ordered[:left])
 
-    def learn(self, targets: Iterable[Target], struck: Iterable[str]) -> None:
+    def learn(self, targets: Iterable[FaultTarget], struck: Iterable[str]) -> None:
         """Note the targets that a survey has listed, or the fault that has struck."""
         self._runs += 1
         self._targets.update((each.id, each) for each in targets)
@@ -229,12 +229,12 @@ def stall(world: SimulatedWorld, worker: str, point: Point) -> Callable[[], None
     return resume
 
 
-def _in_order(targets: Iterable[Target]) -> list[Target]:
+def _in_order(targets: Iterable[FaultTarget]) -> list[FaultTarget]:
     """Sort the targets. Other start orders only add the situations that a head start lacks."""
     ranked, led = [], set[tuple[str, str, int, str]]()
     sites, situations = Counter[tuple[str, int]](), Counter[tuple[str, int, str]]()
 
-    def order(target: Target) -> int:
+    def order(target: FaultTarget) -> int:
         first = target.id.split(":")[1]
         return 0 if first == target.client else 2 if first else 1
 

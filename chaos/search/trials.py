@@ -14,7 +14,7 @@ from chaos.runner.scenario import Scenario, run_simulated
 from chaos.search.doubts import doubts_of_run, objection
 from chaos.search.faults import InjectedFault, RandomFaults
 from chaos.search.observer import Observer
-from chaos.search.systematic import Schedule, Target
+from chaos.search.systematic import FaultTarget, PhaseSchedule
 from chaos.search.tally import Tally
 from chaos.simulated.workers.points import Point, is_users
 from chaos.simulated.workers.watchdog import WorkerHung
@@ -68,7 +68,7 @@ class TrialResult:
     warnings: tuple[str, ...] = ()
     intended: frozenset[str] = frozenset()
     chosen: tuple[str, ...] | None = None
-    targets: tuple[Target, ...] = ()
+    targets: tuple[FaultTarget, ...] = ()
 
     @property
     def has_held(self) -> bool:
@@ -156,7 +156,7 @@ def play_systematically(
 
     Without random faults, the first run is that of the seed, and the tally counts it as such.
     """
-    schedule, tally = Schedule(runs_max), Tally()
+    schedule, tally = PhaseSchedule(runs_max), Tally()
     for ids in schedule:
         if not (result := play(SeedTrial(seed, ids, is_systematic=True))).has_held:
             return result, tally

@@ -12,7 +12,7 @@ from actors import Context, Ref
 from actors.calls import story_outcome
 from actors.tracing import Kind, TraceLog
 from cluster.services.timer import Timer
-from cluster.services.vocabulary import Decision, Problem
+from cluster.services.vocabulary import Decision, ProblemCode
 
 NO_PEER: Final = ""
 """The peer argument for a decision that involves no peer."""
@@ -35,7 +35,7 @@ class StoryEntry:
 class NodeProblem:
     """A current problem, with the evidence in `detail`. `lasted_s` is 0 if it is unknown."""
 
-    problem: Problem
+    problem: ProblemCode
     detail: str
     peers: Sequence[str] = ()
     actor: str = ""

@@ -111,7 +111,7 @@ class Decision(_Code):
     )
 
 
-class Problem(_Code):
+class ProblemCode(_Code):
     """A condition that a node records again and again while it lasts."""
 
     ACTOR_STUCK = Term("is stuck", hides_calls=True)
@@ -161,7 +161,7 @@ _WAITS: Final = {
 """Clients report these codes too. Any other wait is shown as it was recorded."""
 
 VOCABULARY: Final = Vocabulary(
-    {each.code: each.value for each in (*Decision, *Problem)} | _WAITS,
+    {each.code: each.value for each in (*Decision, *ProblemCode)} | _WAITS,
     entry_actors=["front_door", "replicator"],
     peer_actors=["peers"],
     requests=["ClientRequest"],

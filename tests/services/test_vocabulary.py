@@ -13,7 +13,7 @@ from actors.calls import as_old_record, gather
 from actors.tracing import TraceLog, write_ring
 from cluster.management.control.story import story_body, story_episodes
 from cluster.services.decisions import NodeProblem, record_decision, record_problem
-from cluster.services.vocabulary import VOCABULARY, Decision, Problem
+from cluster.services.vocabulary import VOCABULARY, Decision, ProblemCode
 
 CONFUSING = "cannot reach; reaches, 7 {0} (it stalled): {}"
 REWORDED = attrs.evolve(
@@ -34,7 +34,7 @@ def eventful_trace(vocabulary):
     for decision in Decision:
         now += 10
         record_decision(trace, "/n1/other", decision, ["n2"], subject="7")
-    for problem in Problem:
+    for problem in ProblemCode:
         for _ in range(2):
             now += 1
             record_problem(trace, NodeProblem(problem, f"at; {now}", ["n2"], lasted_s=1))
@@ -66,7 +66,7 @@ def test_rewording_changes_only_the_text(tmp_path, capsys):
         ("reaches", 1),
         ("starts", 1),
     ]
-    assert len(rows) == 2 + len(Decision) + len(Problem)
+    assert len(rows) == 2 + len(Decision) + len(ProblemCode)
     assert (call["cause"], texts[1]) == ("disk", "waited 1000 ms for the disk of n1")
     assert all("{0}" in each for each in (*new_texts[0], new_texts[1]))
 
@@ -122,7 +122,7 @@ def test_a_damaged_vocabulary_is_a_bad_file(tmp_path, capsys, text):
 
 def test_a_stuck_actor_keeps_the_list_of_failed_calls_from_looking_complete(tmp_path, capsys):
     trace = TraceLog("n1", prefix=0, clock=lambda: 9.0, vocabulary=VOCABULARY)
-    record_problem(trace, NodeProblem(Problem.ACTOR_STUCK, "mailbox 3", actor="resp"))
+    record_problem(trace, NodeProblem(ProblemCode.ACTOR_STUCK, "mailbox 3", actor="resp"))
     write_ring(trace, tmp_path / "n1")
     assert main([str(tmp_path / "n1"), "--failed"]) == 0
     out, warnings = capsys.readouterr()

@@ -33,7 +33,7 @@ from kombu.transport.virtual import Channel
 
 from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.process import Process, Simulation
-from chaos.simulated.workers.process_globals import ProcessGlobals, State
+from chaos.simulated.workers.process_globals import ProcessGlobal, ProcessGlobals
 from chaos.simulated.workers.redis.pools import PerProcess
 from chaos.simulated.workers.threads import current_worker_thread, on_loop
 from cluster.unix import IS_UNIX
@@ -80,26 +80,26 @@ class _CurrentApp:
         return thread.process.local(self, lambda: on_loop(lambda: vars(local).get("current_app")))
 
 
-def _global_states() -> Iterator[State]:
+def _global_states() -> Iterator[ProcessGlobal]:
     worker = celery.worker.state
-    yield State(vars(sys), ("stdout", "stderr"))
-    yield State(vars(kombu.asynchronous.hub), ("_current_loop",))
-    yield State(vars(_state), ("_task_join_will_block", "default_app"))
-    yield State(vars(worker), ("should_stop", "should_terminate"))
-    yield State(trace._localized)  # noqa: SLF001 - no public way
+    yield ProcessGlobal(vars(sys), ("stdout", "stderr"))
+    yield ProcessGlobal(vars(kombu.asynchronous.hub), ("_current_loop",))
+    yield ProcessGlobal(vars(_state), ("_task_join_will_block", "default_app"))
+    yield ProcessGlobal(vars(worker), ("should_stop", "should_terminate"))
+    yield ProcessGlobal(trace._localized)  # noqa: SLF001 - no public way
     for group in (kombu.pools.connections, kombu.pools.producers):
-        yield State(group, inherit=lambda _: {})
+        yield ProcessGlobal(group, inherit=lambda _: {})
     for name, value in vars(worker).items():  # its requests, revoked tasks and counters
         if isinstance(value, dict | list) and not name.startswith("_") and not name.isupper():
-            yield State(value)
+            yield ProcessGlobal(value)
         elif isinstance(value, type(worker.active_requests) | type(worker.revoked)):
-            yield State(vars(value))
+            yield ProcessGlobal(vars(value))
 
 
-def _app_states() -> Iterator[State]:
+def _app_states() -> Iterator[ProcessGlobal]:
     for app in _state._get_active_apps():  # noqa: SLF001 - no public way
         _ = app.amqp  # create it only once, because the app keeps each one alive
-        yield State(vars(app), _APP_STATE, _inherit_app)
+        yield ProcessGlobal(vars(app), _APP_STATE, _inherit_app)
 
 
 def _inherit_app(values: dict[str, Any]) -> dict[str, Any]:

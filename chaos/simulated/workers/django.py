@@ -20,7 +20,7 @@ from chaos.errors import NotPossible
 from chaos.simulated.workers.boundary import IS_EXPECTED, record
 from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import is_importing, point_here
-from chaos.simulated.workers.postgres import Driver, PostgresSession, first_row
+from chaos.simulated.workers.postgres import DatabaseDriver, PostgresSession, first_row
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.statements import Session, before_query, close_sqlite
 from chaos.simulated.workers.threads import STEP_S, current_worker_thread, wait_at
@@ -93,7 +93,7 @@ def _connected(connection: Any, **_: object) -> None:
         connection._commit = partial(_commit, connection, connection._commit)  # noqa: SLF001 - no hook
 
 
-def _driver_of(connection: Any) -> Driver:
+def _driver_of(connection: Any) -> DatabaseDriver:
     raw = connection.connection
     connect = partial(connection.Database.connect, **connection.get_connection_params())
 
@@ -102,7 +102,9 @@ def _driver_of(connection: Any) -> Driver:
         with connection.wrap_database_errors:
             return first_row(raw, sql)
 
-    return Driver(send, connection.get_autocommit, raw.rollback, lambda watch: watch(connect()))
+    return DatabaseDriver(
+        send, connection.get_autocommit, raw.rollback, lambda watch: watch(connect())
+    )
 
 
 def _disconnect(process: Process, raw: Any) -> None:

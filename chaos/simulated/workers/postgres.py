@@ -33,7 +33,7 @@ PROBES_MAX: Final = 1000
 """Attempts of a statement, during which the server must name its blockers."""
 
 
-class Driver(NamedTuple):
+class DatabaseDriver(NamedTuple):
     """How to use an open connection.
 
     Attributes:
@@ -52,7 +52,9 @@ class Driver(NamedTuple):
 class PostgresSession(Session):
     """A worker's connection to PostgreSQL, which has just been opened."""
 
-    def __init__(self, process: Process, sleep: Callable[[float], None], driver: Driver) -> None:
+    def __init__(
+        self, process: Process, sleep: Callable[[float], None], driver: DatabaseDriver
+    ) -> None:
         super().__init__(process, sleep)
         self._driver: Final = driver
         self._send: Final = driver.send
@@ -193,7 +195,7 @@ class _Blocked(Exception):
 class _Probe(threading.Thread):
     """Watches from another connection who blocks a server process."""
 
-    def __init__(self, driver: Driver, pid: int) -> None:
+    def __init__(self, driver: DatabaseDriver, pid: int) -> None:
         super().__init__(name="chaos lock probe", daemon=True)
         self.blockers: Final = Future[list[int]]()
         self.is_wanted = True

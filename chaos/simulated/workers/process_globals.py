@@ -24,7 +24,7 @@ def _copied(values: Any) -> Any:
     }
 
 
-class State(NamedTuple):
+class ProcessGlobal(NamedTuple):
     """The contents of a list or dict, such as the `vars` of an object.
 
     Attributes:
@@ -58,11 +58,13 @@ class State(NamedTuple):
 class ProcessGlobals(trio.abc.Instrument):
     """Switches state for the rest of a run. `list_states` may return more of it later."""
 
-    def __init__(self, simulation: Simulation, list_states: Callable[[], Iterable[State]]) -> None:
+    def __init__(
+        self, simulation: Simulation, list_states: Callable[[], Iterable[ProcessGlobal]]
+    ) -> None:
         self._list_states: Final = list_states
         self._test_task: Final = simulation.nursery.parent_task
         self._current: Process | None = None
-        self._saved: Final = dict[tuple[Process | None, int], tuple[State, Any]]()
+        self._saved: Final = dict[tuple[Process | None, int], tuple[ProcessGlobal, Any]]()
         """By process (None for the test) and container. The state keeps the id unique."""
         trio.lowlevel.add_instrument(self)
         simulation.after_run.callback(self._switch, None)

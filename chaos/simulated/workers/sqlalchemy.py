@@ -26,7 +26,7 @@ from chaos.simulated.workers.calls import sleep_in_task
 from chaos.simulated.workers.origins import Origin, logical_stack, origin_here
 from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import Point, is_importing, point_here, point_in
-from chaos.simulated.workers.postgres import Driver, PostgresSession, first_row
+from chaos.simulated.workers.postgres import DatabaseDriver, PostgresSession, first_row
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.statements import (
     Session,
@@ -173,7 +173,7 @@ def _new_session(process: Process, engine: Engine, raw: Any) -> Session:
     rollback = partial(_exchange, dialect, process, raw.rollback)
     aside = partial(_on_new_connection, engine.pool.recreate(), is_async=dialect.is_async)
     alone = partial(_in_no_time, dialect, process)
-    driver = Driver(send, lambda: raw.autocommit, rollback, aside, alone)
+    driver = DatabaseDriver(send, lambda: raw.autocommit, rollback, aside, alone)
     session = PostgresSession(process, sleep, driver)
     _exchange(dialect, process, raw.commit)  # a rollback would undo its settings
     return session

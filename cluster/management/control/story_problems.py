@@ -22,7 +22,7 @@ from cluster.management.diagnosis.redis_checks import REFUSAL_CHECKS
 from cluster.management.diagnosis.setup_checks import check_setup
 from cluster.management.diagnosis.situation import DISTANT_S, SYNC_S_MAX, Situation
 from cluster.services.decisions import NodeProblem
-from cluster.services.vocabulary import Problem
+from cluster.services.vocabulary import ProblemCode
 
 _Evidence: TypeAlias = Callable[[NodeAnswers, NodeAnswers], bool]
 """Whether a problem occurred between a node's previous report and its current one."""
@@ -34,7 +34,7 @@ START_S: Final = 60.0
 class _Rule:
     """How to record a check's finding."""
 
-    problem: Problem
+    problem: ProblemCode
     is_current: _Evidence = lambda _before, _now: True
 
 
@@ -63,30 +63,34 @@ def _lacks_cpu(before: NodeAnswers, now: NodeAnswers) -> bool:
 
 _REFUSED: Final = "resp_refused_total"
 _RULES: Final[dict[str, _Rule]] = {
-    Check.QUORUMS: _Rule(Problem.QUORUM_LOST, _is_past_start),
-    Check.PROBES: _Rule(Problem.LATE_PROBES, _grows("member_recent_late_probes")),
-    Check.DISTANCE: _Rule(Problem.LONG_ROUND_TRIP, _was_distant),
-    Check.BANDWIDTH: _Rule(Problem.LOW_BANDWIDTH, _grows("member_recent_queued_probes")),
-    Check.CPU: _Rule(Problem.SHORT_OF_CPU, _lacks_cpu),
-    Check.REFUSALS: _Rule(Problem.OVERLOADED, lambda _, now: any(x.shed for x in now.samples[-1:])),
-    Check.REQUESTS: _Rule(Problem.REQUESTS_FAIL, _grows("quorum_failures_total")),
-    Check.LUA: _Rule(Problem.NO_LUA, _grows("scripts_without_lua_total")),
-    Check.CLOCKS: _Rule(Problem.WRONG_CLOCK),
-    Check.PLUGINS: _Rule(Problem.PLUGIN_FAILS),
-    Check.CONTAINERS: _Rule(Problem.CONTAINER_FULL),
-    Check.CONNECTIONS: _Rule(Problem.CONNECTIONS_FULL),
-    Check.ACCEPTS: _Rule(Problem.CANNOT_ACCEPT, lambda _, now: now.samples[-1].failed_accepts > 0),
-    Check.LARGE_WRITES: _Rule(Problem.LARGE_WRITES),
-    Check.HINTS: _Rule(Problem.HINTS_STUCK),
-    Check.COMPARISONS: _Rule(Problem.NOT_COMPARED),
-    Check.CERTIFICATES: _Rule(Problem.CERTIFICATE_EXPIRES),
+    Check.QUORUMS: _Rule(ProblemCode.QUORUM_LOST, _is_past_start),
+    Check.PROBES: _Rule(ProblemCode.LATE_PROBES, _grows("member_recent_late_probes")),
+    Check.DISTANCE: _Rule(ProblemCode.LONG_ROUND_TRIP, _was_distant),
+    Check.BANDWIDTH: _Rule(ProblemCode.LOW_BANDWIDTH, _grows("member_recent_queued_probes")),
+    Check.CPU: _Rule(ProblemCode.SHORT_OF_CPU, _lacks_cpu),
+    Check.REFUSALS: _Rule(
+        ProblemCode.OVERLOADED, lambda _, now: any(x.shed for x in now.samples[-1:])
+    ),
+    Check.REQUESTS: _Rule(ProblemCode.REQUESTS_FAIL, _grows("quorum_failures_total")),
+    Check.LUA: _Rule(ProblemCode.NO_LUA, _grows("scripts_without_lua_total")),
+    Check.CLOCKS: _Rule(ProblemCode.WRONG_CLOCK),
+    Check.PLUGINS: _Rule(ProblemCode.PLUGIN_FAILS),
+    Check.CONTAINERS: _Rule(ProblemCode.CONTAINER_FULL),
+    Check.CONNECTIONS: _Rule(ProblemCode.CONNECTIONS_FULL),
+    Check.ACCEPTS: _Rule(
+        ProblemCode.CANNOT_ACCEPT, lambda _, now: now.samples[-1].failed_accepts > 0
+    ),
+    Check.LARGE_WRITES: _Rule(ProblemCode.LARGE_WRITES),
+    Check.HINTS: _Rule(ProblemCode.HINTS_STUCK),
+    Check.COMPARISONS: _Rule(ProblemCode.NOT_COMPARED),
+    Check.CERTIFICATES: _Rule(ProblemCode.CERTIFICATE_EXPIRES),
     **{
-        check: _Rule(Problem[f"REDIS_{reason.name}"], _grows(_REFUSED, reason=reason))
+        check: _Rule(ProblemCode[f"REDIS_{reason.name}"], _grows(_REFUSED, reason=reason))
         for reason, (check, _) in REFUSAL_CHECKS.items()
     },
-    Check.OPTIONS: _Rule(Problem.OPTIONS_DIFFER),
-    Check.EVENT_OPTIONS: _Rule(Problem.EVENT_OPTIONS_DIFFER),
-    Check.RELEASES: _Rule(Problem.RELEASES_DIFFER),
+    Check.OPTIONS: _Rule(ProblemCode.OPTIONS_DIFFER),
+    Check.EVENT_OPTIONS: _Rule(ProblemCode.EVENT_OPTIONS_DIFFER),
+    Check.RELEASES: _Rule(ProblemCode.RELEASES_DIFFER),
 }
 """By the name of the check."""
 
@@ -103,7 +107,9 @@ def problems_of(
     """
     for row in chain(*own.actor_problems.values()):
         if row["problem"] != "crashed":  # a crash has a trace record of its own
-            problem = Problem.ACTOR_STUCK if row["problem"] == "stuck" else Problem.ACTOR_SLOW
+            problem = (
+                ProblemCode.ACTOR_STUCK if row["problem"] == "stuck" else ProblemCode.ACTOR_SLOW
+            )
             detail = f"mailbox {row['mailbox']}"
             yield NodeProblem(problem, detail, actor=row["actor"], lasted_s=row["oldest_s"])
     for node in own.nodes:  # there is none if an essential actor does not answer
@@ -113,9 +119,9 @@ def problems_of(
             rule = _RULES.get(finding.check)
             if rule and finding.word != "ok" and rule.is_current(before, node):
                 others = [each for each in finding.nodes if each != node.id]
-                is_stall = rule.problem is Problem.SHORT_OF_CPU and not node.was_busy
+                is_stall = rule.problem is ProblemCode.SHORT_OF_CPU and not node.was_busy
                 yield NodeProblem(
-                    Problem.OFTEN_STALLS if is_stall else rule.problem, finding.seen, others
+                    ProblemCode.OFTEN_STALLS if is_stall else rule.problem, finding.seen, others
                 )
 
 
@@ -123,8 +129,8 @@ def _disk_problems(own: Situation, node: NodeAnswers) -> Iterator[NodeProblem]:
     """One check covers all disk problems. The journal records failures itself."""
     latest_s = max((percentile(each.syncs, 0.5) or 0 for each in node.samples[-1:]), default=0)
     if own.slow_disks and latest_s > SYNC_S_MAX:
-        yield NodeProblem(Problem.SLOW_DISK, own.slow_disks[node.id])
+        yield NodeProblem(ProblemCode.SLOW_DISK, own.slow_disks[node.id])
     if own.late_disks and not own.failing_disks:
         behind_s = node.metric("journal_behind_seconds")
         detail = f"nothing saved for {behind_s:.0f} s"
-        yield NodeProblem(Problem.DISK_BEHIND, detail, lasted_s=behind_s)
+        yield NodeProblem(ProblemCode.DISK_BEHIND, detail, lasted_s=behind_s)

@@ -93,7 +93,7 @@ from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
 from cluster.services.subscriptions import FollowedPeers, FollowedRing
 from cluster.services.timer import Timer
-from cluster.services.vocabulary import Decision, Problem
+from cluster.services.vocabulary import Decision, ProblemCode
 from cluster.wire.client_messages import FrameHeader
 
 KeyLister: TypeAlias = Callable[[bytes], Awaitable[Sequence[bytes]]]
@@ -282,7 +282,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             self._longest_script.add(took_s)
             if took_s >= LONG_SCRIPT_S:
                 detail = f"its database has waited {took_s:.1f} s"
-                problem = NodeProblem(Problem.LONG_SCRIPT, detail, (), "ordered", took_s)
+                problem = NodeProblem(ProblemCode.LONG_SCRIPT, detail, (), "ordered", took_s)
                 record_problem(self._node.trace, problem)
 
     def _emit_commit(self, parent: bytes, started: float) -> None:

@@ -33,7 +33,7 @@ from cluster.redis.port.ordered import OrderedCall
 
 
 @attrs.frozen
-class Write:
+class RecentWrite:
     """Changed rows that the replica may not have yet.
 
     Attributes:
@@ -77,7 +77,7 @@ class MemoryDatabase:
     ) -> None:
         self.events: Final = KeyEventLog()
         self.blocked: Final = dict[int, _BlockedPop]()
-        self.unreplicated: Final = deque[Write]()
+        self.unreplicated: Final = deque[RecentWrite]()
         self.expiry_s = math.inf
         self._number: Final = number
         self._host: Final = attrs.evolve(host, record_changes=self._note_keys)
@@ -192,7 +192,7 @@ class MemoryDatabase:
 
     def _note_rows(self, rows: Mapping[bytes, bytes | None]) -> None:
         self.replicate(self.now - LOSS_S_MAX)
-        self.unreplicated.append(Write(self.now, self.rows.clears != self._clears, rows))
+        self.unreplicated.append(RecentWrite(self.now, self.rows.clears != self._clears, rows))
         self._clears = self.rows.clears
 
     def _note_keys(self, _: int, expiries_ms: Mapping[bytes, int | None], wall_ms: int) -> None:

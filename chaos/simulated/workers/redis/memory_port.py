@@ -10,7 +10,7 @@ import trio
 
 from actors.tracing import TraceLog
 from chaos.simulated.workers.redis.memory_state import VALUE_MAX, MemoryState
-from chaos.simulated.workers.redis.refusals import Refusal
+from chaos.simulated.workers.redis.refusals import RefusingState
 from cluster.config.redis_ports import PortKind
 from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.access.access_control import AccessControl
@@ -48,8 +48,8 @@ COPIES: Final = 2
 """The primary and its replica."""
 _WAIT_AT_REPLICA: Final = "ERR {} cannot be used with replica instances."
 _IN_INFO: Final = {
-    Refusal.READONLY: (b"\nrole:master", b"\nrole:slave"),
-    Refusal.LOADING: (b"\nloading:0", b"\nloading:1"),
+    RefusingState.READONLY: (b"\nrole:master", b"\nrole:slave"),
+    RefusingState.LOADING: (b"\nloading:0", b"\nloading:1"),
 }
 
 
@@ -84,7 +84,7 @@ def build_services(server: MemoryState) -> Services:
     )
 
 
-class MemoryConnection(RespConnection):
+class MemoryPortConnection(RespConnection):
     """The port's connection, which also follows the state of its server."""
 
     def __init__(self, server: MemoryState, *arguments: Any) -> None:
@@ -109,7 +109,7 @@ class MemoryConnection(RespConnection):
     async def _handle(self, name: str, arguments: Sequence[bytes], services: Services) -> Answer:
         if name in ("wait", "waitaof"):
             return await self._wait(name, arguments, services)
-        if name == "role" and Refusal.READONLY in self._server.refusals:
+        if name == "role" and RefusingState.READONLY in self._server.refusals:
             return [b"slave", b"127.0.0.1", 6379, b"connected", 0]
         answer = await super()._handle(name, arguments, services)
         if name == "info" and isinstance(answer, bytes):
@@ -118,7 +118,7 @@ class MemoryConnection(RespConnection):
         return answer
 
     async def _wait(self, name: str, arguments: Sequence[bytes], services: Services) -> Answer:
-        if Refusal.READONLY in self._server.refusals:
+        if RefusingState.READONLY in self._server.refusals:
             return Problem(_WAIT_AT_REPLICA.format(name.upper()), cause=ErrorCause.CLUSTER)
         durability = _Durability(
             services.ordered.node, services.store, services.reports.refusals, self._client,
@@ -234,7 +234,7 @@ class _Store:
         if topic == "databases":
             return {"databases": [_totals(n, databases[n].ttls_ms()) for n in sorted(databases)]}
         used = sum(each.rows.tail_bytes for each in databases.values())
-        limit = max(used - 1, 1) if Refusal.OOM in self._server.refusals else 0
+        limit = max(used - 1, 1) if RefusingState.OOM in self._server.refusals else 0
         ring = {"members": 1, "partitions": 1, "partitions_without_quorum": 0}
         return {"ready": True, "memory_bytes": used, "memory_max": limit, **ring}
 

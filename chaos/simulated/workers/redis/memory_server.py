@@ -12,9 +12,9 @@ from typing import Any, Final
 import trio
 
 from chaos.simulated.workers.process import Simulation
-from chaos.simulated.workers.redis.memory_port import MemoryConnection, build_services
+from chaos.simulated.workers.redis.memory_port import MemoryPortConnection, build_services
 from chaos.simulated.workers.redis.memory_state import VALUE_MAX, MemoryState
-from chaos.simulated.workers.redis.refusals import Refusal
+from chaos.simulated.workers.redis.refusals import RefusingState
 from chaos.simulated.workers.redis.tcp import ServerEnd
 from chaos.world.base import Stop
 from cluster.config.redis_ports import PortKind
@@ -78,7 +78,7 @@ class MemoryServer(MemoryState):
             await connection.subscriptions.pass_on()
             end.close()
 
-        connection: MemoryConnection = MemoryConnection(
+        connection: MemoryPortConnection = MemoryPortConnection(
             self, services, self._transactions, client, pipeline,
             lambda: nursery.start_soon(pass_on_messages),
         )  # fmt: skip
@@ -104,7 +104,7 @@ class MemoryServer(MemoryState):
 
     def refuse(self, error: str) -> Stop:
         """Answer with READONLY, LOADING or OOM, until the returned function is called."""
-        refusal = Counter([Refusal[error]])
+        refusal = Counter([RefusingState[error]])
         self.refusals += refusal
 
         def stop() -> None:

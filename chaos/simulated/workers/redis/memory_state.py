@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from chaos.simulated.cluster import WALL_START_MS, SimulatedCluster
 from chaos.simulated.workers.redis.memory_databases import MemoryDatabase
-from chaos.simulated.workers.redis.refusals import Refusal
+from chaos.simulated.workers.redis.refusals import RefusingState
 from cluster.environment import SimulatedEnvironment, random_stream
 from cluster.redis.channels import Channels
 from cluster.redis.core.channel_names import full_name
@@ -56,7 +56,7 @@ class MemoryState:
         self.databases: Final = dict[int, MemoryDatabase]()
         self.channels: Final = Channels(self.environment.now, 0)
         self.event_setting = OFF
-        self.refusals = Counter[Refusal]()
+        self.refusals = Counter[RefusingState]()
         self.script_limits: Final = ScriptLimits(
             LIMITS.steps_max, ErrorCause.ORDERED_STEPS_MAX,
             LIMITS.bytes_max, ErrorCause.ORDERED_BYTES_MAX,
@@ -83,7 +83,7 @@ class MemoryState:
         self, command: RedisCommand, words: Sequence[bytes], *, is_queued: bool = False
     ) -> Problem | None:
         """Return the error with which a fault answers a command, if any."""
-        for each in Refusal if self.refusals else ():
+        for each in RefusingState if self.refusals else ():
             if each in self.refusals and each.applies_to(command, words, is_queued=is_queued):
                 return each.error
         return None
@@ -99,10 +99,10 @@ class MemoryState:
     ) -> Answer:
         flags = flags_of(source)
         if flags is not None and "no-writes" not in flags:  # it is refused as a whole
-            if Refusal.OOM in self.refusals and "allow-oom" not in flags:
-                return Refusal.OOM.error
-            if Refusal.READONLY in self.refusals:
-                return Refusal.READONLY.error
+            if RefusingState.OOM in self.refusals and "allow-oom" not in flags:
+                return RefusingState.OOM.error
+            if RefusingState.READONLY in self.refusals:
+                return RefusingState.READONLY.error
         may_grow = flags is not None
 
         def checked_call(words: list[bytes]) -> Answer:
@@ -110,7 +110,7 @@ class MemoryState:
             if isinstance(command := command_in_script(words, writes=True), Problem):
                 return call(words)
             error = self.refusal_of(command, words)
-            if error and not (may_grow and error == Refusal.OOM.error):
+            if error and not (may_grow and error == RefusingState.OOM.error):
                 return error
             may_grow |= command.is_write  # Redis never stops a script halfway for lack of memory
             answer = call(words)

@@ -12,7 +12,7 @@ _NEED_DATA: Final = ("dbsize", "flushall", "flushdb", "memory", "ping")
 """The commands of these groups that Redis refuses while it loads."""
 
 
-class Refusal(enum.Enum):
+class RefusingState(enum.Enum):
     """A state with its error, in the order in which Redis checks them."""
 
     OOM = "OOM command not allowed when used memory > 'maxmemory'."
@@ -26,9 +26,9 @@ class Refusal(enum.Enum):
 
     def applies_to(self, command: RedisCommand, words: Sequence[bytes], *, is_queued: bool) -> bool:
         """Whether a command is refused. A script starts, and is refused when it writes."""
-        if self is Refusal.LOADING:
+        if self is RefusingState.LOADING:
             return command.group not in _GROUPS_WHILE_LOADING or command.name in _NEED_DATA
-        if self is Refusal.READONLY:
+        if self is RefusingState.READONLY:
             return command.is_write and kind_of(command.word) is not SCRIPT
         if command.name == "xgroup":
             return is_queued or words[1].lower() in (b"create", b"createconsumer")

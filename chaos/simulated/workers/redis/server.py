@@ -29,9 +29,9 @@ from chaos.simulated.workers.process import Process, Simulation
 from chaos.simulated.workers.redis.addresses import Addresses, server_of
 from chaos.simulated.workers.redis.commands import SentCommand, take_values
 from chaos.simulated.workers.redis.memory_server import MemoryServer
-from chaos.simulated.workers.redis.refusals import Refusal
+from chaos.simulated.workers.redis.refusals import RefusingState
 from chaos.simulated.workers.redis.sockets import RedisEndpoint
-from chaos.simulated.workers.redis.tcp import Direction, ServerEnd
+from chaos.simulated.workers.redis.tcp import ServerEnd, TcpDirection
 from chaos.simulated.workers.threads import on_loop
 from cluster.config.redis_ports import PortKind
 from cluster.core.messages.operations import Effect
@@ -202,8 +202,8 @@ class RelayedConnection(RedisEndpoint):
         answered: those whose replies it has received, until it visits their fault points.
     """
 
-    _to_server: Direction
-    _to_client: Direction
+    _to_server: TcpDirection
+    _to_client: TcpDirection
 
     def __init__(self, server: RedisServer, process: Process) -> None:
         super().__init__()
@@ -230,9 +230,11 @@ class RelayedConnection(RedisEndpoint):
             self.is_closed = True
             raise
         cluster = self._server.simulation.cluster
-        rng = self.process.local(Direction, lambda: random_stream(cluster.seed, f"redis/{client}"))
-        self._to_server = Direction(cluster, rng, client, host)
-        self._to_client = Direction(cluster, rng, host, client)
+        rng = self.process.local(
+            TcpDirection, lambda: random_stream(cluster.seed, f"redis/{client}")
+        )
+        self._to_server = TcpDirection(cluster, rng, client, host)
+        self._to_client = TcpDirection(cluster, rng, host, client)
         self.process.at_exit.callback(self._close)
         on_open = partial(self._to_client.send, self._open)
         self._to_server.send(partial(self._server.accept, host, self._end, on_open))
@@ -344,7 +346,7 @@ class RelayedConnection(RedisEndpoint):
         if type(ttl_ms) is int:
             command.ttl_s = max(ttl_ms, 0) / MS_PER_S
         for each in ended:
-            if Refusal.OOM.value in each.mistake:  # a fault has caused it
+            if RefusingState.OOM.value in each.mistake:  # a fault has caused it
                 each.mistake = ""
         if command.silence_s is not None:
             return self._lose_replies(command.silence_s)

@@ -18,7 +18,7 @@ from cluster.net.simulation.network import LATENCY_S_DEFAULT
 RETRANSMIT_S: Final = 0.2
 
 
-class Direction:
+class TcpDirection:
     """Carries events from one host to another, in order, and retransmits them if they are lost."""
 
     def __init__(
