@@ -10,7 +10,6 @@ from arq.connections import RedisSettings
 import chaos
 
 settings = RedisSettings.from_dsn(os.environ["REDIS_URL"])
-settings.conn_timeout = 600  # a pause can outlast the default of a second
 starts = []
 
 

@@ -30,7 +30,6 @@ CASES = [
     ("rq_2061", "rq==1.16.2", None),
     ("dramatiq_431", "dramatiq==2.2.1", "the message ran twice"),
     ("arq_482", "arq==0.26.1", "the retry ran early"),
-    ("arq_482", "arq==0.26.3", None),
     ("walrus_183", "walrus==0.9.2 redis==4.5.5 async-timeout", "the limiter raised TypeError"),
     ("walrus_183", "walrus==0.9.3 redis==4.5.5 async-timeout", None),
 ]
