@@ -10,6 +10,7 @@ Objects that outlive the run, such as those in globals, lose their `__del__` and
 import atexit
 import ctypes
 import gc
+import logging
 import sys
 import traceback
 import weakref
@@ -31,6 +32,8 @@ _FRAMES: Final = {
     CoroutineType: "cr_frame",
     AsyncGeneratorType: "ag_frame",
 }
+_OF_THE_INTERPRETER: Final = (vars(util)["_exit_function"], logging.shutdown)
+"""These would clean up for pytest too. Libraries such as billiard register them again."""
 _FINALIZED: Final = 1
 """A flag in the last word of CPython's `PyGC_Head`, which precedes the object."""
 
@@ -84,7 +87,8 @@ def _report_unraisable(_: Process, report: Callable[[Any], None], unraisable: An
 def _register(process: Process, register: Any, function: Any, /, *args: Any, **kwargs: Any) -> Any:
     if not is_users(caller_frame()):
         return register(function, *args, **kwargs)
-    if not is_importing():  # which only the first of several runs does
+    # An import happens only in the first of several runs.
+    if not is_importing() and function not in _OF_THE_INTERPRETER:
         exit_handlers(process).functions.append(partial(partial(_call, function), *args, **kwargs))
     return function
 

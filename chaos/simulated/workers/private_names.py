@@ -64,6 +64,7 @@ PRIVATE_NAMES: Final = (
     Names("concurrent.futures.thread", "_threads_queues"),
     Names("importlib._bootstrap", "_load_unlocked"),
     Names("multiprocessing.util:Finalize", "_key"),
+    Names("multiprocessing.util", "_exit_function"),
     Names("threading", "_counter"),
     Names("threading:Condition", "_waiters _release_save _acquire_restore"),
     Names("threading:Semaphore", "_value"),

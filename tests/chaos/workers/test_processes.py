@@ -11,7 +11,7 @@ import time
 import weakref
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
-from multiprocessing.util import Finalize
+from multiprocessing.util import Finalize, _exit_function
 
 import anyio
 import pytest
@@ -57,6 +57,16 @@ def test_exit_handlers_run_in_the_simulation(work):
     kept.clear()
     assert log == [(name, True) for name in ("second", "first", "weakref", "multiprocessing")]
     assert atexit._ncallbacks() <= registered + 1  # that of `weakref`
+
+
+def test_a_workers_exit_leaves_the_finalizers_of_the_test_process():
+    async def scenario(world):
+        await world.run_worker(lambda: atexit.register(_exit_function))
+
+    finalizer = Finalize(None, int, exitpriority=0)
+    holds(scenario)
+    assert finalizer.still_active()
+    finalizer.cancel()
 
 
 def test_the_exit_handlers_of_a_killed_worker_and_of_the_test_never_run():
