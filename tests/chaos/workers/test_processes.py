@@ -61,7 +61,7 @@ def test_exit_handlers_run_in_the_simulation(work):
 
 def test_a_workers_exit_leaves_the_finalizers_of_the_test_process():
     async def scenario(world):
-        await world.run_worker(lambda: atexit.register(_exit_function))
+        await world.run_worker(lambda: (atexit.register(_exit_function), time.sleep(1)))
 
     finalizer = Finalize(None, int, exitpriority=0)
     holds(scenario)
