@@ -1,16 +1,14 @@
-"""Nodes of this release and the last lead for each other; commands that 0.4.0 lacks are refused."""
+"""Nodes of this release and the last lead for each other."""
 
 import random
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-import redis
 import trio
 
 from cluster.launch import launch_cluster
 from tests.process.cluster.test_rolling_upgrade import (
     LAST_RELEASE,
-    RELEASE_WITH_CLAIMS,
     ROOT,
     install,
     lay_out,
@@ -30,56 +28,13 @@ COLLECTIONS = 2
 PROLONG = "redis.call('EXPIRE', KEYS[1], 600) return redis.call('GET', KEYS[1])" + " " * 2000
 
 
-def use_new_commands(earlier, later):
-    with redis_at(earlier, 16) as leading, redis_at(later, 16) as own:
-        leading.set("k", "a")
-        for words in ("SETBIT", "k", 0, 1), ("BITOP", "NOT", "k", "k"), ("OBJECT", "REFCOUNT", "k"):
-            with pytest.raises(redis.ResponseError, match="does not know the command"):
-                own.execute_command(*words)
-        assert own.get("k") == b"a"
-        assert own.wait(1, 0) == 1
-        with pytest.raises(redis.ResponseError, match="need an upgrade of all nodes: n1"):
-            own.execute_command("SPUBLISH", "news", "a")
-    with redis_at(later, 0) as own:
-        outcomes = {set_bit(own, f"bits {number}") for number in range(40)}
-        assert outcomes == {"refused", "set"}, "that depends on the first owner of the key"
-
-
-def set_bit(client, key):
-    """Try to set a bit; returns "set" or "refused", after checking that the value agrees."""
-    try:
-        client.setbit(key, 1, 1)
-    except redis.ResponseError as error:
-        refusal = str(error)
-    else:
-        assert client.get(key) == b"@", "the byte 0b01000000"
-        return "set"
-    assert "does not know one of the commands" in refusal
-    assert client.get(key) is None
-    return "refused"
-
-
-def use_scripts(earlier, later):
+def use_scripts(first, second):
     """Each node leads a database, in which the other one repeats a script."""
-    for database, (leader, other) in {17: (earlier, later), 18: (later, earlier)}.items():
+    for database, (leader, other) in {17: (first, second), 18: (second, first)}.items():
         with redis_at(leader, database) as leading, redis_at(other, database) as own:
             leading.set("n", 0)
             script = own.register_script("return redis.call('incr', KEYS[1])")
             assert [script(["n"]) for _ in range(4)] == [1, 2, 3, 4]
-
-
-async def test_scripts_run_and_what_0_4_0_cannot_execute_is_refused(tmp_path):
-    lay_out(tmp_path, RELEASE_WITH_CLAIMS)
-    for node_id in ("n2", "n3"):
-        install(ROOT, tmp_path, node_id)
-    install(tmp_path / "earlier", tmp_path, "n1")
-    command = (*python_with(tmp_path / "{node}"), "-m", "cluster.node")
-    options = (*UNHURRIED, "--resp", "127.0.0.1:0")
-    logs = tmp_path / "logs"
-    async with launch_cluster(3, options=options, command=command, log_dir=logs) as cluster:
-        await trio.to_thread.run_sync(use_new_commands, *cluster.nodes[:2])
-        await trio.to_thread.run_sync(use_scripts, *cluster.nodes[:2])
-    assert "refused (unsupported): SETBIT" in cluster.nodes[1].log_path.read_text()
 
 
 def read_and_change(node, strings):
@@ -155,6 +110,7 @@ async def test_each_release_leads_for_the_other_and_reads_what_that_has_stored(t
             await trio.to_thread.run_sync(change_collections, node, elements, fields)
             await trio.to_thread.run_sync(read_and_change, node, strings)
         assert [*map(takeovers, cluster.nodes)] == [1, 0, 0]
+        await trio.to_thread.run_sync(use_scripts, leader, others[0])
 
         await trio.to_thread.run_sync(work_under_load, leader)
         await leader.kill()

@@ -24,14 +24,7 @@ from cluster.core.telemetry.history import STEP_S
 from cluster.errors import ClusterError
 from cluster.launch import launch_cluster
 from cluster.management.control.overview import INTERVAL_S
-from tests.process.cluster.test_rolling_upgrade import (
-    LAST_RELEASE,
-    RELEASE_0_7,
-    RELEASE_0_8,
-    ROOT,
-    lay_out,
-    python_with,
-)
+from tests.process.cluster.test_rolling_upgrade import LAST_RELEASE, ROOT, lay_out, python_with
 from tests.process.kit.breaking import ask_http, page, states_at, wait_until
 from tests.process.kit.raw import PATIENCE_S
 from tests.released.stored_output import fields_of
@@ -41,7 +34,6 @@ OPTIONS = ("--chaos", "--probe-interval", "3s", "--probe-timeout", "3s", "--requ
 NODES = ("n1", "n2", "n3")
 COMMANDS = ("status", "ring", "top", "doctor")
 STALLED = ("replicator", "hint_queue", "ring_keeper")
-STATUS_ROUTES = ("/dist/status", "/dist/report", "/dist/stats", "/cluster/members")
 EXCEPTIONS = {
     "5791e9e5": {},
 }
@@ -213,7 +205,7 @@ def answers_of(tmp_path_factory):
     # On a busy machine, a late answer would hand calls over to a coordinator.
     @patch.multiple(health, USUAL_MIN_S=health.USUAL_MAX_S, LATE_MIN_S=health.LATE_MAX_S)
     def observed(nodes):
-        releases = (TODAY, LAST_RELEASE) if nodes in {TODAY, LAST_RELEASE} else (nodes,)
+        releases = (TODAY, LAST_RELEASE)
         return trio.run(observe, source_of(nodes), {each: source_of(each) for each in releases})
 
     return lambda nodes, commands=None: observed(nodes)[commands or nodes]
@@ -235,17 +227,6 @@ def test_commands_work_with_nodes_of_the_adjacent_release(answers_of, nodes, com
     earlier = answers_of(LAST_RELEASE)
     of_commands = {name: each for name, each in earlier.items() if name.split()[-1] in COMMANDS}
     assert [*changes(of_commands, answers_of(nodes, commands))] == []
-
-
-@pytest.mark.process
-@pytest.mark.nightly
-def test_the_comparison_finds_what_0_8_0_broke(answers_of):
-    lines = [*changes(answers_of(RELEASE_0_7), answers_of(RELEASE_0_8))]
-    for route in STATUS_ROUTES:
-        assert f"stalled replicator, {route}: code [504] became [200]" in lines
-    # On a busy machine some calls are coordinated, so not every percentile is null.
-    pattern = "direct traffic, *.p99_s was *number* and is ?'null'?"
-    assert any(fnmatchcase(each, pattern) for each in lines)
 
 
 @pytest.mark.parametrize(

@@ -13,8 +13,7 @@ from cluster.client import connect
 from cluster.launch import launch_cluster
 from tests.chaos.table.real_nodes import SIZES, Users, ask, start
 from tests.process.cluster.test_rolling_restart import drain
-from tests.process.cluster.test_rolling_upgrade import LAST_RELEASE, install
-from tests.process.kit.mixed_releases import ROOT, lay_out
+from tests.process.cluster.test_rolling_upgrade import LAST_RELEASE, ROOT, install, lay_out
 from tests.process.kit.raw import PATIENCE_S, UNHURRIED
 
 pytestmark = [pytest.mark.process, pytest.mark.nightly]
@@ -33,7 +32,9 @@ async def change(node, members, **arguments):
 
 @asynccontextmanager
 async def mixed_cluster(folder):
-    lay_out(folder, LAST_RELEASE, ["n3"])
+    lay_out(folder, LAST_RELEASE)
+    for node in ("n1", "n2"):
+        install(ROOT, folder, node)
     for node in ("n4", "n5"):
         (folder / node).symlink_to(ROOT)
     command = ("env", f"PYTHONPATH={folder}/{{node}}", sys.executable, "-P", "-m", "cluster.node")

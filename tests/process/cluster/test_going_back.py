@@ -171,7 +171,7 @@ async def test_nodes_go_back_one_by_one_under_load_and_are_upgraded_again(machin
         first = cluster.nodes[0]
         hyperloglogs = await store_everything(first)
         with Users(cluster, python_with(machines.earlier)) as users:
-            await trio.to_thread.run_sync(lambda: users.start(has_queue=True))
+            await trio.to_thread.run_sync(users.start)
             await trio.to_thread.run_sync(users.wait_for_turns)
             await machines.change_one_by_one(machines.earlier, cluster, users)
             await assert_the_last_release_has_everything(machines, first, hyperloglogs)

@@ -1,10 +1,9 @@
-"""Clusters of earlier releases are upgraded node by node while clients use them."""
+"""A cluster of the last release is upgraded node by node while clients use it."""
 
 import json
 import re
 import subprocess
 import sys
-import time
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -25,15 +24,6 @@ from tests.process.kit.raw import PATIENCE_S, UNHURRIED
 pytestmark = pytest.mark.process
 
 ROOT = Path(__file__).parents[3]
-FIRST_RELEASE = "a095549"
-RELEASE_WITH_DISKS = "35fed48b"
-RELEASE_WITH_QUEUES = "2d5185de"
-RELEASE_WITH_TYPES = "09a92d19"
-RELEASE_WITH_CLAIMS = "d251ea40"
-RELEASE_WITH_VOID_MEMBERS = "9ba68ede"
-RELEASE_0_6 = "68fb1495"
-RELEASE_0_7 = "2df046d5"
-RELEASE_0_8 = "3d62ef34"
 LAST_RELEASE = "5791e9e5"
 CALLERS = 6
 TASK = b'{"properties": {"delivery_tag": "t"}}'
@@ -110,8 +100,8 @@ async def at_all_nodes(cluster, step):
 
 
 @pytest.mark.nightly
-async def test_nodes_are_upgraded_one_after_the_other_under_load(tmp_path):
-    lay_out(tmp_path, FIRST_RELEASE)
+async def test_nodes_without_disks_are_upgraded_under_load(tmp_path):
+    lay_out(tmp_path, LAST_RELEASE)
     command = (*python_with(tmp_path / "{node}"), "-m", "cluster.node")
     async with (
         launch_cluster(3, options=UNHURRIED, command=command, log_dir=tmp_path / "logs") as cluster,
@@ -176,31 +166,10 @@ def pass_messages(source, target):
         assert [listener.get_message(timeout=PATIENCE_S)["data"] for _ in "ab"] == [b"a", b"b"]
 
 
-def wait_until_heard(source, target):
-    """Wait until `source` has reconnected. Until then, `target` rightly cuts off subscribers."""
-    deadline = time.monotonic() + PATIENCE_S
-    while time.monotonic() < deadline:
-        with redis_at(source) as sender, redis_at(target) as receiver, receiver.pubsub() as probe:
-            probe.subscribe("probe")
-            probe.get_message(timeout=PATIENCE_S)
-            if sender.publish("probe", "hello"):
-                return
-        time.sleep(0.2)
-    raise AssertionError(f"no message of {source.id} reaches {target.id}")
-
-
-def use_both_releases(release, upgraded, earlier):
-    """Check tasks and messages between two nodes, as far as the earlier release supports them."""
-    if release == RELEASE_WITH_DISKS:
-        with redis_at(upgraded, 16) as client, pytest.raises(redis.BusyLoadingError) as early:
-            client.rpush("jobs", "too early")
-        early.match("upgrade all nodes first")
-        return
-    if release == RELEASE_WITH_QUEUES:
-        wait_until_heard(earlier, upgraded)
-    else:
-        pass_tasks(17, leader=earlier, other=upgraded)
-        pass_tasks(18, leader=upgraded, other=earlier)
+def use_both_releases(upgraded, earlier):
+    """Check tasks and messages between two nodes."""
+    pass_tasks(17, leader=earlier, other=upgraded)
+    pass_tasks(18, leader=upgraded, other=earlier)
     pass_messages(upgraded, earlier)
     pass_messages(earlier, upgraded)
 
@@ -217,7 +186,7 @@ class Users(ExitStack):
         self._addresses, self._python = cluster.addresses, earlier_python
         self.redis_node = cluster.nodes[0]
 
-    def start(self, has_queue):
+    def start(self):
         users = self
 
         class MovingConnection(redis.Connection):
@@ -236,20 +205,14 @@ class Users(ExitStack):
             "redis": self.enter_context(redis.Redis.from_pool(pool)),
         }
         self._own = [self.enter_context(steady_user.SteadyUser(*each)) for each in clients.items()]
-        if has_queue:
-            pool = redis.ConnectionPool(
-                MovingConnection,
-                db=QUEUE_DATABASE,
-                retry=Retry(NoBackoff(), 3),
-                socket_timeout=PATIENCE_S,
-            )
-            self.queue = QueueUser("queue", self.enter_context(redis.Redis.from_pool(pool)))
-            self._queue_stack = self.enter_context(ExitStack())
-            self._own.append(self._queue_stack.enter_context(self.queue))
-
-    def stop_queue(self):
-        self._own.remove(self.queue)
-        self._queue_stack.close()
+        pool = redis.ConnectionPool(
+            MovingConnection,
+            db=QUEUE_DATABASE,
+            retry=Retry(NoBackoff(), 3),
+            socket_timeout=PATIENCE_S,
+        )
+        self.queue = QueueUser("queue", self.enter_context(redis.Redis.from_pool(pool)))
+        self._own.append(self.enter_context(self.queue))
 
     def wait_for_turns(self):
         self._program.stdin.write(b"\n")
@@ -282,22 +245,8 @@ async def assert_this_release_imports(backup, node):
         assert client.ttl("saved") > 0
 
 
-@pytest.mark.parametrize(
-    "release",
-    [
-        pytest.param(RELEASE_WITH_DISKS, marks=pytest.mark.nightly),
-        pytest.param(RELEASE_WITH_QUEUES, marks=pytest.mark.nightly),
-        pytest.param(RELEASE_WITH_TYPES, marks=pytest.mark.nightly),
-        pytest.param(RELEASE_WITH_CLAIMS, marks=pytest.mark.nightly),
-        pytest.param(RELEASE_WITH_VOID_MEMBERS, marks=pytest.mark.nightly),
-        pytest.param(RELEASE_0_6, marks=pytest.mark.nightly),
-        pytest.param(RELEASE_0_7, marks=pytest.mark.nightly),
-        pytest.param(RELEASE_0_8, marks=pytest.mark.nightly),
-        LAST_RELEASE,
-    ],
-)
-async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_path, release):
-    lay_out(tmp_path, release)
+async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_path):
+    lay_out(tmp_path, LAST_RELEASE)
     earlier, backup = python_with(tmp_path / "earlier"), tmp_path / "backup"
     command = (*python_with(tmp_path / "{node}"), "-m", "cluster.node")
     disk = ("--data-dir", str(tmp_path / "{node}-data"), "--fsync-interval", "0")
@@ -310,16 +259,11 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
             client.hset("saved", "field", "value")
             client.expire("saved", 86_400)
         await trio.run_process([*earlier, "-m", "cluster", "export", backup, "--target", first.ws])
-        if release not in (RELEASE_WITH_DISKS, RELEASE_WITH_QUEUES):
-            await run_every_kind("store", earlier, first)
+        await run_every_kind("store", earlier, first)
 
         with Users(cluster, earlier) as users:
-            await trio.to_thread.run_sync(users.start, release != RELEASE_WITH_DISKS)
+            await trio.to_thread.run_sync(users.start)
             await trio.to_thread.run_sync(users.wait_for_turns)
-            if release == RELEASE_WITH_QUEUES:
-                # Its stored tasks have to open. But it is no neighbour of this release, and its
-                # nodes cannot serve an ordered database together with newer ones.
-                await trio.to_thread.run_sync(users.stop_queue)
             for node in cluster.nodes:
                 users.redis_node = second if node is first else first
                 ran = await drain(cluster, node)
@@ -330,7 +274,7 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
                 await node.restart()
                 assert re.search(r" [1-9][\d,]* records loaded", node.log_path.read_text())
                 if node is first:
-                    use_both_releases(release, upgraded=first, earlier=second)
+                    use_both_releases(upgraded=first, earlier=second)
                 await trio.to_thread.run_sync(users.wait_for_turns)
             expected = await trio.to_thread.run_sync(users.end)
         await assert_all_replicas_answer_with(cluster, expected)
@@ -339,10 +283,8 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
         await at_all_nodes(cluster, NodeProcess.restart)
         await assert_all_replicas_answer_with(cluster, expected)
         assert not list(tmp_path.glob("*-data/*.old")), "a node has set its records aside"
-        if release != RELEASE_WITH_DISKS:
-            users.queue.assert_all_tasks_are_there_once(first)
-        if release not in (RELEASE_WITH_DISKS, RELEASE_WITH_QUEUES):
-            await run_every_kind("check", python_with(ROOT), first)
+        users.queue.assert_all_tasks_are_there_once(first)
+        await run_every_kind("check", python_with(ROOT), first)
 
         await assert_this_release_imports(backup, first)
         with redis_at(first, 16) as producer, redis_at(second, 16) as worker:

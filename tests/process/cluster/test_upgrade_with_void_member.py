@@ -93,7 +93,7 @@ async def test_no_call_fails_if_the_void_member_changes_its_release_first(machin
     async with cluster_with_void_n3(machines, before, after) as cluster:
         first, second, third = cluster.nodes
         with Users(cluster, python_with(machines.earlier)) as users:
-            await trio.to_thread.run_sync(lambda: users.start(has_queue=True))
+            await trio.to_thread.run_sync(users.start)
             await trio.to_thread.run_sync(users.wait_for_turns)
             ran = await drain(cluster, third)  # as the loop of the manual does
             assert ran.returncode == 0, ran.stderr

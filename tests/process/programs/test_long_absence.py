@@ -97,7 +97,7 @@ async def test_a_killed_node_returns_by_itself_after_its_replicas_became_void(
         await third.restart()
         await third.kill()
         with Users(cluster, python_with(tmp_path / "earlier")) as users:
-            await trio.to_thread.run_sync(lambda: users.start(has_queue=True))
+            await trio.to_thread.run_sync(users.start)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(Shop(cache).work)
                 await cache.delete_many(LOGGED_OUT)
@@ -151,7 +151,7 @@ async def test_the_last_release_follows_a_return_by_name_and_opens_the_disks_aft
         await assert_only_the_sessions_are_at(first, third)
         await second.restart()
         with Users(cluster, python_with(earlier)) as users:
-            await trio.to_thread.run_sync(lambda: users.start(has_queue=True))
+            await trio.to_thread.run_sync(users.start)
             await trio.to_thread.run_sync(users.wait_for_turns)
             expected = await trio.to_thread.run_sync(users.end)
         await assert_only_the_sessions_are_at(*cluster.nodes)

@@ -31,13 +31,7 @@ import redis
 import trio
 
 from cluster.launch import launch_cluster
-from tests.process.cluster.test_rolling_upgrade import (
-    FIRST_RELEASE,
-    ROOT,
-    lay_out,
-    python_with,
-    redis_at,
-)
+from tests.process.cluster.test_rolling_upgrade import ROOT, lay_out, python_with, redis_at
 from tests.process.kit.breaking import wait_until
 from tests.process.kit.raw import UNHURRIED
 from tests.process.programs.test_long_absence import has_void
@@ -56,9 +50,6 @@ class Release:
     source: Path
     sample: Path
 
-    def has(self, *since):
-        return tuple(map(int, self.version.split("."))) >= since
-
     async def run(self, *arguments):
         command = [*python_with(f"{self.source}:{ROOT}"), "-m", *arguments]
         return (await trio.run_process(command, capture_stdout=True)).stdout
@@ -68,8 +59,7 @@ class Release:
 
     def cluster(self, nodes, *options):
         command = (*python_with(self.source), "-m", "cluster.node")
-        resp = ("--resp", "127.0.0.1:0") if self.has(0, 1) else ()
-        options = (*resp, "--virtual-nodes", "256", *options)
+        options = ("--resp", "127.0.0.1:0", "--virtual-nodes", "256", *options)
         return launch_cluster(nodes, options=options, command=command, ready_timeout_s=120)
 
 
@@ -85,8 +75,7 @@ async def compact(node, sample):
 async def write_data(release):
     sample = release.sample
     options = (*UNHURRIED, "--data-dir", f"{sample}/{{node}}", "--sync-interval", "3s")
-    if release.has(0, 5):
-        options += ("--memory-max", "128MiB", "--tombstone-bytes-max", "64KiB")
+    options += ("--memory-max", "128MiB", "--tombstone-bytes-max", "64KiB")
     async with release.cluster(3, *options) as cluster:
         first, second, third = cluster.nodes
         facts = json.loads(await release.write("store", first.ws, first.resp))
@@ -100,12 +89,11 @@ async def write_data(release):
         await trio.sleep_until(purged_at)
         await third.kill()
         await release.write("change", first.ws)
-        if release.has(0, 5):
-            await wait_until(has_void, first, "n3", patience_s=PURGE_S)
+        await wait_until(has_void, first, "n3", patience_s=PURGE_S)
         with redis_at(first) as client:
             keys = client.keys()
         facts["keys"] = sorted({key.decode(errors="surrogateescape") for key in keys})
-        for name in ("export.hc", "export.jsonl") if release.has(0, 2) else ("export.hc",):
+        for name in ("export.hc", "export.jsonl"):
             await release.run("cluster", "export", sample / name, "--target", first.ws)
         await trio.sleep(FLUSH_S)
         await second.kill()
@@ -125,11 +113,9 @@ async def write_traces(release):
         first, second = cluster.nodes
         await release.run("cluster", "set", "cart", "milk", "--target", first.ws)
         await second.terminate()
-        if release.has(0, 1):
-            with redis_at(first) as client, suppress(redis.RedisError):
-                client.get("refused")
-        if release.has(0, 9):
-            await trio.sleep(PROBLEM_S)
+        with redis_at(first) as client, suppress(redis.RedisError):
+            client.get("refused")
+        await trio.sleep(PROBLEM_S)
         await first.terminate()
 
 
@@ -154,8 +140,6 @@ def anonymous(member):
 
 
 def version_of(commit):
-    if commit == FIRST_RELEASE:
-        return "0.0.0"  # it precedes 0.1.0, and writes only traces
     project = subprocess.check_output(["git", "show", f"{commit}:pyproject.toml"], cwd=ROOT)
     return tomllib.loads(project.decode())["project"]["version"]
 
@@ -168,10 +152,8 @@ def set_version(release):
 
 async def write_sample(release):
     await write_traces(release)
-    if release.has(0, 2):
-        await write_shared(release)
-    if release.has(0, 1):
-        await write_data(release)
+    await write_shared(release)
+    await write_data(release)
 
 
 def main():

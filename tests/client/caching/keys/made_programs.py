@@ -100,7 +100,6 @@ MADE = ("made('name')", "made('salary')")
 WITHOUT_TEXT = ("Backlog([1])", "Backlog([2])")
 DEFAULTS = ("0", "1")
 DECORATORS = ("", "passing", "times(2)", "connected", "preferring", "checking", "converting")
-PASSING = DECORATORS[:3]
 FUNCTIONS = 30
 CALLS = 25
 
@@ -112,12 +111,10 @@ class Call:
     Attributes:
         source: the expression that observes it.
         has_key: whether it has to be cached in a module.
-        is_as_released: whether it has to have the key that release 0.5.0 gave it.
     """
 
     source: str
     has_key: bool
-    is_as_released: bool
 
 
 def program_of(seed):
@@ -135,17 +132,11 @@ def program_of(seed):
         source += definition
         for _ in range(CALLS):
             values = _values(rng, names, defaults)
-            written, is_by_position = _written(rng, names, values)
+            written = _written(rng, names, values)
             if decorator == "checking":
                 written = f"{rng.choice(DEFAULTS)}, {written}"
             has_key = not set(values.values()) & set(WITHOUT_TEXT)
-            spells_default = any(values.get(name) == text for name, text in defaults.items())
-            is_usual = is_by_position and not spells_default
-            is_shifted = decorator in ("connected", "checking")
-            is_changed = is_shifted or (decorator not in PASSING and not is_usual)
-            is_changed |= not set(MADE).isdisjoint(values.values())
-            is_as_released = has_key and form != "wrapped twice" and not is_changed
-            calls += [Call(f"observed({f}, {written})", has_key, is_as_released) for f in functions]
+            calls += [Call(f"observed({f}, {written})", has_key) for f in functions]
     listed = "".join(f"        {call.source},\n" for call in calls)
     return f"{source}\ndef calls():\n    return [\n{listed}    ]\n{TAIL}", calls
 
@@ -185,14 +176,9 @@ def _values(rng, names, defaults):
 
 
 def _written(rng, names, values):
-    """Write the first arguments by position, and the others by name in any order.
-
-    Also returns whether as many as possible are given by position.
-    """
+    """Write the first arguments by position, and the others by name in any order."""
     leading = next((at for at, name in enumerate(names) if name not in values), len(names))
     by_position = names[: rng.randint(0, leading)]
     by_name = [f"{name}={value}" for name, value in values.items() if name not in by_position]
     rng.shuffle(by_name)
-    return ", ".join([*(values[name] for name in by_position), *by_name]), len(
-        by_position
-    ) == leading
+    return ", ".join([*(values[name] for name in by_position), *by_name])

@@ -9,12 +9,10 @@ from collections import defaultdict
 import pytest
 
 from tests.client.caching.keys.made_programs import program_of
-from tests.process.cluster.test_rolling_upgrade import ROOT, lay_out
+from tests.process.cluster.test_rolling_upgrade import LAST_RELEASE, ROOT, lay_out
 
 pytestmark = pytest.mark.process
 
-RELEASE_0_5 = "9ba68ede"
-RELEASE_0_6 = "68fb1495"
 PACKAGES = ("billing", "shipping")
 AS_CELL = (
     "import pathlib, sys; cell = pathlib.Path(sys.argv[1]); "
@@ -75,26 +73,13 @@ def test_a_key_names_one_call_however_its_program_is_started(tmp_path, seed):
     assert {key: found for key, found in results.items() if key and len(found) > 1} == {}
 
 
-def test_keys_that_were_right_in_release_0_5_stay(tmp_path):
-    lay_out(tmp_path, RELEASE_0_5)
-    calls = write_programs(tmp_path, seed=0)
-    earlier = observe(tmp_path, imported("billing"), tmp_path / "earlier")
-    present = observe(tmp_path, imported("billing"))
-    assert earlier != present, "the earlier release has run"
-    kept = [at for at, call in enumerate(calls) if call.is_as_released]
-    assert len(kept) > len(calls) / 5
-    assert [
-        (calls[at], earlier[at], present[at]) for at in kept if earlier[at] != present[at]
-    ] == []
-
-
-def test_all_keys_of_an_imported_module_stay_as_in_release_0_6(tmp_path):
-    lay_out(tmp_path, RELEASE_0_6)
+def test_all_keys_of_an_imported_module_stay_as_in_the_last_release(tmp_path):
+    lay_out(tmp_path, LAST_RELEASE)
     calls = write_programs(tmp_path, seed=0)
     earlier = observe(tmp_path, imported("billing"), tmp_path / "earlier")
     present = observe(tmp_path, imported("billing"))
     kept = [at for at, (key, _) in enumerate(earlier) if key]
-    assert len(calls) / 2 < len(kept) < sum(call.has_key for call in calls)
+    assert len(kept) > len(calls) / 2
     assert [calls[at] for at in kept if earlier[at] != present[at]] == []
 
 
