@@ -92,8 +92,7 @@ def test(
         time_limit: virtual seconds after which a run fails.
         redis: send all Redis connections to one simulated server, whatever their address. A list
             of addresses or URLs gives each its own server.
-        intended: the reasons to doubt a pass that do not apply to this test: `no_faults`,
-            `no_writes`, `no_overlap`, `unused_keys`, `invalid_calls` or `swallowed_errors`.
+        intended: the names of the doubtful passes that this test accepts, such as `no_overlap`.
     """
     if function is None:
         return partial(

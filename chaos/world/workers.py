@@ -77,11 +77,11 @@ class Application:
         return [await worker.wait() for worker in workers]
 
     def allow_real(self, *services: str) -> None:
-        """Declare real services that workers use on purpose, so that they cause no warning.
+        """Declare real services that workers use on purpose, so that they are not refused.
 
         Args:
-            services: each is a `host:port`, the path of a Unix socket, the name of a program,
-                `threads`, `locks` or `queues`. Declare them before the workers use them.
+            services: each is a `host:port`, `host:*`, the path of a Unix socket, the name of a
+                program, `threads`, `locks` or `queues`. Declare them before the workers use them.
         """
         del services
         raise NotPossible("workers run only in the simulation, not with --processes")

@@ -16,10 +16,6 @@ MOVED_MEASUREMENTS = (
     "ring-changes", "placement", "memory", "memory-under-a-steady-load", "eviction", "disk",
     "cluster-size", "up-to-256-nodes-simulated",
 )  # fmt: skip
-SHARED_FAULTS = (
-    "blackhole", "clog", "corrupt", "cut", "delay", "drop", "duplicate", "partition", "reorder",
-    "slow-link",
-)  # fmt: skip
 RENAMED = {
     "CONTRIBUTING": {"beside-an-earlier-commit": "compare-with-an-earlier-commit"},
     "SECURITY": {"what-counts": "scope"},
@@ -39,16 +35,12 @@ RENAMED = {
     },
     "docs/guarantees": {"what-the-table-does-not-promise": "caveats"},
     "docs/internals/actors": {
-        "record-your-own-program": "your-own-actors",
         **{f"fakeref-{each}": "fakeref" for each in ("ask", "hand-over", "offer", "tell")},
         "fakeref-tell-control": "fakeref",
         "fakereply-fail": "fakereply",
         "fakereply-send": "fakereply",
     },
-    "docs/is-it-for-me": {
-        "beside-redis-and-etcd": "compared-with-redis-and-etcd",
-        "questions-before-you-adopt-it": "common-questions",
-    },
+    "docs/is-it-for-me": {"beside-redis-and-etcd": "compared-with-redis-and-etcd"},
     "docs/operating/containers": {
         "access-control-and-an-address-for-redis-clients": "access-control-and-redis-clients",
         "restarts-and-failures-of-pods": "pod-restarts-and-failures",
@@ -87,7 +79,6 @@ RENAMED = {
         "what-subscribers-can-rely-on": "delivery-guarantees",
         "when-readonly-still-asks-a-majority": "faster-reads-with-readonly",
     },
-    "docs/reference/testing": {f"threadcluster-{each}": f"world-{each}" for each in SHARED_FAULTS},
     "docs/three-nodes": {"stop-a-node-and-start-it-again": "stop-and-restart-a-node"},
     "docs/tutorial": {
         "break-it-harder": "simulate-more-failures",

@@ -25,14 +25,18 @@ SECTION = re.compile(r"(Args|Attributes|Raises|Returns|Yields):\n(.*)", re.DOTAL
 SIGNATURE_WIDTH = 90
 COMMON_USES = 3
 """A parameter or exception is described only once if this many methods share it."""
+MAIN_CLASSES = {"Cache", "CachedFunction", "RateLimit"}
+"""Each of their methods has a section. The methods of other classes form a list."""
 MAIN_METHODS = {
     "World": (
         *("run_workers", "run_worker", "start_worker", "at_worker_exit", "cache", "random_faults"),
-        *("pause", "resume", "crash", "restart", "isolate", "cut", "drop", "delay", "heal"),
-        *("sleep", "now_s"),
+        *("allow_real", "pause", "resume", "crash", "restart", "isolate", "cut", "drop", "delay"),
+        *("heal", "fail_over", "evict", "fill_memory", "sleep", "now_s"),
     )
 }
 """The methods that most users need, which come before the other methods of their class."""
+SHARED_MIN = 2
+"""A list of shared parameters is not worth having if it is shorter."""
 DESCRIBED_UNDER = {"ThreadCluster": "chaos.world:World"}
 """For a class, another one on the same page that describes the methods which both inherit."""
 
@@ -135,7 +139,10 @@ def _parameter_types(thing: Any) -> dict[str, str]:
     }
 
 
-def _signature(name: str, thing: Any, known: Container[tuple[str, str]] = ()) -> str:
+def _signature_parts(
+    name: str, thing: Any, known: Container[tuple[str, str]]
+) -> tuple[str, list[str], str]:
+    """Return the name, the parameters and the result. Types that are `known` are left out."""
     types, parts = dict(each for each in _parameter_types(thing).items() if each not in known), []
     for each in inspect.signature(thing).parameters.values():
         if each.kind is each.KEYWORD_ONLY and not any(part[0] == "*" for part in parts):
@@ -151,6 +158,11 @@ def _signature(name: str, thing: Any, known: Container[tuple[str, str]] = ()) ->
     result = "" if returned == "None" else f" -> {returned}"
     if hasattr(thing, "__wrapped__"):  # by contextlib
         result = re.sub(r"(Iterator|Generator)\[", "ContextManager[", result, count=1)
+    return head, parts, result
+
+
+def _signature(name: str, thing: Any, known: Container[tuple[str, str]] = ()) -> str:
+    head, parts, result = _signature_parts(name, thing, known)
     text = f"{head}({', '.join(parts)}){result}"
     if len(text) > SIGNATURE_WIDTH:
         text = "\n".join([f"{head}(", *(f"    {each}," for each in parts), f"){result}"])
@@ -232,8 +244,8 @@ def _members(name: str, kind: type, bases: list[type], only: list[str]) -> Itera
     if name in DESCRIBED_UNDER:
         other = pkgutil.resolve_name(DESCRIBED_UNDER[name])
         shared = [each for each in methods if getattr(other, each, None) is methods[each]]
-        links = ", ".join(f"[`{each}`](#{other.__name__.lower()}{each})" for each in shared)
-        yield f"These methods are the same as those of `{other.__name__}`: {links}."
+        link = f"[`{other.__name__}`](#{other.__name__.lower()})"
+        yield f"These methods are the same as those of {link}: `{'`, `'.join(shared)}`."
         methods = {each: methods[each] for each in methods if each not in shared}
     yield from _methods(name, methods)
 
@@ -241,7 +253,9 @@ def _members(name: str, kind: type, bases: list[type], only: list[str]) -> Itera
 def _methods(owner: str, methods: dict[str, Any]) -> Iterator[str]:
     types = common(pair for each in methods.values() for pair in _parameter_types(each).items())
     texts = common(pair for each in methods.values() for pair in documented(each))
-    if types or texts:
+    if len(types | texts) < SHARED_MIN:
+        types, texts = {}, {}
+    else:
         yield "Unless a method says otherwise:"
     for name in types | texts:
         term = f"`{name}: {types[name]}`" if name in types else f"`{name}`"
@@ -251,9 +265,36 @@ def _methods(owner: str, methods: dict[str, Any]) -> Iterator[str]:
         if main and number == len(main):
             yield f"### Advanced methods of `{owner}`"
             yield "These mainly test the cluster itself."
+        elif number == 0 and owner not in MAIN_CLASSES:
+            yield "Methods:"
         method = methods[name]
-        yield from (f"#### `{owner}.{name}`", _signature(name, method, types.items()))
-        yield from _paragraphs(inspect.getdoc(method), texts.items())
+        if owner in MAIN_CLASSES:
+            yield from (f"#### `{owner}.{name}`", _signature(name, method, types.items()))
+            yield from _paragraphs(inspect.getdoc(method), texts.items())
+        else:
+            yield _list_item(f"{owner}.{name}", method, types.items(), texts.items())
+
+
+def _list_item(
+    name: str, method: Any, types: Container[tuple[str, str]], texts: Container[tuple[str, str]]
+) -> str:
+    """Describe a method in one item of a list, with its arguments and errors below it."""
+    head, parts, result = _signature_parts(name, method, types)
+    sentences, details = [], []
+    for each in filter(None, (inspect.getdoc(method) or "").split("\n\n")):
+        section = SECTION.fullmatch(each)
+        if not section or section[1] not in ("Args", "Raises"):
+            sentences.append(markdown(each))
+            continue
+        verb = "Raises " * (section[1] == "Raises")
+        for field, text in FIELD.findall(section[2]):
+            if (field, markdown(text)) not in texts:
+                details.append(f"{verb}`{field}`: {markdown(text)}")
+            elif verb:
+                details.append(f"Raises `{field}`.")
+    return "\n  * ".join(
+        [f"* `{head}({', '.join(parts)}){result}`: {' '.join(sentences)}", *details]
+    )
 
 
 def _constant(name: str, value: Any) -> Iterator[str]:

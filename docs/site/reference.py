@@ -4,7 +4,6 @@ The output of the function NAME in `GENERATORS` follows each `<!-- generated: NA
 line. It is committed so that the manual is complete when read on a code host.
 """
 
-import ast
 import inspect
 import pkgutil
 import re
@@ -47,6 +46,8 @@ REDIS_GROUPS = {
     "sorted-set": "Sorted set",
 }
 """Titles of groups, where they differ from the name."""
+REDIS_GROUPS_EXPLAINED = {"server", "scripting", "connection"}
+"""The groups whose commands differ enough from those of Redis to need their summaries."""
 COUNTED = (
     "cluster.core.replicator.common.counters:Counters",
     "cluster.core.replicator.requests.coordinator:Coordinator.gauges",
@@ -112,14 +113,15 @@ def commands() -> Iterator[str]:
 
 
 def redis_commands() -> Iterator[str]:
-    """Describe the commands of Redis that nodes serve, by group."""
+    """Give the syntax of each Redis command that nodes serve, by group."""
     for group in dict.fromkeys(each.group for each in COMMANDS.values()):
         yield f"### {REDIS_GROUPS.get(group, group.capitalize())}"
         for each in COMMANDS.values():
             if each.group == group:
                 usage = " ".join([each.name.upper(), *each.syntax])
                 only = "†" * each.needs_order
-                yield f"* `{usage}`{only}: {_sentence(each.summary)}"
+                summary = f": {_sentence(each.summary)}" * (group in REDIS_GROUPS_EXPLAINED)
+                yield f"* `{usage}`{only}{summary}"
 
 
 async def _metric_families(folder: Path) -> dict[str, Any]:
@@ -203,10 +205,9 @@ def routes(part: str) -> Iterator[str]:
 
 
 def scenarios() -> Iterator[str]:
-    """List the built-in scenarios, each with its summary and a link to its source."""
-    for name, path in built_in().items():
-        summary = (ast.get_docstring(ast.parse(path.read_text())) or "").partition("\n\n")[0]
-        yield f"* [`{name}`](../../chaos/scenarios/{path.name}): {markdown(summary)}"
+    """List the built-in scenarios, each with a link to its source."""
+    links = (f"[`{name}`](../../chaos/scenarios/{path.name})" for name, path in built_in().items())
+    yield ",\n".join(links) + "."
 
 
 def failure_matrix(axis: str) -> Iterator[str]:
