@@ -6,7 +6,6 @@ from cluster.core.messages import operations as op
 from cluster.wire.client_messages import CLIENT_MESSAGES, RingRequest
 from cluster.wire.family import MessageFamily
 from cluster.wire.formats.values import Columns
-from cluster.wire.handshake import Hello, Welcome
 
 CLIENT_FAMILY: Final = MessageFamily(
     types=CLIENT_MESSAGES,
@@ -20,8 +19,6 @@ CLIENT_FAMILY: Final = MessageFamily(
         op.ReplicaReadReply: Columns(("indices", "records")),
     },
     rare={
-        Hello: "journal_boots",
-        Welcome: "distant",
         RingRequest: "unreached",
         op.CallReport: "reason",
         op.Write: "trace",

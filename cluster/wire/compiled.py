@@ -43,6 +43,7 @@ _IS_RIGHT: Final[dict[Any, str]] = {
     bytes: "type({0}) is bytes",
     str: "type({0}) is str",
     bool: "type({0}) is bool",
+    bool | None: "({0} is None or type({0}) is bool)",
     Any: "not flaw_of({0})",
     list[int]: _ITEMS.format(_AN_ID.format("{0}[0]"), "are_ids"),
     list[int] | None: f"({{0}} is None or {_LIST.format('are_ids')})",

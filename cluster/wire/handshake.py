@@ -2,8 +2,11 @@
 
 The dialler sends `Hello`, and the accepting side answers with `Welcome` or with a `Reject` that
 gives the reason. The pure function `judge` makes that decision. Both sides then use the highest
-protocol version that both support, so adjacent releases interoperate and a cluster can be upgraded
-node by node. Handshake messages always use version 1 frames.
+protocol version that both support. Handshake messages always use version 1 frames.
+
+Each side sends its release, and refuses one before `OLDEST_RELEASE`. Releases up to 0.9.0 send
+none, so they are told apart by other fields. Those identify every older peer that dials, and nodes
+up to 0.6.0 that answer. The `Hello` of a client is the same in all of these releases.
 
 Peers must agree on everything that determines data placement: the cluster name, partition count and
 replication factor. A client learns these from the `Welcome`. Clusters with identical settings are
@@ -21,6 +24,10 @@ import attrs
 from cluster.core.ring.cluster_ids import Introduction, are_strangers
 from cluster.core.ring.ring_spec import check_address
 from cluster.core.types import CoreError, check_node_id
+
+RELEASE: Final = (0, 10, 0)
+OLDEST_RELEASE: Final = (0, 9, 0)
+"""The oldest release whose nodes and clients can work with this one."""
 
 PROTOCOL_VERSION_MIN: Final = 1
 PROTOCOL_VERSION: Final = 1
@@ -40,6 +47,7 @@ NONCE_BYTES: Final = 32
 ROLE_PEER: Final = "peer"
 ROLE_CLIENT: Final = "client"
 
+_REQUEST_TAG_MAX_OF_0_7: Final = 29
 _CLONE_ADVICE: Final = "give the nodes of a clone only each other as --seed"
 
 
@@ -80,10 +88,12 @@ class Hello:
             release 0.5.0.
         journal_position: one tuple of the journal's boot, its flush number and whether the node
             considers it intact; empty without a journal, and up to release 0.6.0.
-        runs_detector: whether the node answers SWIM probes; false up to release 0.8.0.
+        runs_detector: whether the node answers SWIM probes. None if the row ends before this field,
+            as a peer's does only up to release 0.8.0.
         connected: the id and boot of the node's reachable peers, if it is dialling a seed; empty up
             to release 0.9.0.
         seeds: the addresses of its seeds, under the same conditions.
+        release: the dialler's major, minor and patch number; empty up to release 0.9.0.
     """
 
     version_min: int
@@ -109,9 +119,10 @@ class Hello:
     knows_void: bool = False
     journal_ends_ms: list[int] = attrs.field(factory=list)
     journal_position: list[tuple[int, int, bool]] = attrs.field(factory=list)
-    runs_detector: bool = False
+    runs_detector: bool | None = None
     connected: list[tuple[str, int]] = attrs.field(factory=list)
     seeds: list[str] = attrs.field(factory=list)
+    release: list[int] = attrs.field(factory=list)
 
     def journal_end_by_boot(self) -> dict[int, int]:
         """Map each of the journal's boots to an upper bound on the time of its last write."""
@@ -207,7 +218,8 @@ class Welcome:
         ticket_before: the ticket in the last frame of the client's session, or 0 if unknown.
         health_flags: as in the trailer of its frames to clients; 0 up to release 0.5.0.
         distant: members that it knows to be far from the majority; empty up to release 0.6.0.
-        runs_detector: as in `Hello`.
+        runs_detector: whether it answers SWIM probes.
+        release: as in `Hello`.
     """
 
     version: int
@@ -229,6 +241,7 @@ class Welcome:
     health_flags: int = 0
     distant: list[str] = attrs.field(factory=list)
     runs_detector: bool = False
+    release: list[int] = attrs.field(factory=list)
 
 
 @attrs.frozen
@@ -303,6 +316,7 @@ class LocalNode:
             journal_ends_ms=list(self.journal_ends_ms),
             journal_position=list(self.journal_position),
             runs_detector=self.runs_detector,
+            release=list(RELEASE),
         )
 
 
@@ -319,6 +333,8 @@ def client_hello(session_id: int, cluster: str = "", compression: str = "") -> H
         replication_factor=0,
         address="",
         compression=compression,
+        runs_detector=False,
+        release=list(RELEASE),
     )
 
 
@@ -345,6 +361,9 @@ def judge(
         cluster_ids: this node's cluster ids and its boot.
         is_new: whether this node started empty and does not share a ring with other nodes yet.
     """
+    if release := _unsupported_release(hello):
+        dialler = f"node {hello.id:.80}" if hello.role == ROLE_PEER else "the client"
+        return Reject(_upgrade_advice(dialler, release, f"node {mine.node_id}"))
     if _is_stranger(hello, mine, cluster_ids, is_new=is_new):
         return Reject(
             f"node {mine.node_id} at {mine.address} belongs to another cluster with the same "
@@ -380,6 +399,7 @@ def judge(
         takes_any_keys=mine.takes_any_keys,
         roots=list(cluster_ids),
         runs_detector=mine.runs_detector,
+        release=list(RELEASE),
     )
 
 
@@ -392,7 +412,10 @@ def clone_refusal(mine: LocalNode, doubled_id: str) -> Reject:
 
 
 def objection(welcome: Welcome, hello: Hello) -> str | None:
-    """Return the dialler's reason to refuse a `Welcome`, or None. A correct node always passes."""
+    """Return the dialler's reason to refuse a `Welcome`, or None."""
+    if release := _unsupported_release(welcome):
+        dialler = f"node {hello.id}" if hello.role == ROLE_PEER else "this client"
+        return _upgrade_advice(f"node {welcome.node_id}", release, dialler)
     if not hello.version_min <= welcome.version <= hello.version_max:
         return (
             f"node {welcome.node_id} chose protocol version {welcome.version}, supported here: "
@@ -408,6 +431,26 @@ def objection(welcome: Welcome, hello: Hello) -> str | None:
             f"this one has {hello.virtual_nodes}"
         )
     return None
+
+
+def _unsupported_release(message: Hello | Welcome) -> str:
+    """Name the sender's release if it is known to be too old; otherwise return ""."""
+    if message.release:
+        return _dotted(message.release) if tuple(message.release) < OLDEST_RELEASE else ""
+    if isinstance(message, Welcome):
+        return "0.6.0 or earlier" if message.request_tag_max < _REQUEST_TAG_MAX_OF_0_7 else ""
+    return "0.8.0 or earlier" if message.role == ROLE_PEER and message.runs_detector is None else ""
+
+
+def _upgrade_advice(older: str, release: str, newer: str) -> str:
+    return (
+        f"{older} runs release {release}, but {newer} runs {_dotted(RELEASE)} and needs at least "
+        f"{_dotted(OLDEST_RELEASE)}: upgrade one release at a time (docs/operating/upgrading.md)"
+    )
+
+
+def _dotted(release: Sequence[int]) -> str:
+    return ".".join(map(str, release[: len(RELEASE)]))
 
 
 def _is_stranger(

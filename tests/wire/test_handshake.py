@@ -4,6 +4,7 @@ import attrs
 import pytest
 
 from cluster.wire.handshake import (
+    RELEASE,
     REQUEST_TAG_MAX,
     Hello,
     LocalNode,
@@ -43,6 +44,7 @@ def test_a_peer_is_welcome():
         replication_factor=3,
         wall_ms=0,
         request_tag_max=REQUEST_TAG_MAX,
+        release=list(RELEASE),
     )
     assert judge(PEER, MINE, ring=[1]) == welcome
     assert judge(PEER, MINE, ring=[1], known_boot=PEER.boot) == welcome
@@ -114,6 +116,8 @@ def test_a_client_is_welcome_to_any_cluster_or_to_the_one_it_names():
         virtual_nodes=0,
         replication_factor=0,
         address="",
+        runs_detector=False,
+        release=list(RELEASE),
     )
 
 

@@ -157,8 +157,7 @@ async def _welcome_at(
     with trio.move_on_after(timeout_s):
         try:
             async with dial(address, timeout_s=timeout_s) as connection:
-                # Dial as a client, which every release accepts. Nothing is requested, so the
-                # session has no effect.
+                # Dial as a client. Nothing is requested, so the session has no effect.
                 return await dial_handshake(
                     connection,
                     client_hello(session),
@@ -684,7 +683,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             has_ordered=hello.has_ordered,
             tag_max=hello.tag_max,
             knows_void=hello.knows_void,
-            runs_detector=hello.runs_detector,
+            runs_detector=bool(hello.runs_detector),
         )
         self._peer_sessions[number], self._peer_hellos[number] = up, hello
         self._node.refs.peers.tell_control(up)

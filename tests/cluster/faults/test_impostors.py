@@ -60,7 +60,7 @@ async def test_bad_members_and_a_bad_ring_from_a_peer_are_refused():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
         await cache.set("key", "value")
         transport, codec = cluster.network.transport("evil"), Codec("msgpack")
-        hello = Hello(1, 1, "default", "peer", "n9", 77, 256, 3, "evil:7946")
+        hello = Hello(1, 1, "default", "peer", "n9", 77, 256, 3, "evil:7946", runs_detector=False)
         async with transport.dial("n1:7946", timeout_s=1) as connection:
             await dial_handshake(connection, hello, codec)
             wall_boot = (1_700_000_000_000 + 20_000) << COUNTER_BITS
@@ -88,7 +88,7 @@ async def test_bad_members_and_a_bad_ring_from_a_peer_are_refused():
 async def test_bad_warm_bits_and_boots_from_a_peer_are_refused():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
         transport, codec = cluster.network.transport("evil"), Codec("msgpack")
-        hello = Hello(1, 1, "default", "peer", "n9", 77, 256, 3, "evil:7946")
+        hello = Hello(1, 1, "default", "peer", "n9", 77, 256, 3, "evil:7946", runs_detector=False)
         async with transport.dial("n1:7946", timeout_s=1) as connection:
             await dial_handshake(connection, hello, codec)
             boots = [("n2", (1 << 64) - 1), ("n3", (1 << 64) - 1)]

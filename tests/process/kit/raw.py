@@ -47,6 +47,7 @@ def peer_hello(**changes):
         "virtual_nodes": 1024,
         "replication_factor": 3,
         "address": "127.0.0.1:1",
+        "runs_detector": False,
     }
     return Hello(**(fields | changes))
 
