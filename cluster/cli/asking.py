@@ -82,9 +82,7 @@ async def _with_targets(
 
 
 def _surveyed(row: Mapping[str, Any]) -> SurveyedMember:
-    """Convert a row of `members`; a node of the first release does not report what it owns."""
-    is_owner = row.get("role") != "coordinator"
-    return SurveyedMember(row["id"], row["address"], is_owner, row["state"])
+    return SurveyedMember(row["id"], row["address"], row.get("role") != "coordinator", row["state"])
 
 
 def member_named(members: Sequence[SurveyedMember], wanted: str, command: str) -> SurveyedMember:

@@ -338,7 +338,7 @@ async def launch_cluster(
             started = LocalCluster(tuple(founders), log_dir, make)
             try:
                 deadline = trio.current_time() + ready_timeout_s
-                # Another command may run a release that cannot read its seed from a pipe.
+                # Another command may not pass on the pipe from which a node reads its seed.
                 if tuple(command) == NODE_COMMAND:
                     await _start_together(founders, addresses, deadline, stack)
                 else:

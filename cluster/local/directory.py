@@ -9,7 +9,7 @@ file is ever stale and no process id is trusted:
 * `address.json`: counts only while the keeper locks it, which it does while the node serves.
 
 A cleaner of old files may delete a locked file. So the directory itself is locked like
-`users.lock`, and `journal` like `node.lock`. Release 0.2.0 knows only the files.
+`users.lock`, and `journal` like `node.lock`.
 """
 
 import json

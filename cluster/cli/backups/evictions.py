@@ -91,7 +91,7 @@ class EvictionWatch:
                 evicted=int(sum(each["value"] for each in series)),
                 keys=status["keys"],
                 share=owned[owner] / partitions_of(ring),
-                has_ordered=bool(status.get("ordered_records")),
+                has_ordered=bool(status["ordered_records"]),
             )
 
         ring = await self._control("ring")

@@ -5,10 +5,9 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
-from cluster.cli.backups.ordered_keys import TIMEOUT_S, ask_databases
+from cluster.cli.backups.ordered_keys import TIMEOUT_S
 from cluster.cli.backups.retrying import Retry
 from cluster.client.control.key_listing import Control
-from cluster.core.messages.operations import FailureDetail
 from cluster.errors import InvalidValue
 from cluster.redis.core.ordered.packing import packed
 from cluster.redis.core.ordered.pieces import KeyPiece, name_of, weight_max
@@ -105,17 +104,9 @@ class PieceSender:
     async def _store(self, database: int, pieces: Sequence[KeyPiece]) -> dict[str, int]:
         self._attempts += 1
         data = base64.b64encode(packed([each.written() for each in pieces])).decode()
-        store = partial(
-            self._control, "ordered_import", database=database, timeout=TIMEOUT_S, **self._arguments
+        body: dict[str, int] = await self._control(
+            "ordered_import", database=database, pieces=data, timeout=TIMEOUT_S, **self._arguments
         )
-        try:
-            body: dict[str, int] = await store(pieces=data)
-        except InvalidValue as error:
-            if error.detail != FailureDetail.UNKNOWN_TOPIC:
-                raise
-            if (found := await ask_databases(self._control)) is None:
-                raise InvalidValue("the nodes run a release without ordered databases") from None
-            body = await store(pieces=data, node=found["node"])
         return body
 
 

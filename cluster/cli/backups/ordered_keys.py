@@ -8,10 +8,7 @@ from typing import Any, Final
 from cluster.cli.asking import bytes_argument
 from cluster.cli.backups.retrying import Retry
 from cluster.client.control.key_listing import Control
-from cluster.core.messages.operations import FailureDetail
-from cluster.core.types import KEY_BYTES_MAX
-from cluster.errors import InternalError, InvalidValue, Unavailable
-from cluster.management.diagnosis.answers import ALIVE
+from cluster.errors import InternalError
 from cluster.management.exports.export_file import ExportPart
 from cluster.redis.core.ordered.pieces import KeyPiece, name_of, piece_in
 
@@ -27,9 +24,7 @@ async def ordered_parts(
     Raises:
         ClusterError: the nodes do not answer, or the one that knows the commit has stopped.
     """
-    found = await retry(partial(ask_databases, control))
-    if found is None:
-        return
+    found = await retry(partial(control, "databases"))
     ask = partial(control, "ordered_export", timeout=TIMEOUT_S)
     for row in found["databases"]:
         database = row["database"]
@@ -60,38 +55,15 @@ def may_have(database: int, prefix: bytes) -> bool:
 
 def piece_parts(database: int, pieces: Iterable[KeyPiece]) -> Iterator[ExportPart]:
     """Yield whole keys together, and others piece by piece."""
-    for may_share, group in groupby(pieces, _may_share_a_part):
-        if may_share:
+    for are_whole, group in groupby(pieces, lambda piece: piece.is_whole):
+        if are_whole:
             yield ExportPart(database=database, pieces=list(group))
         else:
             for piece in group:
                 yield ExportPart(database=database, pieces=[piece])
 
 
-def _may_share_a_part(piece: KeyPiece) -> bool:
-    """A long key stays alone, since release 0.4.0 leaves out the whole part that has one."""
-    return piece.is_whole and len(piece.key) <= KEY_BYTES_MAX
-
-
 def lacking_databases(incomplete: Iterable[int]) -> str:
     """Return the line about databases that could not be read; empty if there are none."""
     names = ", ".join(map(str, incomplete))
     return names and f"ordered database {names} could not be read completely: keys are missing"
-
-
-async def ask_databases(control: Control) -> Any:
-    """Return the answer to `databases`; None if all nodes run a release without ordered ones."""
-    members = (await control("members"))["members"]
-    failure = None
-    for node in (None, *(each["id"] for each in members if each["state"] == ALIVE)):
-        try:
-            return await control("databases", node=node)
-        except InvalidValue as error:
-            if error.detail != FailureDetail.UNKNOWN_TOPIC:
-                raise
-        except Unavailable as error:  # a node that is silent tells nothing about the releases
-            if node is None or error.detail:
-                failure = error
-    if failure is not None:
-        raise failure
-    return None

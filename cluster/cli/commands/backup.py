@@ -402,7 +402,7 @@ async def _import_redis(shell: Shell, arguments: argparse.Namespace) -> int:
             return _stopped(shell, importer, ended, f"run it again with {_to_resume(arguments)}")
         await importer.finish(retry)
     code = _imported(shell, importer)
-    if status.get(PortKind.ORDERED) and any(x not in DATABASES for x in copy.targets.values()):
+    if status[PortKind.ORDERED] and any(x not in DATABASES for x in copy.targets.values()):
         copy.advice.add("clients of --resp-ordered do not see these keys: for them, add --ordered")
     for line in sorted(copy.advice):
         shell.output.remark(line)

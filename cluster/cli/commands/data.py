@@ -21,10 +21,8 @@ from cluster.client import Stamp
 from cluster.client.methods.listing import check_clearable
 from cluster.client.values import OMITTED, Packed, PassOn
 from cluster.core.reserved_keys import DATABASES, OTHER_DATABASE, PREFIX
-from cluster.core.storage.integers import count_of_body
-from cluster.core.storage.record import BYTES
 from cluster.core.types import Level
-from cluster.errors import BatchError, ClusterError, ConfigError, Forbidden, WrongValue
+from cluster.errors import BatchError, ClusterError, ConfigError, Forbidden
 from cluster.parsing.text_file import text_of
 
 ONE_ORDER: Final = "it always has level LINEARIZABLE"
@@ -259,17 +257,8 @@ async def _replace(shell: Shell, arguments: argparse.Namespace) -> int:
 
 async def _incr(shell: Shell, arguments: argparse.Namespace) -> int:
     async with shell.cache() as cache:
-
-        async def increment() -> Any:
-            with _trace_id_shown(shell, arguments, cache):
-                return await cache.incr(arguments.key, arguments.amount, ttl=arguments.ttl)
-
-        try:
-            total = await increment()
-        except WrongValue:
-            if not await _make_integer(cache, arguments.key):
-                raise
-            total = await increment()
+        with _trace_id_shown(shell, arguments, cache):
+            total = await cache.incr(arguments.key, arguments.amount, ttl=arguments.ttl)
     if shell.output.as_json:
         shell.output.json({"key": arguments.key, "value": total})
     else:
@@ -280,23 +269,6 @@ async def _incr(shell: Shell, arguments: argparse.Namespace) -> int:
 async def _decr(shell: Shell, arguments: argparse.Namespace) -> int:
     arguments.amount = -arguments.amount
     return await _incr(shell, arguments)
-
-
-async def _make_integer(cache: Any, key: bytes) -> bool:
-    """Replace a number that `set` has stored as text by an integer; False: it is no such text.
-
-    Nodes of earlier releases can increment only integers. If another client changes the key
-    meanwhile, its value stays.
-    """
-    entry = await cache.get_entry(key)
-    if entry is None:
-        return True  # deleted by now, which counts as 0
-    text = entry.value.encode() if type(entry.value) is str else entry.value
-    count = count_of_body(bytes((BYTES,)) + text) if type(text) is bytes else None
-    if count is None:
-        return False
-    await cache.replace(key, count, expected=entry.stamp)
-    return True
 
 
 async def _delete(shell: Shell, arguments: argparse.Namespace) -> int:

@@ -20,7 +20,6 @@ from cluster.cli.terminal.quoting import quoted_key
 from cluster.client.control.answers import bytes_of, replicas_per_key
 from cluster.core.globs import matcher, mistake_in, portable
 from cluster.core.key_limits import LISTED_KEYS_MAX
-from cluster.core.reserved_keys import without_reserved
 from cluster.core.types import Level
 from cluster.core.values import quorum
 from cluster.errors import ClusterError, ConfigError, Forbidden, Unauthorized
@@ -108,7 +107,7 @@ class _Found:
         is_moving = self._ring.get("change") or page.get("epoch", epoch) != epoch
         is_witness = is_of_owner and not (is_moving or page.get("recovering"))
         votes = 1 if is_witness else 0
-        for key in without_reserved([*map(bytes_of, page["keys"])], b""):  # 0.1.0 lists them
+        for key in map(bytes_of, page["keys"]):
             if key not in self.keys and self._matches(key):
                 self._doubtful[key] += votes
                 if self._doubtful[key] >= majority:

@@ -1,7 +1,6 @@
 """The command `replicas`: each replica's version of a key. Unlike a read, it repairs nothing."""
 
 import argparse
-import base64
 import datetime as dt
 from collections.abc import Mapping
 from typing import Any, Final
@@ -10,9 +9,7 @@ from cluster.cli.asking import ask_all, bytes_argument, find_members, find_ring
 from cluster.cli.exits import DONE, NOT_FOUND, UNAVAILABLE
 from cluster.cli.shell import Shell
 from cluster.client import Stamp
-from cluster.core.messages.operations import FailureDetail
 from cluster.core.storage.clock import wall_ms_of
-from cluster.management.diagnosis.answers import Answer
 
 _COLUMNS: Final = ("node", "state", "stamp", "written", "expires", "bytes")
 _FIELDS: Final = ("node", "state", "stamp", "expires_at_ms", "bytes", "error")
@@ -25,7 +22,7 @@ async def show_replicas(shell: Shell, arguments: argparse.Namespace) -> int:
     owners = [each for each in await find_members(shell) if each.id in ring["owners"]]
     rows = []
     for answer in await ask_all(shell, owners, "record", version=True, **key):
-        version = await _version(shell, answer, key)
+        version = answer.body or {"state": "unknown", "error": answer.error}
         rows.append({**dict.fromkeys(_FIELDS), "node": answer.member.id, **version})
     if shell.output.as_json:
         shell.output.json({"key": arguments.key, "partition": ring["partition"], "replicas": rows})
@@ -34,24 +31,6 @@ async def show_replicas(shell: Shell, arguments: argparse.Namespace) -> int:
     if any(row["error"] for row in rows):
         return UNAVAILABLE
     return DONE if any(row["state"] == "value" for row in rows) else NOT_FOUND
-
-
-async def _version(shell: Shell, answer: Answer, key: Mapping[str, str]) -> dict[str, Any]:
-    """Return the version in an answer. Nodes up to release 0.6.0 are asked for the value."""
-    if answer.body is not None:
-        return dict(answer.body)
-    if answer.detail == FailureDetail.UNKNOWN_ARGUMENT:
-        (answer,) = await ask_all(shell, [answer.member], "record", **key)
-    if answer.error:
-        return {"state": "unknown", "error": answer.error}
-    if answer.body is None:
-        return {"state": "no value"}
-    return {
-        "state": "value",
-        "stamp": answer.body["stamp"],
-        "expires_at_ms": answer.body["expires_at_ms"],
-        "bytes": len(base64.b64decode(answer.body["value"]["b64"])),
-    }
 
 
 def _cells(row: Mapping[str, Any]) -> list[Any]:

@@ -23,7 +23,6 @@ from cluster.management.diagnosis.answers import (
     Answer,
     database_text,
     holder_of_ordered,
-    memory_of,
     ring_text,
 )
 from cluster.management.diagnosis.data_checks import check_ownership
@@ -127,8 +126,7 @@ def _print_statuses(shell: Shell, answers: Sequence[Answer]) -> None:
     shell.output.table(columns, padded)
     for answer in answers:
         body = answer.body or {}
-        warnings = (body.get("open"), *body.get("lenient", ()))
-        for text in filter(None, warnings):
+        for text in filter(None, (body.get("open"), *body.get("lenient", ()))):
             shell.output.remark(f"{answer.member.id}: {text}")
 
 
@@ -147,10 +145,10 @@ def _row_for_people(answer: Answer) -> list[Any]:
     body = answer.body
     if body is None:
         return _status_row(answer, ())
-    held = size_text(memory_of(body))
-    limit = body.get("memory_max")
+    held = size_text(body["memory_bytes"])
+    limit = body["memory_max"]
     memory = f"{held} of {size_text(limit)}" if limit else held
-    return [*_status_row(answer, (body.get("keys"), memory)), _disk(body.get("disk"))]
+    return [*_status_row(answer, (body["keys"], memory)), _disk(body.get("disk"))]
 
 
 def _disk(disk: Mapping[str, Any] | None) -> str | None:
@@ -170,10 +168,7 @@ def _row_for_scripts(answer: Answer) -> list[Any]:
         return _status_row(answer, ())
     disk = body.get("disk") or {"bytes": None, "behind_s": None}
     behind_s = None if disk["behind_s"] is None else f"{disk['behind_s']:.1f}s"
-    more = (
-        *(body.get("keys"), memory_of(body), body.get("memory_max") or None),
-        *(disk["bytes"], behind_s),
-    )
+    more = body["keys"], body["memory_bytes"], body["memory_max"] or None, disk["bytes"], behind_s
     return [*_status_row(answer, (body["records"], body["bytes"])), *more]
 
 
@@ -185,24 +180,14 @@ def _status_row(answer: Answer, amounts: Sequence[Any]) -> list[Any]:
     state = _state(body)
     ring = ring_text(body["ring"], digits=8)
     uptime = f"{body['uptime_s']:.0f}s"
-    return [
-        *(member.id, member.address, state, ring),
-        *amounts,
-        *(uptime, body["release"], _restart(body)),
-    ]
+    restart = "yes" if body["safe_to_restart"] else f"no: {body['unsafe_reason']}"
+    return [member.id, member.address, state, ring, *amounts, uptime, body["release"], restart]
 
 
 def _state(body: Any) -> str:
     if not body["ready"]:
         return str(body["reason"])
     return "ready, owns nothing" if body.get("role") == "coordinator" else "ready"
-
-
-def _restart(body: Any) -> str | None:
-    """Return whether the node may stop now; a node of the first release does not report it."""
-    if "safe_to_restart" not in body:
-        return None
-    return "yes" if body["safe_to_restart"] else f"no: {body['unsafe_reason']}"
 
 
 async def _ring(shell: Shell, arguments: argparse.Namespace) -> int:
@@ -212,9 +197,8 @@ async def _ring(shell: Shell, arguments: argparse.Namespace) -> int:
         shell.output.json(body)
         return DONE
     title = f"epoch {body['epoch']}, {body['phase']}, digest {body['digest']}"
-    columns = ("copies", "primaries", "weight")  # nodes of earlier releases send no weight
-    rows = [(each["id"], *map(each.get, columns)) for each in body["nodes"]]
-    shell.output.table(["node", *columns], rows, title)
+    rows = [(x["id"], x["copies"], x["primaries"], x.get("weight")) for x in body["nodes"]]
+    shell.output.table(["node", "copies", "primaries", "weight"], rows, title)
     for each in body["nodes"]:
         if each.get("void"):
             shell.output.line(void_text(each["id"]))
@@ -235,14 +219,13 @@ def progress_of(change: Mapping[str, Any]) -> tuple[int, int]:
     """Return how many replicas a ring change moves, and how many of them are left."""
     if change.get("moves"):
         return change["moves"], change["moves_to_go"]
-    return change["partitions"], change["to_go"]  # it only compares, or the node is older
+    return change["partitions"], change["to_go"]  # it only compares, or the node runs 0.9.0
 
 
 def waiting_line(change: Mapping[str, Any]) -> str:
     """Describe what blocks a ring change, with advice; empty if nothing does."""
-    # A node of an earlier release does not report them.
     nodes, disks = change.get("waits_for", ()), change.get("waits_for_disks", ())
     if nodes or disks:
         return f"{waiting_text(nodes, disks)}: {waiting_advice(nodes)}"
-    stalled = stalled_text(change.get("stalled_s", 0))
+    stalled = stalled_text(change.get("stalled_s", 0))  # 0.9.0 does not report it
     return f"{stalled}: {STALLED_ADVICE}" if stalled else ""

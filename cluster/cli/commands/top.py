@@ -28,8 +28,7 @@ from cluster.cli.commands.top_page import (
 from cluster.cli.exits import DONE
 from cluster.cli.parsing import Commands
 from cluster.cli.shell import Shell
-from cluster.core.messages.operations import FailureDetail
-from cluster.errors import ClusterError, Forbidden, InvalidValue, Unauthorized, Unavailable
+from cluster.errors import ClusterError, Forbidden, Unauthorized
 from cluster.management.diagnosis.answers import ALIVE, Answer, SurveyedMember
 from cluster.process.signals import STOPS, receive_signals
 from cluster.unix import IS_UNIX
@@ -73,23 +72,20 @@ async def look(shell: Shell) -> View:
     """Ask for all that is shown.
 
     Raises:
-        Unavailable: no target answers, or the nodes are of an earlier release.
+        Unavailable: no target answers.
     """
-    try:
-        _, overview = await first_answer(shell, "overview", {})
-    except InvalidValue as error:
-        raise Unavailable(f"nodes of an earlier release do not support this: {error}") from None
+    _, overview = await first_answer(shell, "overview", {})
     members = [each for each in await find_members(shell) if each.state == ALIVE]
     clients = await _busiest_clients(shell, members)
     try:
         hot = await ask_all(shell, members, "hot_keys")
         slow = await ask_all(shell, members, "slow_requests")
-        queues = await ask_all(shell, members, "queues") if overview.get("databases") else []
+        queues = await ask_all(shell, members, "queues") if overview["databases"] else []
     except (Unauthorized, Forbidden):  # this identity may not read keys
         return View(overview, busiest_clients=clients)
     rows = [row for body in _bodies(queues) for row in body["queues"]]
     rows.sort(key=lambda row: -row["length"])
-    gaps = [gap for each in queues for gap in _gaps(each)]
+    gaps = [gap for each in queues for gap in (each.body["gaps"] if each.body else [each.error])]
     keys = busiest_keys(_bodies(hot))
     return View(overview, keys, slowest_requests(_bodies(slow)), rows, gaps, clients)
 
@@ -99,12 +95,6 @@ async def _busiest_clients(shell: Shell, members: Sequence[SurveyedMember]) -> l
         return clients_of_all(_bodies(await ask_all(shell, members, "busiest_clients")))
     except (Unauthorized, Forbidden):  # only admins may see clients
         return []
-
-
-def _gaps(answer: Answer) -> list[str]:
-    if answer.detail == FailureDetail.UNKNOWN_TOPIC:
-        return [f"{answer.member.id} runs an earlier release"]
-    return list(answer.body["gaps"]) if answer.body else [answer.error]
 
 
 def with_members(shell: Shell, view: View) -> Shell:

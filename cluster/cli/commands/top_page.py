@@ -135,7 +135,7 @@ def page(view: View, sort: str, width: int | None = None) -> str:
 
 
 def _loads(rows: Sequence[Mapping[str, Any]], width: int | None) -> str:
-    """Return the load of the nodes that answer. An overview of an earlier release has none."""
+    """Return the load of the nodes that answer."""
     cells = [
         [
             readable(row["id"]),
@@ -146,7 +146,7 @@ def _loads(rows: Sequence[Mapping[str, Any]], width: int | None) -> str:
             _memory(row["resident_bytes"], row["container_bytes"]),
         ]
         for row in rows
-        if "busy" in row
+        if not row["error"]
     ]
     return drawn(LOAD_COLUMNS, cells, width=width) if cells else ""
 
@@ -191,9 +191,9 @@ def _totals(overview: Mapping[str, Any]) -> str:
             f"requests {_rate(now['requests_per_s'])}/s",
             f"failed {_rate(now['failures_per_s'])}/s",
             f"hits {ratio}",
-            f"call p50 {_duration(_figure(now, 'call_p50_s'))}",
-            f"p99 {_duration(_figure(now, 'call_p99_s'))}",
-            f"replica p99 {_duration(now.get('replica_p99_s'))}",
+            f"call p50 {_duration(now['call_p50_s'])}",
+            f"p99 {_duration(now['call_p99_s'])}",
+            f"replica p99 {_duration(now['replica_p99_s'])}",
             f"memory {size_text(now['memory_bytes'])}",
             f"evicted {_rate(now['evicted_per_s'])}/s",
             f"hints {now['hints']}",
@@ -202,19 +202,16 @@ def _totals(overview: Mapping[str, Any]) -> str:
 
 
 def _problems(findings: Sequence[Mapping[str, str]]) -> str:
-    """Return the problems that `hypercache doctor` would report.
-
-    Nodes of earlier releases send no headline.
-    """
+    """Return the problems that `hypercache doctor` would report."""
     problems = [each for each in findings if each["word"] != "ok"]
     places = {each["check"]: at for at, each in enumerate(problems)}
     groups: dict[int, list[Mapping[str, str]]] = {}
     for at, each in enumerate(problems):
-        groups.setdefault(places.get(each.get("caused_by", ""), at), []).append(each)
+        groups.setdefault(places.get(each["caused_by"], at), []).append(each)
     lines = []
     for group in groups.values():
-        root, *consequences = sorted(group, key=lambda each: bool(each.get("caused_by")))
-        headline = readable(root.get("headline", "check failed: " + root["check"]))
+        root, *consequences = sorted(group, key=lambda each: bool(each["caused_by"]))
+        headline = readable(root["headline"])
         lines.append(f"{group[0]['word']}  {headline}: {readable(root['seen'])}")
         lines.append(f"       {root['advice']}")
         lines += [f"       likely consequence: {readable(x['headline'])}" for x in consequences]
@@ -231,11 +228,6 @@ def _ring_change(change: Mapping[str, Any] | None) -> str:
     return "\n".join(filter(None, (progress, readable(waiting_line(change)))))
 
 
-def _figure(sample: Mapping[str, Any], field: str) -> Any:
-    """Return a field of a sample. Nodes up to 0.8.0 send call latency without its prefix."""
-    return sample.get(field, sample.get(field.removeprefix("call_")))
-
-
 def _curves(history: Sequence[Mapping[str, Any]], now_ms: int, width: int) -> str:
     """Return the last ten minutes of all nodes together, one line for each figure."""
     chars = max(1, min(CURVE_CHARS, width - CURVE_ROOM))
@@ -244,7 +236,7 @@ def _curves(history: Sequence[Mapping[str, Any]], now_ms: int, width: int) -> st
         highest: dict[int, float] = {}  # by character, counted from the right
         for sample in history:
             at = max(0, now_ms - sample["at_ms"]) * chars // CURVE_MS
-            if (value := _figure(sample, field)) is not None and at < chars:
+            if (value := sample[field]) is not None and at < chars:
                 highest[at] = max(value, highest.get(at, 0))
         if highest:
             top = max(highest.values())

@@ -32,8 +32,7 @@ Buckets: TypeAlias = tuple[tuple[int, int], ...]
 class Sample:
     """The work of one node, or of several together, in one step.
 
-    None stands for a figure that is not measured: by an earlier release, or by a node that has no
-    process of its own.
+    None stands for a figure that is not measured, because the node has no process of its own.
 
     Attributes:
         number: the sample's end time, in steps since the epoch.
@@ -98,11 +97,10 @@ def row_of_sample(sample: Sample) -> dict[str, Any]:
 
 def sample_of(row: Mapping[str, Any]) -> Sample:
     """Deserialize a sample. Other releases may send more or fewer fields."""
-    if "call_latency" in row:
-        row = {**row, "latency": row["call_latency"]}
     fields = {name: row[name] for name in attrs.fields_dict(Sample) if name in row}
+    fields["latency"] = row["call_latency"]
     for name in ("latency", "replica_latency", "waits", "syncs"):
-        fields[name] = tuple((bucket, count) for bucket, count in row.get(name, ()))
+        fields[name] = tuple((bucket, count) for bucket, count in fields[name])
     return Sample(**fields)
 
 

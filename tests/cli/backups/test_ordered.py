@@ -132,18 +132,6 @@ async def test_long_keys_come_back(tmp_path, name):
 
 @pytest.mark.slow
 @virtual()
-async def test_the_last_release_imports_the_keys_beside_a_long_one(tmp_path, monkeypatch):
-    async with memory_cluster(1, **SMALL) as cluster:
-        await call(cluster, *(["set", key, "v"] for key in ("long" * 300, *TASKS[:9])))
-        await run(cluster, "export", tmp_path / "backup.hc")
-        await call(cluster, ["flushdb"])
-        monkeypatch.setattr("cluster.redis.core.ordered.pieces.LONG_KEY_BYTES_MAX", 1024)
-        assert "1 of 10 keys" in (await run(cluster, "import", tmp_path / "backup.hc")).err
-        assert await call(cluster, ["dbsize"]) == [9]
-
-
-@pytest.mark.slow
-@virtual()
 async def test_a_file_of_format_2_stays_readable():
     async with memory_cluster(1, **SMALL) as cluster:
         await call(cluster, *EVERY_KIND, database=17)

@@ -38,14 +38,14 @@ def why(chain):
 
 
 async def run(answers, *command, sequence=why):
-    """Run a command against these answers by node; the others are of an earlier release."""
+    """Run a command against these answers by node; the others fail."""
     world = three_nodes()
     world.environment = {"HYPERCACHE_TARGET": "n1:1"}
     topic = command[0].replace("-", "_")
     for node in ("n1", "n2", "n3"):
         answer = answers.get(node)
         world.nodes[f"{node}:1"][topic] = (
-            InvalidValue("unknown topic") if answer is None else {"node": node, **answer}
+            InvalidValue("bad request") if answer is None else {"node": node, **answer}
         )
         world.nodes[f"{node}:1"]["sequence"] = sequence
     ran = await world.run(*command)

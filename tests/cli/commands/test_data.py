@@ -375,26 +375,6 @@ async def test_incr():
     assert "WrongValue" in ran.err
 
 
-@pytest.mark.parametrize("text", ["5", "-7", "0", "5\n"])
-async def test_incr_counts_on_from_what_set_has_written(text):
-    world = World(stdin=text.encode())
-    value = ["-"] if text.endswith("\n") else ["--", text]
-    await world.run("set", "n", "--ttl", "9s", *value)
-    ran = await world.run("incr", "n", "2")
-    assert (ran.code, ran.out) == (0, f"{int(text) + 2}\n".encode())
-    assert world.cache.data == {b"n": (int(text) + 2, 1009.0)}
-
-
-@pytest.mark.parametrize("text", ["007", "1.5", "5 ", "", "v1", "٣", "9" * 20])
-async def test_incr_leaves_other_texts_alone(text):
-    world = World()
-    await world.run("set", "n", text)
-    ran = await world.run("incr", "n")
-    assert (ran.code, ran.out) == (1, b"")
-    assert "WrongValue" in ran.err
-    assert world.cache.data == {b"n": (text, None)}
-
-
 async def test_mget():
     world = World()
     await world.run("mset", "a=1", "b=[red]")

@@ -82,3 +82,14 @@ async def test_cached_and_serialized_values_are_shown():
         ran = await shell.run("mget", "users()", "--json")
         assert json.loads(ran.out) == {"users()": expected}
         assert (await shell.run("get", "pickled")).out == pickle.dumps([1])
+
+
+@virtual()
+async def test_incr_continues_from_a_number_that_set_has_written():
+    async with memory_cluster(1) as cluster:
+        shell = SimulatedShell(cluster)
+        for value, code, out in (("-7", 0, b"-5\n"), ("5\n", 0, b"7\n"), ("007", 1, b"")):
+            await shell.run("set", "n", "--ttl", "9s", "--", value)
+            ran = await shell.run("incr", "n", "2")
+            assert (ran.code, ran.out) == (code, out)
+            assert 0 < float((await shell.run("ttl", "n")).out) <= 9

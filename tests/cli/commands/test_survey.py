@@ -94,26 +94,15 @@ async def test_status_of_nodes_with_disks():
         assert text in " ".join(shown.split())
 
 
-async def test_status_of_nodes_of_the_last_release():
-    world = three_nodes()
-    for field in ("keys", "memory_bytes", "partitions", "partitions_without_quorum"):
-        del world.nodes["n1:1"]["status"][field]
-    line = (await world.run("status")).out.decode().splitlines()[1]
-    assert line.split("\t")[4:6] == ["5", "99"], "records and bytes"
-    assert line.split("\t")[9:11] == ["-", "739"], "keys and memory"
-
-
 async def test_status_says_who_may_be_restarted():
     world = three_nodes()
     unsafe = {"safe_to_restart": False, "unsafe_reason": "n3 cannot be reached"}
     world.nodes["n2:1"]["status"] = status("n2", **unsafe)
-    old = world.nodes["n3:1"]["status"]
-    del old["safe_to_restart"], old["unsafe_reason"]
     head, *rows = (
         line.split("\t") for line in (await world.run("status")).out.decode().splitlines()
     )
     assert head[8] == "safe to restart"
-    assert [row[8] for row in rows] == ["yes", "no: n3 cannot be reached", "-"]
+    assert [row[8] for row in rows] == ["yes", "no: n3 cannot be reached", "yes"]
 
 
 async def test_status_ring_and_keys_exit_3_when_no_node_answers():

@@ -18,6 +18,15 @@ from cluster.errors import Unavailable
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import memory_cluster
 
+LOAD = {
+    "busy": 0.62,
+    "cpu_cores": 0.31,
+    "wait_p99_s": 0.25,
+    "shed_per_s": 40.0,
+    "resident_bytes": 90 << 20,
+    "container_bytes": 1 << 30,
+}
+
 
 def node(name, **fields):
     return {
@@ -32,6 +41,7 @@ def node(name, **fields):
         "memory_max": 4096,
         "hints": 0,
         "safe_to_restart": True,
+        **dict.fromkeys(LOAD),
     } | fields
 
 
@@ -41,8 +51,11 @@ def step(requests_per_s, at_ms=0):
         "requests_per_s": requests_per_s,
         "failures_per_s": 0.0,
         "hit_ratio": 0.931,
-        "p50_s": 0.0004,
-        "p99_s": 1.5,
+        "call_p50_s": 0.0004,
+        "call_p99_s": 1.5,
+        "replica_p99_s": None,
+        "busy": None,
+        "shed_per_s": None,
         "memory_bytes": 1 << 20,
         "evicted_per_s": 0.0,
         "hints": 3,
@@ -71,16 +84,13 @@ def test_the_page_begins_with_the_figures_of_all_nodes_and_with_what_is_wrong():
     """The newest step may lack the part of some nodes, so the one before counts."""
     wrong = {"word": "WRONG", "check": "members answer", "seen": "n3", "advice": "start it"}
     well = {"word": "ok", "check": "clocks agree", "seen": "0 ms", "advice": ""}
-    findings = [wrong | {"headline": "Node n3 does not answer"}, wrong, well]
+    findings = [wrong | {"headline": "Node n3 does not answer", "caused_by": ""}, well]
     seen = view(node("n1"), history=[step(1.0), step(8412.4), step(2.0)], findings=findings)
     head, problems, *_ = page(seen, "node", 200).split("\n\n")
     assert "requests 8,412/s" in head
     assert "hits 93.1 %" in head
     assert "p50 0.4 ms   p99 1.5 s" in head
-    assert problems.splitlines() == [
-        *("WRONG  Node n3 does not answer: n3", "       start it"),
-        *("WRONG  check failed: members answer: n3", "       start it"),  # an earlier release
-    ]
+    assert problems.splitlines() == ["WRONG  Node n3 does not answer: n3", "       start it"]
     assert "no data yet" in page(view(node("n1")), "node", 200)
 
 
@@ -115,23 +125,14 @@ def test_the_rates_of_a_key_are_added_up():
     assert busiest_keys(answers) == [row("a", 25, 2), row("b", 9, 0)]
 
 
-def test_the_load_of_each_node_is_shown_unless_its_release_does_not_measure_it():
-    load = {
-        "busy": 0.62,
-        "cpu_cores": 0.31,
-        "wait_p99_s": 0.25,
-        "shed_per_s": 40.0,
-        "resident_bytes": 90 << 20,
-        "container_bytes": 1 << 30,
-    }
-    seen = view(node("n1", **dict.fromkeys(load)), node("n2", **load))
+def test_the_load_of_each_node_is_shown():
+    seen = view(node("n1"), node("n2", **LOAD))
     table = page(seen, "busy", 80).split("\n\n")[2]
     assert [" ".join(line.replace("│", "").split()) for line in table.splitlines()[-2:]] == [
         "n2 62 % 0.31 250.0 ms 40 90.0 MiB of 1.0 GiB",
         "n1 - - - - -",
     ]
-    assert piped_rows(seen, "busy")[0][8:] == [True, *load.values()]
-    assert "busy" not in page(view(node("n1")), "busy", 80), "the overview of an earlier release"
+    assert piped_rows(seen, "busy")[0][8:] == [True, *LOAD.values()]
 
 
 def test_the_requests_of_a_client_at_all_nodes_add_up_and_its_name_stays_text():

@@ -15,7 +15,6 @@ from cluster.core.telemetry.history import (
     SampleHistory,
     added_up,
     percentile,
-    sample_of,
 )
 from cluster.core.telemetry.metrics import SECONDS_BOUNDS, Registry
 
@@ -202,12 +201,11 @@ def test_a_node_without_a_process_of_its_own_does_not_pass_for_idle():
     assert (found.cpu_s, found.busy, found.resident_bytes) == (None, None, None)
 
 
-def test_a_sum_has_the_busiest_node_and_leaves_out_what_earlier_releases_lack():
-    new = ("busy", "cpu_s", "resident_bytes", "shed", "waits")
-    old = sample_of({name: it for name, it in attrs.asdict(sample(3)).items() if name not in new})
+def test_a_sum_has_the_busiest_node_and_leaves_out_what_is_not_measured():
+    embedded = sample(3)
     first = sample(3, busy=0.7, cpu_s=3.0, resident_bytes=10, shed=1, waits=((2, 5),))
     second = sample(3, busy=0.2, cpu_s=1.0, resident_bytes=20, shed=2, waits=((2, 1), (4, 1)))
-    assert added_up([old, first, second]) == [
+    assert added_up([embedded, first, second]) == [
         sample(3, busy=0.7, cpu_s=4.0, resident_bytes=30, shed=3, waits=((2, 6), (4, 1)))
     ]
-    assert added_up([old, old]) == [sample(3)]
+    assert added_up([embedded, embedded]) == [sample(3)]
