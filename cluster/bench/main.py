@@ -33,7 +33,7 @@ from cluster.bench.measurements.option_costs import (
     run_tls,
 )
 from cluster.bench.measurements.resilience import PARTS, ResiliencePlan, run_resilience
-from cluster.bench.overload.command import add_overload, overload_job_of
+from cluster.bench.overload.command import add_overload, overload_plan_of, run_overload
 from cluster.bench.parsing import Parser, address, directory, seconds, whole
 from cluster.bench.report import print_findings, print_report
 from cluster.bench.results import Results
@@ -58,9 +58,7 @@ KPI: Final = "kpi"
 """The word that selects the key figures, which have options of their own."""
 _CONTEST: Final = ("target", "workload", "in_flight", "batch", "memory", "no_bare", "only_bare")
 """Options of the contest with the bare stack."""
-_ALONE: Final = (
-    "resilience", "atomic", "elastic", "isolation", "tls", "compression", "disk", "growth",
-)  # fmt: skip
+_ALONE: Final = ("resilience", "atomic", "elastic", "tls", "compression", "disk", "growth")
 """Options that measure one thing and nothing else."""
 _WITH_OVERLOAD: Final = ("tls", "compression")
 """Those of them that are settings of `--overload` if that is given."""
@@ -239,8 +237,8 @@ def job_of(options: argparse.Namespace) -> Job:
     for name in (*other_modes, *_CONTEST):
         if getattr(options, name):
             raise ValueError(f"--{mode} cannot be combined with --{name.replace('_', '-')}")
-    if mode in ("overload", "isolation"):
-        return overload_job_of(options)
+    if mode == "overload":
+        return run_overload, overload_plan_of(options)
     if options.growth:
         return growth_job_of(options)
     return _job_alone(mode, options)

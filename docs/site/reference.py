@@ -24,7 +24,6 @@ from cluster.cli.shell import ClientOptions
 from cluster.client import connect
 from cluster.config import Config
 from cluster.core.messages.operations import FailureCode
-from cluster.core.telemetry.metrics import OLD_NAMES
 from cluster.launch import launch_cluster
 from cluster.management.http.endpoints import ENDPOINTS
 from cluster.parsing.option_table import Option, groups_of, options_of
@@ -142,15 +141,13 @@ async def _metric_families(folder: Path) -> dict[str, Any]:
 
 
 def metrics() -> Iterator[str]:
-    """Describe every metric, and list the old names."""
+    """Describe every metric."""
     with tempfile.TemporaryDirectory() as folder:
         families = trio.run(_metric_families, Path(folder))
     for name, family in sorted(families.items()):
-        if name not in OLD_NAMES.values():
-            labels = ", ".join(f"`{each}`" for each in family["label_names"])
-            kind = family["kind"] + (f", by {labels}" if labels else "")
-            old = f" Alias: `{OLD_NAMES[name]}`." if name in OLD_NAMES else ""
-            yield f"* `{name}` ({kind}): {markdown(family['help'])}{old}"
+        labels = ", ".join(f"`{each}`" for each in family["label_names"])
+        kind = family["kind"] + (f", by {labels}" if labels else "")
+        yield f"* `{name}` ({kind}): {markdown(family['help'])}"
 
 
 def _fields(thing: Any) -> list[tuple[str, str]]:

@@ -74,7 +74,6 @@ def test_a_running_cluster_is_measured_without_the_yardstick():
         ("--only-bare --memory", "--memory"),
         ("--overload storm", "'storm'"),
         ("--overload --atomic", "--overload cannot be combined with --atomic"),
-        ("--overload --isolation", "--overload cannot be combined with --isolation"),
         ("--overload --target a:1", "--overload cannot be combined with --target"),
         ("--overload --slowdown 51", "--slowdown"),
         ("--slowdown 5", "--slowdown needs --overload"),

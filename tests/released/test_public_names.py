@@ -9,8 +9,8 @@ import re
 import pytest
 
 from cluster.client import Consistency
-from tests.docs.test_released_links import git, skip_without
-from tests.process.cluster.test_rolling_upgrade import LAST_RELEASE, ROOT
+from tests.process.cluster.test_rolling_upgrade import ROOT
+from tests.released.history import released_files
 
 PAGE = "docs/public-api.md"
 REMOVED = {("chaos", "SimulationWarning")}
@@ -28,8 +28,7 @@ def names_in(page):
 
 @pytest.mark.slow
 def test_no_public_name_is_gone():
-    skip_without(LAST_RELEASE)
-    released = names_in(git("show", f"{LAST_RELEASE}:{PAGE}"))
+    released = names_in(released_files(".", PAGE)[PAGE])
     assert {("cluster.client", "Stamp"), ("chaos.world.World", "crash")} <= released
     assert released - names_in((ROOT / PAGE).read_text()) <= REMOVED
 

@@ -1,14 +1,14 @@
-"""The options of `--overload` and of its alias `--isolation`, and the run of a plan."""
+"""The options of `--overload`, and the run of a plan."""
 
 import argparse
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
 import attrs
 
 from cluster.bench.accounting import machine
-from cluster.bench.findings import Begin, Figure, Findings, left_out
+from cluster.bench.findings import Begin, Figure, Findings
 from cluster.bench.overload.callers import set_up
 from cluster.bench.overload.neighbours import measure_floods, measure_idle, measure_stalled
 from cluster.bench.overload.plan import FOR_EACH_LOAD, SLOWDOWN, CallMix, OverloadPlan, Trouble
@@ -16,9 +16,6 @@ from cluster.bench.overload.trials import NODES, measure_burst, measure_outage, 
 from cluster.bench.parsing import whole
 
 SLOWDOWN_MAX: Final = 50
-
-_BUSY: Final = "8 keep the node busy: its CPU time beside a light one, by that without"
-"""A figure that `--isolation` has always listed."""
 
 
 def add_overload(add: Callable[..., object]) -> None:
@@ -44,17 +41,10 @@ def add_overload(add: Callable[..., object]) -> None:
         help="with --overload: limit each node to 1/N of a core, so that one process can "
         f"overload three nodes; {SLOWDOWN} if omitted",
     )
-    add(
-        "--isolation",
-        action="store_true",
-        help="like --overload cache flood stalled idle, with one and four flooding clients",
-    )
 
 
-def overload_job_of(
-    options: argparse.Namespace,
-) -> tuple[Callable[..., Awaitable[Findings]], OverloadPlan]:
-    """Return the measurement with its plan."""
+def overload_plan_of(options: argparse.Namespace) -> OverloadPlan:
+    """Return the plan that the options ask for."""
     plan = OverloadPlan(
         seconds=options.seconds,
         slowdown=options.slowdown or SLOWDOWN,
@@ -63,11 +53,7 @@ def overload_job_of(
         has_compression=options.compression,
         log_dir=options.log_dir,
     )
-    if options.isolation:
-        troubles = (Trouble.FLOOD, Trouble.STALLED, Trouble.IDLE)
-        alias = attrs.evolve(plan, loads=(CallMix.CACHE,), troubles=troubles, floods=(1, 4))
-        return run_isolation, alias
-    return run_overload, attrs.evolve(
+    return attrs.evolve(
         plan,
         loads=tuple(each for each in CallMix if each.value in options.overload) or plan.loads,
         troubles=tuple(each for each in Trouble if each.value in options.overload) or plan.troubles,
@@ -97,16 +83,6 @@ async def run_overload(plan: OverloadPlan, begin: Begin) -> Findings:
         figures += [attrs.evolve(each, name=f"{kind.value}: {each.name}") for each in found]
     is_complete = all(each.value is not None for each in figures)
     return Findings("overload", setup | machine(), figures, is_complete=is_complete)
-
-
-async def run_isolation(plan: OverloadPlan, begin: Begin) -> Findings:
-    """Measure as `run_overload` does, and give the results the names of `--isolation`."""
-    figures = [
-        attrs.evolve(each, name=each.name.partition(": ")[2])
-        for each in (await run_overload(plan, begin)).figures
-    ]
-    figures += left_out("see --overload burst for the throughput of a busy node", _BUSY)
-    return Findings("isolation", {"nodes": 1, "seconds": plan.seconds, **machine()}, figures)
 
 
 async def _measure(plan: OverloadPlan, kind: CallMix, trouble: Trouble) -> list[Figure]:

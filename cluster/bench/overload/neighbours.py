@@ -46,17 +46,13 @@ STALLED: Final = (
 )
 """Kind of bad clients, their number, and both in words."""
 
-_FLOOD_WORDS: Final = {1: "one floods the node", 4: "four flood the node"}
+FLOODS: Final = ((4, "four flood the node"), (16, "16 flood the node"))
 
 
 async def measure_floods(setup: PartSetup) -> list[Figure]:
     """Measure a quiet client beside others that flood its port."""
     kind = "pipeline" if setup.kind.uses_redis else "flood"
-    crowds = [
-        (kind, count, _FLOOD_WORDS.get(count, f"{count} flood the node"))
-        for count in setup.plan.floods
-    ]
-    return await _measure_crowds(setup, crowds)
+    return await _measure_crowds(setup, [(kind, *each) for each in FLOODS])
 
 
 async def measure_stalled(setup: PartSetup) -> list[Figure]:

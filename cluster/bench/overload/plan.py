@@ -71,7 +71,6 @@ class OverloadPlan:
         troubles: the events.
         seconds: time for measuring the capacity; the other periods are multiples of it.
         slowdown: a slowed node gets one part in so many of a processor.
-        floods: numbers of clients that flood together.
         value_bytes: size of each value.
         has_tls: whether all connections are encrypted.
         has_compression: whether the nodes compress frames.
@@ -82,7 +81,6 @@ class OverloadPlan:
     troubles: Sequence[Trouble] = FOR_EACH_LOAD
     seconds: float = 4.0
     slowdown: int = SLOWDOWN
-    floods: Sequence[int] = (4, 16)
     value_bytes: int = 100
     has_tls: bool = False
     has_compression: bool = False

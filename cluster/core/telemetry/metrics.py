@@ -162,18 +162,6 @@ class Histogram:
         }
 
 
-OLD_NAMES: Final[Mapping[str, str]] = {
-    "hypercache_dist_access_unrestricted": "hypercache_dist_open",
-    "hypercache_dist_invalidations_sent_total": "hypercache_dist_changes_told_total",
-    "hypercache_dist_markers_dropped_total": "hypercache_dist_evicted_forgotten_total",
-    "hypercache_dist_partitions_recovering": "hypercache_dist_partitions_warming",
-    "hypercache_dist_permissive_modes": "hypercache_dist_lenient",
-    "hypercache_dist_registers_retired": "hypercache_dist_registers_given_up",
-}
-"""Maps renamed families to their old names. Both are exported, so that existing dashboards and
-alerts keep working.
-"""
-
 S = TypeVar("S", Counter, Gauge, Histogram)
 
 
@@ -218,13 +206,6 @@ class MetricFamily(Generic[S]):
             series.follow(read)
         elif isinstance(series, Counter):
             self.series[values] = _KeptElsewhere(read, series.value)
-
-    def under(self, name: str) -> "MetricFamily[S]":
-        """Return an alias of this family under its old name, sharing the same series."""
-        help_ = f"Old name of {self.name}."
-        alias = MetricFamily(name, help_, self.kind, self.label_names, self._make)
-        alias.series = self.series
-        return alias
 
     def snapshot(self) -> dict[str, Any]:
         """Describe the family as plain data."""
@@ -309,13 +290,11 @@ class Registry:
         return {family.name: family.snapshot() for family in self.families()}
 
     def _family(self, family: MetricFamily[S]) -> MetricFamily[S]:
-        """Register a family and its old name, or return the identical existing family."""
+        """Register a family, or return the identical existing family."""
         known: Any = self._families.get(family.name)
         if known is None:
             _check(family)
             self._families[family.name] = family
-            if (old_name := OLD_NAMES.get(family.name)) is not None:
-                self._families[old_name] = family.under(old_name)
             return family
         registered_as = (known.help, known.kind, known.label_names)
         if registered_as != (family.help, family.kind, family.label_names):

@@ -37,7 +37,7 @@ class PermissiveMode:
         self._authority: Final = authority
         self._plain: Final = None if certificates is None else certificates.plain
         registry.gauge(
-            "hypercache_dist_permissive_modes",
+            "hypercache_dist_lenient",
             "Kinds of unprotected access that are still allowed: without TLS, secret or token.",
         ).labels().follow(lambda: len(self.texts()))
 

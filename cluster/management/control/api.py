@@ -393,7 +393,7 @@ class ControlApi(ControlAccess):
         client_family(node.registry)
         actor_families(node.registry)
         node.registry.gauge(
-            "hypercache_dist_access_unrestricted",
+            "hypercache_dist_open",
             "1: other machines can send tokens to this node without TLS. --insecure sets it to 0.",
         ).labels().set(float(bool(config.token_warning())))
 

@@ -154,7 +154,7 @@ class ReplicaRecovery:
     def _register_replica_metrics(self) -> None:
         registry = self._node.registry
         registry.gauge(
-            "hypercache_dist_partitions_recovering",
+            "hypercache_dist_partitions_warming",
             "Partitions being recovered, which do not count towards quorums; all of them if the "
             "node has no ring.",
         ).follow(lambda: self.voting.recovering_count)

@@ -1,4 +1,4 @@
-"""`--overload` and `--isolation`: their options, exit codes and loads."""
+"""`--overload`: its options, exit codes and loads."""
 
 import json
 
@@ -60,17 +60,6 @@ def test_a_figure_without_a_verdict_has_its_own_exit_code(values, further, code,
     values += further
     assert main(["--overload", "locks", "slow", "--json"]) == code
     assert json.loads(capsys.readouterr().out)["figures"][0]["name"] == "locks: slow: p95"
-
-
-def test_isolation_keeps_its_fields(values, capsys):
-    assert plan_of("--isolation").floods == (1, 4)
-    assert main(["--isolation", "--seconds", "2", "--json"]) == 0
-    printed = json.loads(capsys.readouterr().out)
-    assert [*printed] == ["setup", "figures"]
-    assert [*printed["setup"]] == ["nodes", "seconds", "python", "cpu_count"]
-    *measured, busy = (each["name"] for each in printed["figures"])
-    assert measured == ["idle: p95", "stalled: p95", "flood: p95"]
-    assert busy.startswith("8 keep the node busy")
 
 
 @pytest.mark.nightly

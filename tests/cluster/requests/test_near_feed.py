@@ -78,13 +78,13 @@ async def test_nothing_is_left_of_a_client_that_has_gone():
             await writer.set_many(dict.fromkeys(KEYS, 1))
             await trio.sleep(SOON_S)
             assert figure(cluster, "followers") > 0
-            told = figure(cluster, "changes_told_total")
+            told = figure(cluster, "invalidations_sent_total")
             assert told > 0
         await trio.sleep(SOON_S)
         assert figure(cluster, "followers") == 0
         await writer.set_many(dict.fromkeys(KEYS, 2))
         await trio.sleep(SOON_S)
-        assert figure(cluster, "changes_told_total") == told
+        assert figure(cluster, "invalidations_sent_total") == told
         async with cluster.client(near=Near(follow=False)) as reader:
             await reader.get_many(KEYS)
             assert figure(cluster, "followers") == 0

@@ -28,7 +28,7 @@ from tests.cluster.storage.test_disk_majority import (
     write,
 )
 
-RECOVERING = "hypercache_dist_partitions_recovering"
+RECOVERING = "hypercache_dist_partitions_warming"
 
 
 async def go_on_without_n3(cluster, **options):

@@ -187,17 +187,6 @@ def test_series_are_limited(monkeypatch):
     assert family.overflowed == 2
 
 
-def test_a_renamed_family_keeps_its_old_name_with_the_same_series():
-    registry = Registry()
-    counter = registry.counter("hypercache_dist_markers_dropped_total", "Dropped.")
-    counter.labels().add(2)
-    counter.follow(lambda: 3)
-    old = registry.find("hypercache_dist_evicted_forgotten_total")
-    assert (old.kind, old.help) == ("counter", f"Old name of {counter.name}.")
-    assert old.series[()].value == counter.series[()].value == 5
-    assert "\nhypercache_dist_evicted_forgotten_total 5" in render_prometheus(registry)
-
-
 def test_units_decide_the_bounds():
     registry = Registry()
     for unit, bounds in (

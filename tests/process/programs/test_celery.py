@@ -84,7 +84,7 @@ async def test_no_task_is_lost_while_nodes_are_killed(tmp_path):
                 await wait_until_run(sent + step // 10)
                 await cluster.node(victim).kill()
                 await cluster.node(victim).restart()
-                await wait_gauge(cache, victim, "hypercache_dist_partitions_recovering", 0)
+                await wait_gauge(cache, victim, "hypercache_dist_partitions_warming", 0)
             visitor = start("-c", VISITOR)
             await wait_until_run(TASKS)
             assert await trio.to_thread.run_sync(visitor.wait, PATIENCE_S) == 0

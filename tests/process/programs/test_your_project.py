@@ -62,7 +62,7 @@ def test_the_fixtures_give_tests_nodes(tmp_path):
     (tmp_path / "test_more.py").write_text(MORE_TESTS)
     (tmp_path / "pytest.ini").write_text("[pytest]\n")
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", "-p", "cluster.local.plugin"],
+        [sys.executable, "-m", "pytest", "-q", "-p", "pytest_hypercache_cluster"],
         env=environment(PYTEST_DISABLE_PLUGIN_AUTOLOAD="1"),
         cwd=tmp_path, capture_output=True, text=True, timeout=PATIENCE_S, check=False,
     )  # fmt: skip
