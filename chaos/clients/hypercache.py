@@ -130,10 +130,7 @@ class Client(RecordingClient):
         self, key: str, value: str, ttl_s: float | None = None, *, level: str = "",
         timeout_s: float = 0.0,
     ) -> None:  # fmt: skip
-        """Write a key.
-
-        Each value is written only once in a run, so that a read shows which write it saw.
-        """
+        """Write a key. Use each value only once in a run."""
         with self._calls(Action.SET, [key], level, timeout_s, values=[value], ttl_s=ttl_s) as call:
             stamp = await self.cache.set(key, _stored(value), ttl_s, **call.how)
             self._seen[key] = (value, stamp)
@@ -157,10 +154,7 @@ class Client(RecordingClient):
     async def expire(
         self, key: str, ttl_s: float | None, *, level: str = "", timeout_s: float = 0.0
     ) -> bool:
-        """Set the time to live of a key, or remove it with None.
-
-        Return False if the key is absent.
-        """
+        """Set a key's TTL, or remove it with None; return False if the key is absent."""
         with self._calls(Action.EXPIRE, [key], level, timeout_s, ttl_s=ttl_s) as call:
             found = await self.cache.expire(key, ttl_s, **call.how)
             call.ok(key, found=found)
@@ -288,10 +282,7 @@ class Client(RecordingClient):
         return hit.is_allowed
 
     def seen(self, key: str) -> str | None:
-        """Return the last value that this client has read or written by a single-key call.
-
-        None if there is none.
-        """
+        """Return the last value that a single-key call of this client saw, or None."""
         return self._seen.get(key, (None,))[0]
 
     def _record_conditional(

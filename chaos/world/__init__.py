@@ -196,10 +196,9 @@ class World(Application, RedisFaults, OpenLoads, Changes, Settling):
         await self.confirmed()
 
     async def add_node(self, node: str = "") -> str:
-        """Start another node and return its name; it holds no keys until the ring changes.
+        """Start another node and return its name, by default the next free one.
 
-        Args:
-            node: its name; by default, `n` and the next free number.
+        It holds no keys until the ring changes.
         """
         self._need_nodes("add_node")
         if node in self.states:
@@ -228,14 +227,7 @@ class World(Application, RedisFaults, OpenLoads, Changes, Settling):
     # ------------------------------------------------------------------ load
 
     def workload(self, **options: Any) -> Workload:
-        """Run clients during a block: `async with world.workload(rate=100): ...`.
-
-        Args:
-            options: fields of `chaos.clients.workload.WorkloadPlan`.
-
-        Raises:
-            ScenarioError: an option is unknown or invalid.
-        """
+        """Run clients during an `async with` block; `options` are `WorkloadPlan` fields."""
         try:
             plan = WorkloadPlan(**options)
         except TypeError as error:

@@ -179,11 +179,7 @@ class WorldBase(abc.ABC):
         return [name for name, state in self.states.items() if state == UP]
 
     def someone(self) -> str:
-        """Return the first node that is up.
-
-        Raises:
-            Unavailable: none is up.
-        """
+        """Return the first node that is up, or raise `Unavailable`."""
         self._need_nodes("this call")
         up = self.up()
         if not up:
@@ -399,11 +395,7 @@ class WorldBase(abc.ABC):
 
     @abc.abstractmethod
     async def ask(self, node: str, topic: str, **arguments: Any) -> Any:
-        """Send a control request to a node and return its answer.
-
-        Raises:
-            ClusterError: the node does not answer, or refuses the request.
-        """
+        """Send a control request to a node and return its answer, or raise `ClusterError`."""
 
     @abc.abstractmethod
     async def recovering(self) -> list[str]:
@@ -414,11 +406,7 @@ class WorldBase(abc.ABC):
         """Wait until all injected faults have taken effect."""
 
     async def saved(self) -> None:
-        """Wait until all writes that nodes have acknowledged by now are on their disks.
-
-        Raises:
-            NotPossible: the nodes have no disks.
-        """
+        """Wait until all acknowledged writes are on disk. Raises `NotPossible` without disks."""
         raise NotPossible("these nodes have no disks")
 
     def _break_disk(self, node: str, fault: DiskFault) -> Stop:

@@ -87,11 +87,7 @@ class Changes(WorldBase):
         return epoch
 
     async def cancel_change(self, *, at: str = "") -> None:
-        """Cancel the current ring change, keeping the previous members.
-
-        Raises:
-            ClusterError: the request was refused, or its outcome is unknown.
-        """
+        """Cancel the current ring change, keeping the previous members, or raise `ClusterError`."""
         await self.confirmed()
         asked = self.node(at) if at else self.someone()
         self.event(RING, "cancel the change")
@@ -102,14 +98,9 @@ class Changes(WorldBase):
         *nodes: str,
         timeout: float = CHANGED_S_DEFAULT,  # noqa: ASYNC109 - public argument; never raises
     ) -> float:
-        """Wait until nodes agree on one stable ring, or report a violation after `timeout`.
+        """Wait until these nodes, or all running ones, agree on one stable ring.
 
-        Args:
-            nodes: the nodes to wait for; by default, all running nodes.
-            timeout: seconds to wait.
-
-        Returns:
-            How many seconds it waited.
+        Return the seconds waited, and report a violation after `timeout` seconds.
         """
         if not timeout > 0:
             raise ScenarioError(

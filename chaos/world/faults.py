@@ -185,10 +185,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
         return self._stalling(f"lag {node} by {ms:g} ms", self._lag(node, ms), node)
 
     def limit_cpu(self, nodes: Names, share: float) -> FaultHandle:
-        """Give nodes this share of a core, so that their work takes time and load saturates them.
-
-        Without this fault, simulated work takes no time. The shares of several faults multiply.
-        """
+        """Give nodes this share of a core, so that their work takes time. Shares multiply."""
         if not 0 < share <= 1:
             raise NotPossible(
                 f"limit_cpu: expected a fraction above 0 and at most 1, not {share!r}"
@@ -201,10 +198,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
         return self._handle(text, self._limit_cpu(chosen, share))
 
     def skew(self, node: str, ms: int) -> FaultHandle:
-        """Set how far a node's wall clock is ahead.
-
-        Stopping the fault restores the previous offset.
-        """
+        """Set how far a node's wall clock is ahead, until the fault ends."""
         return self._clock(node, f"skew {node} by {ms:+g} ms", ms - self._skews.get(node, 0))
 
     def jump(self, node: str, ms: int) -> FaultHandle:

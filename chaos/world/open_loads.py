@@ -182,12 +182,8 @@ class OpenLoads(Bursts, Transacting):
     async def demand_recovery(self, load: OpenLoad, capacity: float) -> None:
         """Overload the cluster, and report a violation unless it keeps serving and recovers.
 
-        Under 2 and 5 times the capacity, goodput must reach 80 % of capacity. After 5 s at 70 %,
-        calls must satisfy `demand_normal` again.
-
-        Args:
-            load: makes the calls.
-            capacity: in calls per second; see `OpenLoad.measure_capacity`.
+        Under 2 and 5 times the `capacity`, in calls per second, goodput must reach 80 % of it.
+        After 5 s at 70 %, calls must satisfy `demand_normal` again.
         """
         for times in MULTIPLES:
             burst = await load.run(times * capacity, BURST_S)
@@ -200,9 +196,7 @@ class OpenLoads(Bursts, Transacting):
     def demand_normal(self, period: Period, when: str) -> None:
         """Report a violation unless 98 % of a period's calls succeeded, half of them in 0.25 s.
 
-        Args:
-            period: the result of `OpenLoad.run`.
-            when: names the period in the violation.
+        `when` names the period in the violation.
         """
         median_s = period.latency_s()
         self.found(saturation.check_normal(period.success_share, median_s, when, period.end_s))

@@ -116,14 +116,7 @@ class Transacting(Faults):
 
     @asynccontextmanager
     async def transactions(self, **options: Any) -> AsyncIterator[None]:
-        """Run clients of an ordered database during a block.
-
-        Args:
-            options: fields of `chaos.clients.ordered.load.OrderedPlan`.
-
-        Raises:
-            ScenarioError: an option is unknown or invalid.
-        """
+        """Run clients of an ordered database during a block; `options` are `OrderedPlan` fields."""
         try:
             plan = OrderedPlan(**options)
         except TypeError as error:

@@ -64,12 +64,9 @@ class RedisFaults(Faults):
     def evict(
         self, pattern: str | bytes = "*", *, volatile: bool = False, server: str = FIRST_SERVER
     ) -> list[bytes]:
-        """Evict keys from all databases of a Redis server, and return them.
+        """Evict the keys that match a `KEYS` pattern from all databases, and return them.
 
-        Args:
-            pattern: selects the keys, as in `KEYS`.
-            volatile: evict only keys with a TTL, as the `volatile-lru` policy does.
-            server: its name.
+        With `volatile`, evict only keys with a TTL, as Redis' `volatile-lru` policy does.
         """
         if not isinstance(pattern, str | bytes):
             raise ScenarioError(f"evict: expected a pattern such as 'cart:*', not {pattern!r:.80}")

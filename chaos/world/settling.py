@@ -255,13 +255,9 @@ class Settling(Transacting):
         self,
         timeout: float = HINTS_S_DEFAULT,  # noqa: ASYNC109 - public argument; never raises
     ) -> float:
-        """Wait until no hints remain for running nodes, or report a violation.
+        """Wait until no hints remain for running nodes, and return the seconds waited.
 
-        Args:
-            timeout: seconds to wait.
-
-        Returns:
-            How many seconds it waited.
+        Report a violation after `timeout` seconds.
         """
         if not timeout > 0:
             raise ScenarioError(

@@ -44,15 +44,9 @@ class Application:
     ) -> Worker:
         """Start a blocking or trio function as a simulated process with its own clients.
 
-        A blocking one can start threads and call `asyncio.run`. An uncaught exception fails the
-        run, unless `Worker.wait` is waiting to raise it. The scenario must not end while a worker
-        is running.
-
-        Args:
-            function: the worker's main function.
-            arguments: passed to it.
-            restart_on: uncaught exceptions that crash the worker instead of failing the run. As
-                under a process supervisor, it restarts after a second, at most 50 times.
+        An uncaught exception fails the run, unless `Worker.wait` is waiting to raise it. Those in
+        `restart_on` restart the worker after a second instead, at most 50 times. The scenario must
+        not end while a worker is running.
         """
         del function, arguments, restart_on
         raise NotPossible("workers run only in the simulation, not with --processes")

@@ -142,9 +142,7 @@ def cached(
 ) -> Callable[[Callable[P, R_co]], CachedFunction[P, R_co]]:
     """Return a decorator that caches the results of a function in the cluster.
 
-    Results can be any nesting of plain values, tuples, named tuples, enums, dataclasses, attrs
-    classes and pydantic models. Name the classes in the return annotation, or each process must
-    call the function once before it can share such results.
+    Name a result's classes in the return annotation, so that all processes can read it.
 
     Args:
         cache: a client, or a function returning one if you connect later. Synchronous functions
@@ -161,11 +159,9 @@ def cached(
             left out of the key.
         key: builds the key from arguments that are not plain data. The result is stored under
             `name(key)`, so `name` is required. Incompatible with `ignore`.
-        store_if: a synchronous predicate that selects the results to store, such as `lambda user:
-            user is not None`. By default, all are stored.
+        store_if: a synchronous predicate that selects the results to store.
         timeout: seconds to wait for another caller's computation before raising `Contended`
-            (default: a day). Another caller starts computing after 25 s, or after an explicit
-            `timeout` minus 5 s if that is longer.
+            (default: a day). Set it if the function takes over 20 s, or several callers run it.
 
     Raises:
         InvalidValue: an argument is invalid, `key` is given without `name`, or `ignore` names an

@@ -148,15 +148,9 @@ class Cache(AtomicCache):
     ) -> T:
         """Return a key's value, or call `loader` and store its result if the key is missing.
 
-        The value is stored only if the key was not written or deleted while the loader ran, and
-        only if later callers would read an equal value of the same type.
-
-        One caller in the cluster loads while the others wait. If its process dies, another takes
-        over within seconds. If the loader raises, its caller gets the exception and nothing is
-        stored; the waiters then share the outcome of one more attempt.
-
-        If the cluster is down, or the value cannot be stored or decoded, the caller still gets the
-        loader's result, and `statistics().loads` counts the failure.
+        One caller in the cluster loads while the others wait. Its result is stored only if the key
+        was not written or deleted meanwhile, and if it would be read back unchanged. If the cluster
+        is down, the caller still gets the loader's result.
 
         Args:
             key: `str` or `bytes`.
@@ -165,8 +159,7 @@ class Cache(AtomicCache):
             stale: seconds after `ttl` during which the old value is served while it is refreshed in
                 the background. The caller that triggers the refresh waits up to a second, then also
                 gets the old value. Use the same `stale` for all callers of a key.
-            timeout: seconds to wait for another caller's load (default: 30). An additional caller
-                starts loading after this time minus 5 s, but no sooner than 25 s.
+            timeout: seconds to wait for another caller's load (default: 30).
             strict: whether to raise cluster errors instead of falling back to the loader.
 
         Raises:
