@@ -60,13 +60,13 @@ def page_of(rule):
 
 
 def test_every_alert_has_a_page_that_the_index_lists():
-    index = (PAGES / "README.md").read_text()
+    critical, _, warning = (PAGES / "README.md").read_text().partition("## Warnings")
+    lists = {"critical": critical, "warning": warning}
     for rule in RULES:
         name, severity = rule["alert"], rule["labels"]["severity"]
         assert page_of(rule) == PAGES / f"{name}.md"
         assert f"\nSeverity: {severity}." in page_of(rule).read_text()
-        summary = rule["annotations"]["summary"]
-        assert f"| [{name}]({name}.md) | {severity} | {summary} |" in index
+        assert f"* [{name}]({name}.md)" in lists[severity]
     assert {each.stem for each in PAGES.glob("*.md")} == {"README", *FAULTS}
 
 
