@@ -15,7 +15,7 @@ sys.path.insert(0, str(Path(__file__).parent))
 
 project = "HyperCache"
 release = cluster.__version__
-extensions = ["myst_parser", "landing", "navigation", "old_anchors"]
+extensions = ["myst_parser", "landing", "navigation"]
 
 root_doc = "docs/README"
 source_suffix = {".md": "markdown"}

@@ -51,19 +51,6 @@ def test_broken_links_and_forgotten_pages_fail_the_build(tmp_path):
         assert each in warnings
 
 
-@pytest.mark.slow
-def test_a_renamed_section_keeps_its_released_anchor(tmp_path):
-    docs = tmp_path / "docs"
-    docs.mkdir()
-    (docs / "README.md").write_text("# Index\n\n## Group\n\n* [Tutorial](tutorial.md)\n")
-    (docs / "tutorial.md").write_text("# Tutorial\n\n## Next steps\n")
-    code, warnings = build(tmp_path, tmp_path / "build")
-    page = (tmp_path / "build/docs/tutorial.html").read_text()
-    assert re.search(r'id="next-steps">\s*<span id="where-to-go-next">', page)
-    assert code != 0, "the page lacks its other renamed section"
-    assert "#simulate-more-failures" in warnings
-
-
 def test_the_links_of_the_landing_page_lead_to_pages():
     """Sphinx does not check links in templates."""
     pages = re.findall(r"pathto\('(.*?)'\)", LANDING)
