@@ -28,7 +28,7 @@ SEEN = {
     "HyperCacheKeysUnavailable": seen_by("n1", partitions_without_quorum=341),
     "HyperCacheRequestsFail": counted({"quorum_failures_total": 20, "operations_total": 1000}),
     "HyperCacheOverloaded": with_samples(minutes(1, shed=50)),
-    "HyperCacheDataLoss": counted({"possible_data_loss_total": 12}),
+    "HyperCacheDataLoss": seen_by("n1", loss={"partitions": 12, "from_ms": 0, "until_ms": 960_000}),
     "HyperCacheWritesRefused": counted({"full_refusals_total": 100}, **FULL),
     "HyperCacheNodeDown": without_third(),
     "HyperCacheNodeGone": without_third(),

@@ -17,7 +17,6 @@ from cluster.cli.exits import DONE, NOT_FOUND, UNAVAILABLE
 from cluster.cli.parsing import Commands
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.quoting import harmless
-from cluster.core.messages.operations import FailureDetail
 from cluster.core.telemetry.history import sample_of
 from cluster.errors import Forbidden
 from cluster.management.diagnosis.answers import (
@@ -119,9 +118,7 @@ async def _acknowledged_through_another(
     if answer.body is not None or answer.member.state != ALIVE or not answered:
         return answer
     [passed_on] = await ask_all(shell, answered[:1], "acknowledge_loss", member=answer.member.id)
-    if passed_on.body is None or passed_on.body["node"] != answer.member.id:
-        return answer
-    return attrs.evolve(passed_on, member=answer.member)
+    return answer if passed_on.body is None else attrs.evolve(passed_on, member=answer.member)
 
 
 def _outcome(answer: Answer) -> str:
@@ -130,8 +127,6 @@ def _outcome(answer: Answer) -> str:
         return (
             f"acknowledged: writes {span_text([loss])} may be lost" if loss else "reports no loss"
         )
-    if answer.detail == FailureDetail.UNKNOWN_TOPIC:
-        return "runs an earlier release, which reports a loss until it restarts"
     return answer.member.silence(answer.error)
 
 

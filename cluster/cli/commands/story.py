@@ -19,7 +19,6 @@ from cluster.cli.asking import EACH_BY_ITSELF, ask_all, find_members
 from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
-from cluster.core.messages.operations import FailureDetail
 from cluster.errors import ConfigError
 from cluster.management.control.story import story_episodes
 from cluster.management.diagnosis.answers import Answer
@@ -63,7 +62,7 @@ async def _story(shell: Shell, arguments: argparse.Namespace) -> int:
     answers = await ask_all(shell, await find_members(shell), "story")
     bodies = [each.body for each in answers if each.body is not None]
     # If the clocks differ, take the widest period, so that a wrong clock hides no lines.
-    clocks_s = [each["now_s"] for each in bodies if "now_s" in each] or [shell.wall_s()]
+    clocks_s = [each["now_s"] for each in bodies] or [shell.wall_s()]
     since_s = arguments.since(-math.inf, min(clocks_s)) if arguments.since else -math.inf
     until_s = arguments.until(since_s, max(clocks_s)) if arguments.until else math.inf
     if since_s > until_s:
@@ -99,8 +98,6 @@ async def _story(shell: Shell, arguments: argparse.Namespace) -> int:
 
 def _gap_in(answer: Answer, episodes: list[Episode], since_s: float, *, needs_past: bool) -> str:
     """Say why decisions of a member are missing; empty if the period is complete."""
-    if answer.detail == FailureDetail.UNKNOWN_TOPIC:
-        return "runs release 0.4.0 or earlier: its decisions are only in its trace file"
     if answer.body is None:
         return f"does not answer, so its decisions are missing: {answer.error}"
     if (until_s := answer.body["dropped_until_s"]) is not None and until_s >= since_s:

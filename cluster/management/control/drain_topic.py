@@ -104,7 +104,7 @@ class DrainTopic:
                     reached = {row["id"] for row in body["members"] if row["state"] == STATE_ALIVE}
                     if unreached := sorted(others.keys() - reached):
                         reasons.append(f"{member} cannot reach {', '.join(unreached)}")
-                elif body.get("ending"):  # nodes of the first release do not have this field
+                elif body["ending"]:
                     reasons.append(f"{member} is shutting down, too")
             if reasons:
                 nursery.cancel_scope.cancel()

@@ -29,7 +29,7 @@ MEMBER: Final = "member"
 WITHIN: Final = "within_b64"
 """The argument that limits an answer to some key prefixes, in base64 and separated by commas."""
 NARROWED: Final = frozenset(("keys", "record", "evictions"))
-"""Topics that take `WITHIN`. Nodes up to release 0.6.0 refuse it as an unknown argument."""
+"""Topics that take `WITHIN`."""
 ROWS: Final[Mapping[str, str]] = {
     "hot_keys": "keys",
     "large_keys": "keys",

@@ -38,8 +38,6 @@ SEARCH_AGE_S: Final = 60.0
 """The longest pause after which a search for the largest records continues, or is reused."""
 SEARCH_SHARE: Final = 0.05
 """A result is reused until its search has taken only this share of the time."""
-REPORTED: Final = ("status", "members", "ring", "hints", "stats")
-"""The topics that a report answers together."""
 SUBSYSTEMS: Final = (
     *("failure_detector", "ring_keeper", "replicator"),
     *("hint_queue", "anti_entropy", "rebalancer"),

@@ -16,7 +16,6 @@ from cluster.core.ring.ring_spec import RingMember
 from cluster.core.types import NodeId
 from cluster.errors import ClusterError, Timeout
 from cluster.management.control.forwarding import ask_member
-from cluster.management.diagnosis.answers import memory_of
 from cluster.services.asking import ask
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers, GetUnreachable
 from cluster.services.node_context import NodeContext
@@ -82,19 +81,16 @@ def silence_text(error: ClusterError) -> str:
 
 def _with_status(report: NodeReport, status: Mapping[str, Any]) -> NodeReport:
     """Add the node's own status to a report."""
-    placement = status.get("placement")
     unfit = ""
-    if placement is None:
-        unfit = f"release {status['release']} cannot change rings; start it with a later one"
-    elif placement != PLACEMENT_VERSION:
+    if status["placement"] != PLACEMENT_VERSION:
         unfit = f"release {status['release']} places keys differently; use one release everywhere"
     return attrs.evolve(
         report,
         unfit=unfit,
         held_bytes=status["bytes"],
-        memory_bytes=memory_of(status),
-        memory_max_bytes=status.get("memory_max", 0),
-        is_too_small=status.get("too_small", False),
-        is_recovering=bool(status.get("warming")),
+        memory_bytes=status["memory_bytes"],
+        memory_max_bytes=status["memory_max"],
+        is_too_small=status["too_small"],
+        is_recovering=bool(status["warming"]),
         founds_alone=status.get("founds_alone", False),
     )

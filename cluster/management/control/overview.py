@@ -9,7 +9,6 @@ of its time.
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
-from functools import partial
 from typing import Any, Final
 
 import attrs
@@ -29,7 +28,6 @@ from cluster.errors import ClusterError, InvalidValue, Timeout
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.topics import Topic
 from cluster.management.control.forwarding import AnswerTopic, ask_member
-from cluster.management.control.live_topics import REPORTED
 from cluster.management.control.member_health import health_of
 from cluster.management.diagnosis.actor_checks import problem_text
 from cluster.management.diagnosis.answers import (
@@ -38,7 +36,6 @@ from cluster.management.diagnosis.answers import (
     SurveyedMember,
     ask_or_partial,
     holder_of_ordered,
-    memory_of,
 )
 from cluster.management.diagnosis.checks import diagnose
 from cluster.management.diagnosis.findings import Survey
@@ -61,9 +58,9 @@ EVENTS_MAX: Final = 20
 """Events that are shown: the newest ones."""
 STATUS_FIELDS: Final = (
     *("ready", "reason", "safe_to_restart", "unsafe_reason", "keys", "memory_max"),
-    *("warming", "uptime_s", "release", "ending", "disk", "actor_problems", "boot"),
+    *("memory_bytes", "warming", "uptime_s", "release", "ending", "disk", "actor_problems", "boot"),
 )
-"""Fields of a member's status that its row has; None if its release does not report one."""
+"""Fields of a member's status that its row has; None if a stalled actor hides one."""
 
 
 @attrs.define
@@ -140,7 +137,7 @@ class Overview:
         reports = [answers[each["id"]] for each in members]
         changed: set[int] = set()
         for each in reports:
-            if each.body is not None and each.body.get("history") is not None:
+            if each.body is not None:
                 changed |= self._watched[each.member.id].learn(each.body["history"])
         rings = {each.member.id: each.body for each in _answers_to(reports, "ring")}
         is_stalled = self._node.node_id not in rings
@@ -228,9 +225,7 @@ class Overview:
                 )
                 return
             else:
-                body = await self._ask_other(
-                    row["address"], node_id, arguments, ANSWER_SHARE * timeout_s
-                )
+                body = await self._ask_other(row, arguments, ANSWER_SHARE * timeout_s)
         except ClusterError as error:
             answers[node_id] = Answer.failed(member, error)
             return
@@ -258,21 +253,12 @@ class Overview:
         )
 
     async def _ask_other(
-        self, address: str, node_id: str, arguments: Mapping[str, int], limit_s: float
-    ) -> Mapping[str, Any]:
-        """The report of another member; a node of an earlier release is asked for its parts."""
-        node = self._node
-
-        async def ask(topic: str, **given: int) -> Any:
-            return await ask_member(node, node_id, address, topic, given, limit_s)
-
-        try:
-            report: Mapping[str, Any] = await ask_or_partial(
-                "report", partial(ask, "report", **arguments)
-            )
-        except InvalidValue:
-            return {topic: await ask(topic) for topic in REPORTED}
-        return report
+        self, row: Mapping[str, Any], arguments: Mapping[str, int], limit_s: float
+    ) -> Any:
+        member = self._node, row["id"], row["address"]
+        return await ask_or_partial(
+            "report", lambda **more: ask_member(*member, "report", {**arguments, **more}, limit_s)
+        )
 
     def _combine(self, changed: Iterable[int]) -> None:
         """Add up the samples with these numbers, and drop those that are too old.
@@ -423,7 +409,6 @@ def row_of(
     return body | {
         **{name: status.get(name) for name in STATUS_FIELDS},
         "has_ring": metrics.has_ring,
-        "memory_bytes": memory_of(status),
         "hints": answer.body.get("hints", {}).get("total"),
         "requests_per_s": round(requests / seconds, 1) if seconds else None,
         **_latency_fields(recent, 99),

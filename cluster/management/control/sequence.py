@@ -24,7 +24,7 @@ from actors.calls import (
 from actors.tracing import FIELDS, Record, TraceLog, TraceRecord
 from cluster.client import connect
 from cluster.client.values import PassOn
-from cluster.errors import ClusterError, InvalidValue
+from cluster.errors import ClusterError
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import trace_row
 from cluster.gateway.topics import NUMBER_MAX, Topic
@@ -204,8 +204,6 @@ class _TraceSearch:
             else:
                 address = self._addresses[member]
                 body = await ask_member(self._node, member, address, "trace", arguments, limit_s)
-        except InvalidValue:
-            return  # nodes up to release 0.3.0 refuse `since_ms`; they have sent all before
         except ClusterError:
             self.silent.add(member)
         else:
@@ -213,16 +211,10 @@ class _TraceSearch:
 
 
 def call_of(chain: int, traces: Sequence[_Row]) -> CallStructure:
-    """Put a call together from answers to `trace`; those of earlier releases lack some fields."""
+    """Put a call together from answers to `trace`."""
 
     def entries(*fields: str) -> list[tuple[float, str, Record]]:
-        rows = [
-            (body, row)
-            for body in traces
-            if "anchor_s" in body
-            for field in fields
-            for row in body.get(field, ())
-        ]
+        rows = [(body, row) for body in traces for field in fields for row in body[field]]
         return sorted(
             {(body["anchor_s"] + row["at"], body["node"], record_of(row)) for body, row in rows}
         )

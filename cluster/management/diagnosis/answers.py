@@ -91,15 +91,6 @@ class Answer:
         return cls(member, None, text, detail=error.detail, cause=cause_of(error))
 
 
-def memory_of(status: Mapping[str, Any]) -> int:
-    """Return the bytes that the records of a node take, as counted for `--memory-max`."""
-    if "memory_bytes" in status:
-        return int(status["memory_bytes"])
-    from cluster.core.storage.table import RECORD_OVERHEAD_BYTES  # noqa: PLC0415 - for nodes of earlier releases
-
-    return int(status["bytes"] + RECORD_OVERHEAD_BYTES * status["records"])
-
-
 def holder_of_ordered(statuses: Sequence[Answer]) -> SurveyedMember | None:
     """Return a member that holds records of ordered databases; None if these are not used."""
     return next((x.member for x in statuses if (x.body or {}).get("ordered_records")), None)

@@ -1,8 +1,4 @@
-"""Checks of `hypercache doctor` about the data: was any lost, is it safe, is there room?
-
-Nodes of earlier releases do not report how many keys they hold. Then that is estimated from their
-records.
-"""
+"""Checks of `hypercache doctor` about the data: was any lost, is it safe, is there room?"""
 
 import shlex
 from collections.abc import Iterator, Sequence
@@ -23,7 +19,7 @@ from cluster.management.diagnosis.advice import (
     when_settled,
     with_restarts,
 )
-from cluster.management.diagnosis.answers import Answer, database_text, memory_of, span_text
+from cluster.management.diagnosis.answers import Answer, database_text, span_text
 from cluster.management.diagnosis.findings import (
     Check,
     Finding,
@@ -96,53 +92,28 @@ def _scripts(situation: Situation) -> Iterator[Finding]:
 
 
 def _losses(situation: Situation) -> Finding:
-    """Check whether writes may be lost, since too many owners of a key restarted at once.
-
-    Nodes of earlier releases only count the partitions, and take no acknowledgement.
-    """
+    """Check whether writes may be lost, since too many owners of a key restarted at once."""
     check = "no writes were lost"
-    nodes = situation.nodes
-    losses = [(each, loss) for each in nodes if (loss := each.status.get("loss"))]
-    legacy_counts = [
-        (each, count)
-        for each in nodes
-        if "loss" not in each.status and (count := each.metric("possible_data_loss_total"))
-    ]
-    lost = [*((each, loss["partitions"]) for each, loss in losses), *legacy_counts]
-    if not lost:
+    losses = {each: loss for each in situation.nodes if (loss := each.status["loss"])}
+    if not losses:
         return judged(check, wrong="", advice="", well="as far as the nodes know", headline="")
-    lost_share = max(count / max(count, each.partitions) for each, count in lost)
-    ages_s = [(each.status["wall_ms"] - loss["until_ms"]) / 1000 for each, loss in losses]
-    ages_s += [each.uptime_s for each, _ in legacy_counts]
-    seen = []
-    advice = "find out why these owners exited, and repeat the lost writes if you can; "
-    if losses:
-        seen.append(
-            f"if they were made {span_text([loss for _, loss in losses])}: too many of their "
-            "owners restarted at once, according to "
-            f"{named((each.id for each, _ in losses), ', ')}"
-        )
-        have_known_starts = not legacy_counts and all(loss["from_ms"] for _, loss in losses)
-        advice += (
-            "the disks have all earlier writes, so import no backup"
-            if have_known_starts
-            else "import --skip-existing restores missing keys from a backup, even deleted ones"
-        )
-        advice += " (docs/alerts/HyperCacheDataLoss.md); then run hypercache acknowledge-loss"
-    else:
-        advice += "there is no other way to recover them"
-    if legacy_counts:
-        names = named(
-            (f"{each.id} {age_text(each.uptime_s)} ago" for each, _ in legacy_counts), ", "
-        )
-        seen.append(
-            "permanently: too many of their owners restarted at once when these nodes started: "
-            f"{names}"
-        )
-    wrong = "; ".join(f"writes to {share_text(lost_share)} may be lost {each}" for each in seen)
-    headline = f"Writes to {share_text(lost_share)} may be lost"
-    advice = when_settled(situation, advice)
-    return judged(check, wrong, advice, headline=headline, is_warning=min(ages_s) > LOSS_TOLD_S)
+    share = max(x["partitions"] / max(x["partitions"], at.partitions) for at, x in losses.items())
+    age_s = min(at.status["wall_ms"] - x["until_ms"] for at, x in losses.items()) / 1000
+    wrong = (
+        f"writes to {share_text(share)} may be lost if they were made "
+        f"{span_text([*losses.values()])}: too many of their owners restarted at once, according "
+        f"to {named((each.id for each in losses), ', ')}"
+    )
+    backup = "import --skip-existing restores missing keys from a backup, even deleted ones"
+    if all(each["from_ms"] for each in losses.values()):
+        backup = "the disks have all earlier writes, so import no backup"
+    advice = when_settled(
+        situation,
+        f"find out why these owners exited, and repeat the lost writes if you can; {backup} "
+        "(docs/alerts/HyperCacheDataLoss.md); then run hypercache acknowledge-loss",
+    )
+    headline = f"Writes to {share_text(share)} may be lost"
+    return judged(check, wrong, advice, headline=headline, is_warning=age_s > LOSS_TOLD_S)
 
 
 def _memory(situation: Situation) -> Finding:
@@ -194,7 +165,7 @@ def _memory(situation: Situation) -> Finding:
 
 
 def _memory_use_text(node: NodeAnswers) -> str:
-    used = size_text(memory_of(node.status))
+    used = size_text(node.status["memory_bytes"])
     text = f"{node.id} uses {used} of {size_text(int(node.memory_size_bytes))}"
     if gone_bytes := _marker_bytes(node):
         text += f", {size_text(gone_bytes)} of it for tombstones"
@@ -247,14 +218,14 @@ def _void(situation: Situation) -> Iterator[Finding]:
 def _is_nearly_full(node: NodeAnswers) -> bool:
     """Whether the records of a node take nearly all memory that they may."""
     limit = node.status.get("memory_max", 0)
-    is_full = bool(limit) and memory_of(node.status) > MEMORY_SHARE_MAX * limit
+    is_full = bool(limit) and node.status["memory_bytes"] > MEMORY_SHARE_MAX * limit
     return is_full or bool(_protected_bytes(node))
 
 
 def _evicted_share(nodes: Sequence[NodeAnswers]) -> float:
     """Return the share of all keys evicted per hour; each eviction is counted at one node only."""
     evicted = sum(each.in_an_hour("evicted_total") for each in nodes)
-    held = sum(each.status.get("keys", each.status["records"]) for each in nodes)
+    held = sum(each.status["keys"] for each in nodes)
     replicas = max(replicas_per_key(each.ring) if each.ring else 1 for each in nodes)
     return float(evicted / max(1.0, held / max(1, replicas) + evicted))
 

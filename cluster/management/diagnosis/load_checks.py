@@ -1,7 +1,7 @@
 """Checks of `hypercache doctor` about load: refusals, headroom, and the memory of the process.
 
-They read the samples of the last minutes, so they see what is wrong now. Nodes of earlier releases
-do not measure their load, and are left out.
+They read the samples of the last minutes, so they see what is wrong now. In-process nodes do not
+measure their load, and are left out.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -80,7 +80,7 @@ def _refusals(situation: Situation) -> Finding:
         Check.REFUSALS,
         named(f"{node_id} refused {count:,} in {when}" for node_id, count in shed.items()),
         advice,
-        "in the last ten minutes, by the nodes that count them",
+        "in the last ten minutes",
         headline=headline,
         passed="No node is overloaded",
         is_warning=not shed_lately,

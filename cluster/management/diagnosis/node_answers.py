@@ -26,14 +26,7 @@ FLOOD_BYTES_PER_S: Final = 5 << 20
 """From this rate on, large values are a notable part of the load of a node."""
 WINDOW: Final = 3
 """Number of consecutive samples over which the load is averaged."""
-EARLIER_TEXTS: Final = {
-    "refused the connection": DialCause.HANDSHAKE,
-    "connection refused": DialCause.NOT_LISTENING,
-    "no answer within": DialCause.NO_ANSWER,
-}
-"""Releases up to 0.5.0 report no cause of a failed dial. These are the words in their reasons."""
 METRICS: Final = (
-    "possible_data_loss_total",
     "evicted_total",
     "full_refusals_total",
     "journal_bytes",
@@ -71,10 +64,7 @@ METRICS: Final = (
 
 def _cause_in(row: Mapping[str, Any]) -> DialCause:
     """Return the cause in a row of `silent`; one that only a later release knows is `OTHER`."""
-    if "cause" in row:
-        return next((each for each in DialCause if each == row["cause"]), DialCause.OTHER)
-    found = (cause for words, cause in EARLIER_TEXTS.items() if words in row["reason"])
-    return next(found, DialCause.OTHER)
+    return next((each for each in DialCause if each == row["cause"]), DialCause.OTHER)
 
 
 def _peak(shares: Sequence[float]) -> float:

@@ -27,7 +27,7 @@ def _minority(by_node: Mapping[str, str]) -> list[str]:
 
 
 def _options(situation: Situation) -> Iterator[Finding]:
-    """Compare each option among the nodes that report it. Those up to 0.8.0 report none."""
+    """Compare each option among the nodes that report it."""
     values = defaultdict[str, dict[str, str]](dict)
     for node in situation.nodes:
         for flag, text in node.status.get("options", {}).items():
@@ -63,11 +63,11 @@ def _values_text(by_node: Mapping[str, str]) -> str:
 
 
 def _event_options(situation: Situation) -> Iterator[Finding]:
-    """Compare the nodes that may lead a database. Those of 0.5.0 do not tell their option."""
+    """Compare the nodes that may lead a database."""
     options = {
         node.id: node.status["keyspace_events"] or "off"
         for node in situation.nodes
-        if "keyspace_events" in node.status and any(node.status[kind.value] for kind in PortKind)
+        if any(node.status[kind.value] for kind in PortKind)
     }
     if len(set(options.values())) > 1:
         advice = (

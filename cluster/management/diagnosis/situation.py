@@ -167,8 +167,7 @@ class Situation:
     def leaders(self) -> set[str]:
         """The ids of the nodes that lead ordered databases.
 
-        A busy leader may not answer `databases` in time, and earlier releases leave the metric out
-        of their reports. So both count.
+        A busy leader may not answer `databases` in time, so its metric counts too.
         """
         answer = self.survey.databases
         rows = answer.body["databases"] if answer and answer.body else ()
@@ -409,9 +408,8 @@ def _are_in_conflict(one: NodeAnswers, other: NodeAnswers) -> bool:
         return False
     if ring["epoch"] == other_ring["epoch"]:
         return True
-    if "lineage" in one.ring and "lineage" in other.ring:
-        return bool(one.ring["lineage"] != other.ring["lineage"])
-    return "conflict" in one.ring and "conflict" in other.ring  # up to release 0.4.0
+    lineages = {each.ring.get("lineage") for each in (one, other)} - {None}  # `ring` may time out
+    return len(lineages) > 1
 
 
 def _presence(silent: Answer, nodes: Sequence[NodeAnswers], ring: Mapping[str, Any]) -> Presence:

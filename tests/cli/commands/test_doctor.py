@@ -97,7 +97,17 @@ ILL = {
     "seeds lead to nodes": (
         survey(
             statuses=with_second(
-                status("n2", silent=[{"address": "typo:1", "reason": "no such host", "seed": True}])
+                status(
+                    "n2",
+                    silent=[
+                        {
+                            "address": "typo:1",
+                            "reason": "no such host",
+                            "seed": True,
+                            "cause": "other",
+                        }
+                    ],
+                )
             )
         ),
         "n2 cannot connect to typo:1: no such host",

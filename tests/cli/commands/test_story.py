@@ -9,8 +9,7 @@ import trio
 from actors.__main__ import main
 from actors.testing import virtual
 from actors.tracing import TraceRecord, write_ring
-from cluster.core.messages.operations import FailureCode
-from cluster.errors import Forbidden, Unavailable, error_for
+from cluster.errors import Forbidden, Unavailable
 from cluster.gateway.bodies import trace_row
 from tests.actors.views.test_story import MIDNIGHT_S, record
 from tests.cli.commands.test_survey import three_nodes
@@ -55,11 +54,10 @@ async def run(*answers, flags=""):
 
 async def test_each_node_whose_decisions_are_missing_is_named():
     forgetful = {"node": "n1", "anchor_s": 0.0, "dropped_until_s": 1_700_000_000.0, "records": []}
-    released = error_for(FailureCode.INVALID, "unknown topic 'story'; known: status")
-    ran = await run(forgetful, released, Unavailable("no route"))
-    assert ran.err.splitlines()[:3] == [
+    forgetful["now_s"] = 1_700_000_001.0
+    ran = await run(forgetful, forgetful | {"dropped_until_s": None}, Unavailable("no route"))
+    assert ran.err.splitlines()[:2] == [
         "hypercache: n1 no longer has its decisions from before 2023-11-14 22:13:20 UTC",
-        "hypercache: n2 runs release 0.4.0 or earlier: its decisions are only in its trace file",
         "hypercache: n3 does not answer, so its decisions are missing: no route",
     ]
     assert (ran.code, ran.out) == (0, b"")

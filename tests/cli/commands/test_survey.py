@@ -18,6 +18,7 @@ def status(node_id, **changes):
         "release": "0.1.0", "protocol": 1, "wall_ms": 1_000_000, "clock_offset_max_ms": 500,
         "ring": {"epoch": 1, "digest": "00ff00ff00ff00ff", "phase": "stable"},
         "safe_to_restart": True, "unsafe_reason": "",
+        "loss": None, "resp": "", "resp_ordered": "",
     } | changes  # fmt: skip
 
 

@@ -17,16 +17,11 @@ from cluster.errors import InvalidValue
 from cluster.gateway.scheduling.turns import SHED_TOTAL, WAIT_SECONDS
 from cluster.management.control.overview import (
     INTERVAL_S,
-    findings_of,
-    row_of,
     shown,
     summary_of,
-    survey_of,
 )
 from cluster.management.control.sequence import call_of
-from cluster.management.diagnosis.answers import Answer, SurveyedMember
 from tests.cli.backups.test_ordered import call
-from tests.cli.commands.test_survey import RING
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.core.telemetry.test_history import sample
@@ -264,46 +259,6 @@ async def test_a_diagram_has_the_order_of_the_coordinator_whatever_other_clocks_
             "gets ReplicaWrite#58; ok",
             f"has the answer of {owner}",
         ]
-
-
-RELEASED = {
-    "node": "n1",
-    "boot": 5,
-    "address": "n1:1",
-    "http": "",
-    "cluster": "default",
-    "release": "0.1.0",
-    "protocol": 1,
-    "ready": True,
-    "reason": "",
-    "ring": {"epoch": 1, "digest": "ab", "phase": "stable"},
-    "members": 3,
-    "members_alive": 3,
-    "warming": 0,
-    "records": 7,
-    "bytes": 100,
-    "wall_ms": 1_000_000,
-    "uptime_s": 9.0,
-    "clock_offset_max_ms": 500,
-}
-"""The status of a node of the first release."""
-
-
-def test_a_node_of_the_first_release_has_a_row_and_findings():
-    row = {
-        "id": "n1",
-        "address": "n1:1",
-        "state": "alive",
-        "role": "owner",
-        "zone": "",
-        "weight": 1,
-    }
-    body = {"status": RELEASED, "members": {"members": [row]}, "ring": RING}
-    body |= {"hints": {"total": 2}, "stats": {"metrics": {}}}
-    answer = Answer(SurveyedMember("n1", "n1:1"), body, sent_s=1000.0, took_s=0.01)
-    shown_row = row_of(row, answer, [], RING)
-    assert (shown_row["hints"], shown_row["keys"], shown_row["ready"]) == (2, None, True)
-    assert "WRONG" not in {each["word"] for each in findings_of(survey_of([answer], None, {}))}
 
 
 def test_a_sample_in_figures_for_people():

@@ -72,7 +72,8 @@ def test_a_node_that_misses_a_report_is_judged_by_its_recent_ones(now_min, root)
 
 
 def test_lost_data_is_never_folded():
-    asked = busy_machine(possible_data_loss_total=5)
+    asked = busy_machine()
+    asked.statuses[1].body["loss"] = {"partitions": 5, "from_ms": 0, "until_ms": 960_000}
     rows = [{"database": 0, "error": "lost", "is_damaged": True}]
     asked = attrs.evolve(asked, databases=Answer(NODES[0], {"databases": rows}))
     assert list(groups(asked)) == ["no writes were lost", "ordered databases", CPU]

@@ -68,17 +68,6 @@ def test_all_is_well():
     assert found(survey()) == [], "without the answers about details"
 
 
-def test_a_possible_loss_is_wrong_for_a_day():
-    lost = [("possible_data_loss_total", 171)]
-    [(word, seen, advice)] = found(seen_by("n3", metrics=lost, uptime_s=90))
-    assert word == "WRONG"
-    assert seen.startswith("writes to 33 % of the keys may be lost permanently")
-    assert seen.endswith("n3 90 s ago")
-    assert "acknowledge-loss" not in advice, "these nodes do not support it"
-    [(word, seen, _)] = found(seen_by("n3", metrics=lost, uptime_s=3 * DAY_S))
-    assert (word, seen.endswith("n3 3 days ago")) == ("LOOK", True)
-
-
 def with_fields(asked, **by_node):
     """Return a survey in which nodes report further fields of their status."""
     statuses = [
@@ -95,9 +84,8 @@ def on_disks(node, states="alive alive alive", metrics=(), **fields):
 
 
 def test_a_possible_loss_names_its_span_until_it_is_acknowledged():
-    lost = [("possible_data_loss_total", 171)]
     loss = {"partitions": 171, "from_ms": 900_700, "until_ms": 960_000}
-    asked = seen_by("n3", metrics=lost, loss=loss, uptime_s=3 * DAY_S)
+    asked = seen_by("n3", loss=loss, uptime_s=3 * DAY_S)
     later = {"loss": loss | {"from_ms": 901_500, "until_ms": 961_200}}
     [(word, seen, advice)] = found(with_fields(asked, n1=later))
     assert word == "WRONG"
@@ -113,9 +101,6 @@ def test_a_possible_loss_names_its_span_until_it_is_acknowledged():
     assert "import --skip-existing" in advice
     assert found(with_fields(asked, n3={"wall_ms": 2000 * DAY_S}))[0][0] == "LOOK"
     assert found(with_fields(asked, n3={"loss": None})) == []
-    [(_, seen, _)] = found(with_fields(seen_by("n3", metrics=lost), n1=later))
-    assert "00:16:02 UTC" in seen
-    assert seen.endswith("n3 12 s ago"), "it runs an earlier release"
 
 
 def test_owners_without_a_disk_are_named_if_others_have_one():
@@ -253,7 +238,7 @@ EXPIRY = "certificate_expiry_timestamp_seconds"
     ("asked", "headline"),
     [
         (
-            seen_by("n2", metrics=[("possible_data_loss_total", 171)]),
+            seen_by("n2", loss={"partitions": 171, "from_ms": 0, "until_ms": 960_000}),
             "Writes to 33 % of the keys may be lost",
         ),
         (seen_by("n2", **FULL), "Node n2 is low on memory"),

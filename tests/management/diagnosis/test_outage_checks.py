@@ -20,6 +20,7 @@ from tests.management.diagnosis.test_data_checks import DISK, with_fields
 
 REFUSED = "connection refused"
 TIMED_OUT = "no answer within 3 s"
+CAUSES = {REFUSED: "not_listening", TIMED_OUT: "no_answer"}
 RECOVERING = {"ready": False, "reason": "recovering", "warming": 512}
 
 
@@ -28,8 +29,6 @@ def outage(size=3, replicas=3, *, down=(), silent=(), hidden=(), cuts=()):
 
     A node that is `down` refuses connections, a `silent` one answers no dial, and a `hidden` one is
     reached by the nodes but not by the survey.
-
-    The nodes report failed dials by texts alone, as those of release 0.5.0 do.
     """
     members = [SurveyedMember(f"n{at}", f"n{at}:1") for at in range(1, size + 1)]
     shares = [{"id": x.id, "copies": 60 * replicas, "primaries": 60} for x in members]
@@ -47,7 +46,10 @@ def outage(size=3, replicas=3, *, down=(), silent=(), hidden=(), cuts=()):
             statuses.append(Answer.failed(member, error))
             continue
         failures = {each: failure(member.id, each.id) for each in members}
-        dials = [{"address": x.address, "reason": y, "seed": False} for x, y in failures.items()]
+        dials = [
+            {"address": x.address, "reason": y, "seed": False, "cause": CAUSES.get(y)}
+            for x, y in failures.items()
+        ]
         body = status(member.id, silent=[each for each in dials if each["reason"]])
         if size - sum(map(bool, failures.values())) < quorum(replicas):
             body["partitions_without_quorum"] = body["partitions"]
@@ -138,7 +140,7 @@ def test_no_replacement_is_advised_that_would_be_refused_or_is_needless(faults):
 
 def test_a_node_with_another_cluster_name_is_no_fault_of_the_network():
     refusal = "n3:1 refused the connection: this is the cluster other"
-    dials = [{"address": "n3:1", "reason": refusal, "seed": False}]
+    dials = [{"address": "n3:1", "reason": refusal, "seed": False, "cause": "handshake"}]
     link, node = troubles(with_fields_of_all(outage(silent=["n3"]), silent=dials))
     assert link.headline == "Node n3 is rejected by the others"
     assert "named in the error, on n3; " in link.advice
@@ -198,7 +200,14 @@ def test_the_cause_of_a_failed_dial_decides_whatever_its_text(cause, presence, t
 
 
 def test_a_node_that_its_seeds_refuse_is_not_told_to_found_a_cluster():
-    dials = [{"address": "n9:1", "reason": "n9:1 refused the connection: no", "seed": True}]
+    dials = [
+        {
+            "address": "n9:1",
+            "reason": "n9:1 refused the connection: no",
+            "seed": True,
+            "cause": "handshake",
+        }
+    ]
     alone = with_fields_of_all(outage(1, 1), ring=NO_RING, ready=False, reason="x", silent=dials)
     assert {each.advice[:23] for each in troubles(alone)} == {"nodes refuse each other"}
 
@@ -269,7 +278,12 @@ def test_advised_addresses_are_quoted_for_the_shell():
         ({"ring": NO_RING}, "otherwise, restart all nodes with --bootstrap-expect 3"),
         ({"ring": NO_RING, "disk": DISK}, "if the cluster had data, mount the volumes"),
         (
-            {"ring": NO_RING, "silent": [{"address": "n4:1", "reason": REFUSED, "seed": True}]},
+            {
+                "ring": NO_RING,
+                "silent": [
+                    {"address": "n4:1", "reason": REFUSED, "seed": True, "cause": "not_listening"}
+                ],
+            },
             "start the node at n4:1 again",
         ),
         (RECOVERING, "wait until the replicas of n1, n2, n3 are complete again; do not stop"),

@@ -61,9 +61,8 @@ def test_owners_share_a_host_although_there_is_another(hosts, owners, seen):
         ({"keyspace_events": ""}, ["AKE: n1; off: n2"]),
         ({"keyspace_events": "AKE"}, []),
         ({"keyspace_events": "", "resp": ""}, []),
-        ({}, []),
     ],
-    ids=["differs", "agrees", "never leads", "release 0.5.0"],
+    ids=["differs", "agrees", "never leads"],
 )
 def test_nodes_that_may_lead_differ_in_their_keyspace_events(other, seen):
     ports = {"resp": "host:6379", "resp_ordered": ""}

@@ -84,7 +84,6 @@ export class ActorDiagram {
     const { member } = this;
     try {
       const report = await get("/dist/report", { member, partial: 1, after: Number.MAX_SAFE_INTEGER });
-      if (!report.actors) throw new Error(`${member} runs release ${report.status.release}, which does not report these figures.`);
       this.isPartial = Boolean(report.unanswered); // it was late because of an actor, not load
       if (member === this.member) this.draw(report);
     } catch (error) {

@@ -22,7 +22,7 @@ const TERMS = [
   ["Hit ratio", "The share of reads that found a value."],
   ["Busy", "Share of the time that the busiest node spent running or waiting for a core. At 100 % it is saturated."],
   ["Waiting time", "The 99th percentile of queueing delay. It rises before nodes refuse requests."],
-  ["Resident memory", "Total process memory, excluding nodes whose release does not report it."],
+  ["Resident memory", "Total process memory."],
   ["Memory", "Memory used by records, including all replicas."],
   ["Evictions/s", "Keys that were dropped because the memory was full."],
   ["Missed writes", "A node that was down or slow has missed writes. The others keep them for it as hints, and repair what is still missing later."],

@@ -150,11 +150,7 @@ function optionsLoader(member) {
   const summary = element("summary");
   const more = element("details", { class: "inside" }, summary, others.root);
   return new Loader(element("div", { class: "options" }, changed.root, more), async () => {
-    const { options } = await get("/dist/config", { member, described: 1 }).catch(async (error) => {
-      if (error.status !== 400) throw error;
-      const values = await get("/dist/config", { member }); // an earlier release has only names and values
-      return { options: Object.entries(values).map(([name, value]) => ({ name, value })) };
-    });
+    const { options } = await get("/dist/config", { member, described: 1 });
     changed.update(options.filter((each) => !each.is_default));
     others.update(options.filter((each) => each.is_default));
     fill(summary, `${others.data.length} more have their default values`);
@@ -171,14 +167,14 @@ function optionText({ name, value, is_default: isDefault, default: byDefault }) 
 }
 
 const OPTION_COLUMNS = [
-  { label: "Option", of: (row) => element("code", { class: "option" }, row.flag ?? row.name) },
+  { label: "Option", of: (row) => element("code", { class: "option" }, row.flag) },
   { label: "Value", wide: true, of: optionText },
-  { label: "Meaning", wide: true, of: (row) => element("span", { class: "quiet" }, row.help ?? "") },
+  { label: "Meaning", wide: true, of: (row) => element("span", { class: "quiet" }, row.help) },
 ];
 
-/** Whether the cluster can do without a node; releases before this one do not tell. */
+/** Whether the cluster can do without a node. */
 function stopOf(row) {
-  if (row.error || row.safe_to_restart === null) return null;
+  if (row.error) return null;
   return row.safe_to_restart ? "yes" : `no: ${row.unsafe_reason}`;
 }
 
@@ -217,7 +213,7 @@ const ACTOR_COLUMNS = [
 const CLIENT_COLUMNS = [
   { label: "Address", of: (row) => row.address },
   { label: "Identity", of: (row) => row.identity || "anonymous" },
-  { label: "Protocol", of: (row) => row.protocol ?? "websocket" },
+  { label: "Protocol", of: (row) => row.protocol },
   { label: "Connected", number: true, of: (row) => span(row.connected_s) },
   { label: "Requests in flight", number: true, of: (row) => number(row.in_flight) },
 ];

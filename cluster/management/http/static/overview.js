@@ -137,7 +137,7 @@ const COLUMNS = [
   { label: "Uptime", number: true, sort: (row) => row.uptime_s, of: (row) => span(row.uptime_s) },
 ];
 
-/** The figures of a member's load, for its own page. A node of an earlier release has none. */
+/** The figures of a member's load, for its own page. */
 export const LOAD = [
   BUSY,
   { label: "CPU cores", of: (row) => row.cpu_cores?.toFixed(2) ?? UNKNOWN },
