@@ -1,10 +1,11 @@
 """Decides which partitions can serve `QUORUM` requests, as seen from one node."""
 
 import enum
-from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
+from functools import cache
 
 from cluster.core.owners.joint_quorum import JointQuorum
+from cluster.core.owners.voting_replicas import bits_of
 from cluster.core.ring.ring import RingView
 from cluster.core.types import Level, NodeId
 
@@ -18,34 +19,30 @@ class Availability(enum.StrEnum):
     UNAVAILABLE = "unavailable"
 
 
-def availability_by_group(
-    view: RingView, reachable: Collection[NodeId], recovering: Collection[NodeId]
-) -> list[Availability]:
-    """Return the availability of each of the ring's `owner_sets`.
+def availability_by_partition(
+    view: RingView, reachable: Collection[NodeId], recovering: Mapping[NodeId, int]
+) -> tuple[Availability, ...]:
+    """Return the availability of each partition.
 
     Args:
         view: the current ring.
         reachable: the reachable members.
-        recovering: members that are recovering any replica. They are treated as having none, so the
-            result is pessimistic until their last replica is complete.
+        recovering: a bitmap of the partitions that each member is recovering.
     """
 
-    def availability(current: tuple[NodeId, ...], target: tuple[NodeId, ...]) -> Availability:
-        if not JointQuorum.of(current, target, Level.QUORUM).is_met(reachable, recovering):
+    @cache  # many partitions have the same owners
+    def availability(group: int, late: tuple[NodeId, ...]) -> Availability:
+        current, target = view.owner_sets[group]
+        if not JointQuorum.of(current, target, Level.QUORUM).is_met(reachable, late):
             return Availability.UNAVAILABLE
-        is_full = all(each in reachable and each not in recovering for each in (*current, *target))
+        is_full = all(each in reachable and each not in late for each in (*current, *target))
         return Availability.FULL if is_full else Availability.DEGRADED
 
-    return [availability(*owners) for owners in view.owner_sets]
-
-
-def partitions_without_quorum(
-    view: RingView, reachable: Collection[NodeId], recovering: Collection[NodeId]
-) -> int:
-    """Count the partitions that `availability_by_group` finds unavailable."""
-    by_group = availability_by_group(view, reachable, recovering)
-    sizes = Counter(view.groups)
-    return sum(sizes[at] for at, each in enumerate(by_group) if each is Availability.UNAVAILABLE)
+    late: dict[int, tuple[NodeId, ...]] = {}
+    for node, partitions in recovering.items():
+        for partition in bits_of(partitions):
+            late[partition] = (*late.get(partition, ()), node)
+    return tuple(availability(group, late.get(at, ())) for at, group in enumerate(view.groups))
 
 
 def is_cut_off(without_quorum: int, partitions: int) -> bool:

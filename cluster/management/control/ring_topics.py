@@ -6,9 +6,9 @@ plan only names the epoch for which it was made.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
-from cluster.core.owners.availability import availability_by_group
 from cluster.core.ring.change_request import ChangeRefusedError, ChangeRequest, NotNowError
 from cluster.core.ring.plan import RingPlan, check_ready, planning, ring_spec_of
 from cluster.core.ring.ring import RingView
@@ -60,21 +60,11 @@ class RingTopics:
     async def _partitions(self, _: Arguments, timeout_s: float) -> Any:
         """Like `ring`, with the owners and the `availability` of every partition."""
         status = await ask(self._node.refs.ring_keeper, GetRing(), timeout_s)
-        availability = status.view and await self._availability(status.view, timeout_s)
+        limit_s, availability = min(AVAILABILITY_WAIT_S, timeout_s / 4), None
+        with suppress(Timeout):  # a stalled replicator must not hide the ring
+            recovery = await ask(self._node.refs.replicator, GetRecovery(), limit_s)
+            availability = [each.value for each in recovery.availability] or None
         return partitions_body(status) | {"availability": availability}
-
-    async def _availability(self, view: RingView, timeout_s: float) -> list[str] | None:
-        """Return the availability of each partition, or None if a stalled actor hides it."""
-        refs, limit_s = self._node.refs, min(AVAILABILITY_WAIT_S, timeout_s / 4)
-        try:
-            members = await ask(refs.peers, GetMembers(), limit_s)
-            recovery = await ask(refs.replicator, GetRecovery(), limit_s)
-        except Timeout:
-            return None
-        counts = recovery.peers | {self._node.node_id: recovery.recovering}
-        reachable = {each.id for each in members if each.state == STATE_ALIVE}
-        by_group = availability_by_group(view, reachable, {x for x in counts if counts[x]})
-        return [by_group[group].value for group in view.groups]
 
     async def _plan(self, given: Arguments, timeout_s: float) -> Any:
         """The effects of a change: replicas that move, and the load of each node."""

@@ -35,6 +35,7 @@ from cluster.core.messages.transfer import (
     WarmBits,
     WarmBitsHeard,
 )
+from cluster.core.owners.availability import Availability
 from cluster.core.owners.known_boots import BootRows
 from cluster.core.owners.peer_journals import PositionRow
 from cluster.core.replicator.recovery.majority import PossibleLoss
@@ -399,7 +400,7 @@ class RecoveryStatus:
         recovering: number of local replicas that are recovering and do not vote.
         owned: number of partitions that this node owns.
         peers: number of recovering partitions by node, as last reported.
-        without_quorum: number of partitions that are currently unavailable at `QUORUM`.
+        availability: that of each partition at `QUORUM`; empty without a ring.
         loss: writes that may be lost, or None if there are none or the loss was acknowledged.
         without_room: the undersized peers that have no room for new keys.
         is_too_small: whether this node is undersized and has recently rejected records.
@@ -409,11 +410,16 @@ class RecoveryStatus:
     recovering: int
     owned: int
     peers: dict[str, int]
-    without_quorum: int = 0
+    availability: tuple[Availability, ...] = ()
     loss: PossibleLoss | None = None
     without_room: frozenset[str] = frozenset()
     is_too_small: bool = False
     needing_void: frozenset[str] = frozenset()
+
+    @property
+    def without_quorum(self) -> int:
+        """The number of unavailable partitions."""
+        return self.availability.count(Availability.UNAVAILABLE)
 
 
 @attrs.frozen

@@ -18,7 +18,7 @@ from actors import Context, Ref
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.saved_state import SavedState
 from cluster.core.messages.transfer import TransferRead, WarmBits
-from cluster.core.owners.availability import partitions_without_quorum
+from cluster.core.owners.availability import Availability, availability_by_partition
 from cluster.core.replicator.dispatch import Dispatcher
 from cluster.core.replicator.recovery.loaded_replicas import MAJORITY_WAIT_S
 from cluster.core.replicator.recovery.recovery import PullVerdict
@@ -170,7 +170,7 @@ class ReplicaRecovery:
         registry.gauge(
             "hypercache_dist_partitions_without_quorum",
             "Partitions currently unavailable at QUORUM, as seen by this node.",
-        ).follow(self._without_quorum)
+        ).follow(lambda: self._availability().count(Availability.UNAVAILABLE))
         registry.follow(self.recovery.counters, _COUNTERS)
 
     def _register_loss_metrics(self) -> None:
@@ -459,7 +459,7 @@ class ReplicaRecovery:
             recovering=voting.recovering_count,
             owned=voting.owned,
             peers=self._recovering_at_peers(),
-            without_quorum=self._without_quorum(),
+            availability=self._availability(),
             loss=self.recovery.judge.loss,
             without_room=self.recovery.peers_without_room(),
             is_too_small=limit is not None and limit.stays_behind(self._coordinator.time.now),
@@ -473,15 +473,15 @@ class ReplicaRecovery:
         routes = self._coordinator.routes
         return {node: routes.recovering_of(node).bit_count() for node, _ in routes.boots()}
 
-    def _without_quorum(self) -> int:
-        """Count the partitions that are unavailable at `QUORUM`, as seen by this node."""
+    def _availability(self) -> tuple[Availability, ...]:
+        """Return the availability of each partition at `QUORUM`, as seen by this node."""
         if self._view is None:
-            return 0
+            return ()
         routes = self._coordinator.routes
-        counts = {**self._recovering_at_peers(), routes.node_id: self.voting.recovering_count}
-        recovering = {node for node, partitions in counts.items() if partitions}
+        recovering = {node: routes.recovering_of(node) for node, _ in routes.boots()}
+        recovering[routes.node_id] = self.voting.recovering_bits
         reachable = {*routes.reachable(), routes.node_id}
-        return partitions_without_quorum(self._view, reachable, recovering)
+        return availability_by_partition(self._view, reachable, recovering)
 
     # ------------------------------------------------------------------ peers
 

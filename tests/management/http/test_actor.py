@@ -194,7 +194,9 @@ async def test_metrics_are_text_for_prometheus():
 async def test_a_balancer_can_ask_whether_the_node_is_cut_off(beyond_half, status):
     async with served() as (node, get):
         lacking = node.world.ring.view.virtual_nodes // 2 + beyond_half
-        node.world.recovery = attrs.evolve(node.world.recovery, without_quorum=lacking)
+        node.world.recovery = attrs.evolve(
+            node.world.recovery, availability=("unavailable",) * lacking
+        )
         assert (await get("/readyz?quorum=1")).status == status
         assert (await get("/readyz?quorum=perhaps")).status == 400
         assert (await get("/readyz?other=1")).status == 200

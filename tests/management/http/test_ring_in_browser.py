@@ -6,7 +6,7 @@ One real node serves the page. The answers about large rings are made by the nod
 import attrs
 import pytest
 
-from cluster.core.owners.availability import availability_by_group
+from cluster.core.owners.availability import availability_by_partition
 from cluster.launch import launch_cluster
 from cluster.management.control.member_health import health_of
 from cluster.management.control.ring_bodies import partitions_body, ring_body
@@ -59,8 +59,7 @@ class DrawnRing:
     def partitions(self, route):
         view, body = self.status.view, partitions_body(self.status)
         reachable = {each["id"] for each in body["members"]}.difference(self.down)
-        by_group = availability_by_group(view, reachable, ())
-        route.fulfill(json=body | {"availability": [by_group[each] for each in view.groups]})
+        route.fulfill(json=body | {"availability": availability_by_partition(view, reachable, {})})
 
     def close(self):
         self.page.unroute_all(behavior="ignoreErrors")
