@@ -24,7 +24,7 @@ from actors._calls.handlers import handlers_of
 from actors._calls.search import Source, files_as_source
 from actors._errors import TraceFormatError
 from actors._key_log import OUTCOME_SEPARATOR
-from actors._old_phrases import with_old_terms
+from actors._old_phrases import combined
 from actors._trace_files.boots import boots_in
 from actors._trace_files.clocks import clock_warnings
 from actors._trace_files.entries import Entry, Filter, entries_of, merged
@@ -105,10 +105,9 @@ def _lines(
 ) -> Iterator[str]:
     """Return the lines of the selected view of messages or decisions."""
     if args.story:
-        if not args.json:  # JSON output omits these rows, for backward compatibility
-            boots = boots_in(args.files, errors=[])  # the streams report the same errors
-            streams = [*streams, story_view.ends_of(boots, wanted)]
-        vocabulary = with_old_terms(each.header.vocabulary for each in readers)
+        boots = boots_in(args.files, errors=[])  # the streams report the same errors
+        streams = [*streams, story_view.ends_of(boots, wanted)]
+        vocabulary = combined([*(each.header.vocabulary for each in readers), story_view.ENDS])
         episodes = story_view.episodes_in(merged(streams), vocabulary)
         story = story_view.gather(episodes, vocabulary, args.story, args.since, args.until)
         return story_view.as_json_lines(story) if args.json else story_view.table(story)
@@ -235,14 +234,16 @@ def _show_key(args: argparse.Namespace) -> int:
     source = files_as_source([reader.path for reader in readers], errors, hops=True, keys=True)
     keys = list(map(key_view.key_of, args.key))
     nodes = {each.node for each in headers}
-    locks = [key + key_view.LOCK_SUFFIX for key in keys]
+    suffixes = tuple(map(str.encode, source.vocabulary.lock_suffixes))
+    locks = [key + suffix for key in keys for suffix in suffixes]
     events = key_view.key_history(source, nodes, keys + locks, args.since, args.until, warnings)
     if args.json:
         unasked = sorted({each.key for each in events}.difference(keys))
         warnings += [f"a lock has this name: see --key {os.fsdecode(key)}" for key in unasked]
         events = [each for each in events if each.key in keys]
     if events:
-        _print(key_view.as_json_lines(events) if args.json else key_view.table(events, keys))
+        table = key_view.table(events, keys, suffixes)
+        _print(key_view.as_json_lines(events) if args.json else table)
     return _conclude(args, readers, errors, warnings, is_found=bool(events))
 
 

@@ -35,8 +35,6 @@ CLOCK: Final = "Clock"
 """The type of a note that has a `ClockCheck` in its outcome and bytes."""
 REASON: Final = "Reason"
 """The type of a note whose outcome says why its call or request failed."""
-LEAVES_OUT: Final = "leaves_out_failed_calls"
-"""The code of a decision that counts the failed calls that were not recorded individually."""
 STORY_KINDS: Final = frozenset({"decision", "fault", "problem", "restart"})
 STORY_STALL_S: Final = 0.5
 """Shorter stalls are omitted from the story, because they trigger no decision."""

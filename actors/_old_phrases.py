@@ -1,4 +1,4 @@
-"""Reads the phrases that releases up to 0.9.0 recorded instead of codes. Never change this file."""
+"""Reads the files of releases up to 0.9.0, which have no vocabulary. Never change this file."""
 
 import re
 from collections.abc import Iterable
@@ -10,7 +10,7 @@ from actors._vocabulary import Cause, Term, Vocabulary
 
 _CODE_AND_REST: Final = re.compile(r"(hears that clients (?:cannot )?reach|[a-z ]*)(.*)", re.DOTALL)
 _NO_SUBJECT: Final = re.compile(r"^, as .*|( again)? (from|of)$")
-_OLD: Final = Vocabulary(
+OLD_VOCABULARY: Final = Vocabulary(
     {
         "reaches": Term("", ends=["cannot_reach"]),
         "declares_alive": Term(
@@ -30,18 +30,29 @@ _OLD: Final = Vocabulary(
         "loader": Term("the loader"),
         "setup": Term("the client's own setup (connecting or importing)", cause=Cause.CONNECTING),
         "a connection": Term("a connection", cause=Cause.CONNECTING, is_indirect=True),
+        "refused": Term("refused"),
+        "newer": Term("has a newer record"),
+        "expired": Term("not answered: too late, or the replica is not ready"),
     },
     entry_actors=["front_door", "replicator"],
     peer_actors=["peers"],
     requests=["ClientRequest"],
     direct_requests=["DirectRead", "DirectWrite"],
     hedged_requests=["Read"],
+    idle_waits=["blocked"],
+    contention_waits=["contention"],
+    resource_waits=["disk", "journal"],
+    objections=["refused", "newer", "expired"],
+    refusals=["unavailable"],
+    bulk_deletes=["clear"],
+    lock_suffixes=[":lock"],
+    omissions=["leaves_out_failed_calls"],
 )
 
 
-def with_old_terms(vocabularies: Iterable[Vocabulary]) -> Vocabulary:
-    """Combine the vocabularies of traces, some of which may be too old to have their own."""
-    return reduce(or_, vocabularies, _OLD)
+def combined(vocabularies: Iterable[Vocabulary]) -> Vocabulary:
+    """Combine the vocabularies of files. The old one yields, because it lacks most phrases."""
+    return reduce(or_, sorted(vocabularies, key=lambda x: x is not OLD_VOCABULARY), Vocabulary())
 
 
 def code_and_subject(phrase: str) -> tuple[str, str]:

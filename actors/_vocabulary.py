@@ -40,7 +40,7 @@ def _names(names: Iterable[str]) -> tuple[str, ...]:
 
 @attrs.frozen(eq=False)
 class Term:
-    """The meaning of the code of a decision, problem or wait.
+    """The meaning of the code of a decision, problem, wait or objection.
 
     Attributes:
         phrase: The text to show. `{}` stands for the record's subject, or for the waiting node.
@@ -71,15 +71,23 @@ class Term:
 
 @attrs.frozen(eq=False)
 class Vocabulary:
-    """An application's terms by code, and the roles of its actors and messages.
+    """An application's terms by code, and the roles of its names.
 
     Attributes:
-        terms: The decisions, problems and waits.
+        terms: The decisions, problems, waits and objections.
         entry_actors: Those whose crash can lose a request before it is recorded.
         peer_actors: Those whose decisions are about other nodes.
         requests: The messages in which a client's request reaches its coordinator.
         direct_requests: Those in which it reaches a replica without a coordinator.
         hedged_requests: Those that a client may send to a second node while it awaits the first.
+        idle_waits: The waits that a caller asks for, so that they do not make its call slow.
+        contention_waits: Those which show that all earlier attempts lost to competing calls.
+        resource_waits: Those for a resource of the node, which its other calls may wait for too.
+        objections: The outcomes with which a peer rejects a request.
+        refusals: The outcomes of calls that were refused because nodes were unreachable.
+        bulk_deletes: The calls that delete keys which they do not name.
+        lock_suffixes: Appended to a key, these give the keys of its locks.
+        omissions: The decisions whose amount counts failed calls that have no record.
     """
 
     terms: Mapping[str, Term] = attrs.field(factory=dict)
@@ -88,6 +96,14 @@ class Vocabulary:
     requests: tuple[str, ...] = attrs.field(default=(), converter=_names)
     direct_requests: tuple[str, ...] = attrs.field(default=(), converter=_names)
     hedged_requests: tuple[str, ...] = attrs.field(default=(), converter=_names)
+    idle_waits: tuple[str, ...] = attrs.field(default=(), converter=_names)
+    contention_waits: tuple[str, ...] = attrs.field(default=(), converter=_names)
+    resource_waits: tuple[str, ...] = attrs.field(default=(), converter=_names)
+    objections: tuple[str, ...] = attrs.field(default=(), converter=_names)
+    refusals: tuple[str, ...] = attrs.field(default=(), converter=_names)
+    bulk_deletes: tuple[str, ...] = attrs.field(default=(), converter=_names)
+    lock_suffixes: tuple[str, ...] = attrs.field(default=(), converter=_names)
+    omissions: tuple[str, ...] = attrs.field(default=(), converter=_names)
 
     def __or__(self, other: Self) -> Self:
         """Combine two vocabularies. The second one's terms take priority."""

@@ -7,13 +7,11 @@ from typing import Final, NamedTuple
 from actors._calls.search import AROUND_S
 from actors._calls.structure import CallEvent
 from actors._trace import TraceRecord
-from actors._vocabulary import Cause
+from actors._vocabulary import Cause, Vocabulary
 
 MOST: Final = 0.5  # the fraction of a wait that a condition must cover to count as its cause
 ALL: Final = 0.9  # counts as full coverage, allowing for clock skew
 DELAYS: Final = {
-    "disk": "its disk took up to {}",
-    "journal": "its journal took up to {}",
     "stall": "it stalled for {} or more",
     "busy": "it was busy for {} or more",
     "fault": "injected faults took up to {}",
@@ -65,7 +63,8 @@ def _covered_s(notes: Iterable[CallEvent], begin_s: float, end_s: float) -> floa
 class PlaceConditions:
     """Queries the notes among a call's holds."""
 
-    def __init__(self, holds: Iterable[CallEvent]) -> None:
+    def __init__(self, holds: Iterable[CallEvent], vocabulary: Vocabulary) -> None:
+        self._vocabulary = vocabulary
         self._notes: dict[tuple[str, str], list[CallEvent]] = {}
         for each in holds:
             self._notes.setdefault((each.place, each.record.type), []).append(each)
@@ -145,13 +144,15 @@ class PlaceConditions:
 
         With `of_requests`, slow requests that the node coordinated also count.
         """
-        for name, text in DELAYS.items():
+        resources = {x: f"its {x} took up to {{}}" for x in self._vocabulary.resource_waits}
+        for name, text in (resources | DELAYS).items():
             # A sync is noted only when it ends, which may be after the caller has given up.
-            later_s = (end_s - begin_s) * MOST if name == "disk" else 0.0
+            is_sync = self._vocabulary.term(name).cause is Cause.DISK
+            later_s = (end_s - begin_s) * MOST if is_sync else 0.0
             notes = self._during(place, "Watched", begin_s, end_s + later_s)
             outcomes = " ".join(each.record.outcome for each in notes)
-            delays_ms = re.findall(rf"\b{name}=(\d{{1,12}})", outcomes)
+            delays_ms = re.findall(rf"\b{re.escape(name)}=(\d{{1,12}})", outcomes)
             took_s = max(map(int, delays_ms), default=0) / 1000
             if took_s >= MOST * (end_s - begin_s) and (of_requests or name != "request"):
-                return text.format(milliseconds(took_s))
+                return text.replace("{}", milliseconds(took_s))
         return ""

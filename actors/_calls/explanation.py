@@ -91,7 +91,8 @@ def explanation_of(call: CallStructure) -> Explanation:
         return Explanation(call.reason + _concurrent_faults(call, end, []), Cause.ERROR)
     found, named = _where_time_went(call, end)
     line = found.why + _concurrent_faults(call, end, named) + _stalls_around(call, end, named)
-    if end.record.outcome == "unavailable" and found.cause in {Cause.WAIT, Cause.UNKNOWN}:
+    is_refused = end.record.outcome in call.vocabulary.refusals
+    if is_refused and found.cause in {Cause.WAIT, Cause.UNKNOWN}:
         found = Explanation(line, Cause.ERROR)
     return found._replace(why=f"{call.reason}. It {line}" if call.reason else line)
 
@@ -175,11 +176,11 @@ def _stalls_around(call: CallStructure, end: CallEvent, named: list[Blame]) -> s
 
 
 def _concurrent_faults(call: CallStructure, end: CallEvent, named: list[Blame]) -> str:
-    """Describe the faults that were active when a call ended as `timeout` or `unavailable`.
+    """Describe the faults that were active when a call timed out or was refused.
 
     Such faults may be off the critical path, because nodes send nothing to unreachable owners.
     """
-    if end.record.outcome not in {"timeout", "unavailable"}:
+    if end.record.outcome not in ("timeout", *call.vocabulary.refusals):
         return ""
     places = {each.place for each in call.works.values()}
     faults = {}
@@ -301,8 +302,13 @@ class _CriticalPath:
         self._holds = call.holds
         self._covering: dict[tuple[str, float], list[CallEvent]] = {}
         self._vocabulary = call.vocabulary
-        self._conditions = PlaceConditions(call.holds)
-        self._contended_until = {work: _contended_until(work) for work in call.works.values()}
+        self._conditions = PlaceConditions(call.holds, call.vocabulary)
+        self._last_contention = {
+            work: event
+            for work in call.works.values()
+            for event in work.events
+            if event.record.type in call.vocabulary.contention_waits
+        }
         self._legs = {
             work: list(_legs(work, end_s, call.vocabulary.hedged_requests, self._conditions))
             for work in call.works.values()
@@ -316,9 +322,11 @@ class _CriticalPath:
             return []
         seen.add(work)
         blames = self._in_leg(work, leg, at_s, seen)
-        is_lost_to_rival = not leg.wait and at_s < self._contended_until[work]
-        if is_lost_to_rival and not any(each.cause in OUTAGES for each in blames):
-            return [Blame(Cause.WAIT, (work.place,), self._vocabulary.term("contention").phrase)]
+        contention = self._last_contention.get(work)  # all earlier attempts lost to rivals
+        is_lost = contention and not leg.wait and at_s < contention.end_s
+        if contention and is_lost and not any(each.cause in OUTAGES for each in blames):
+            term = self._vocabulary.term(contention.record.type)
+            return [Blame(Cause.WAIT, (work.place,), term.phrase)]
         if all(each.cause in VAGUE for each in blames):
             return self._executions(work, at_s, leg.end_s) or blames
         return blames
@@ -553,15 +561,6 @@ def _resent(exchange: PeerExchange, at_s: float, leg: _Leg) -> Blame | None:
     times = "once" if len(resends) == 1 else f"{len(resends)} times"
     why = f"no answer until {sender} had resent the request {times}"
     return Blame(Cause.NO_ANSWER, (sender, exchange.peer), exchange.peer, why)
-
-
-def _contended_until(work: PlaceWork) -> float:
-    """Return when the last contention wait ended; minus infinity if there was none.
-
-    All attempts before that time lost to competing writes.
-    """
-    waits = (each.end_s for each in work.events if each.record.type == "contention")
-    return max(waits, default=-math.inf)
 
 
 def _without_request(work: PlaceWork, at_s: float, vocabulary: Vocabulary) -> Blame:

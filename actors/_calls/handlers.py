@@ -33,6 +33,7 @@ from actors._fields import (
 )
 from actors._trace_files.entries import RECORD, Entry
 from actors._trace_files.writer import DROPPED
+from actors._vocabulary import Vocabulary
 
 PASSES_MAX: Final = 20
 TRIP_MIN_S: Final = 2e-5  # sorts an arrival after the link handler that sent it
@@ -43,11 +44,6 @@ UNHANDLED: Final = "not handled in this trace"
 _IN_HANDLERS: Final = frozenset({"work", "note", "wait", "attempt", "answer", "decision"})
 _ENDINGS: Final = frozenset({"drop", "dead", "fail"})
 _OF_MESSAGES: Final = _ENDINGS | {"send", "deliver", "handle"}
-_OBJECTIONS: Final = {
-    "refused": "refused",
-    "newer": "has a newer record",
-    "expired": "not answered: too late, or the replica is not ready",
-}
 _CLIENT: Final = ""
 """Nodes do not name the client at the other end of a connection."""
 
@@ -90,7 +86,7 @@ def handlers_of(source: Source, chain: int) -> HandlerSteps:
     subjects = _Subjects(chain)
     for _ in range(PASSES_MAX):  # a link may be recorded later than its target, so reread
         known = subjects.count
-        search = _Search(subjects)
+        search = _Search(subjects, source.vocabulary)
         search.read(source())
         if subjects.count == known:
             break
@@ -180,7 +176,8 @@ class _Crossings:
 class _Search:
     """Collects a call's steps in one pass over all records."""
 
-    def __init__(self, subjects: _Subjects) -> None:
+    def __init__(self, subjects: _Subjects, vocabulary: Vocabulary) -> None:
+        self._vocabulary: Final = vocabulary
         self.steps: Final = OrderedDict[HandlerStep, None]()
         self.gaps: Final[set[str]] = set()
         self.crossings: Final = _Crossings()
@@ -252,7 +249,7 @@ class _Search:
         step = self._step_of(delivery)
         if not step.about and record[KIND] in {"work", "note"} and not is_end(record):
             step.about.append(record[TYPE])
-        objection = _objection_of(record)
+        objection = _objection_of(record, self._vocabulary)
         if objection and objection not in step.about:
             step.about.append(objection)
 
@@ -305,12 +302,12 @@ class _Search:
         return step
 
 
-def _objection_of(record: Record) -> str:
+def _objection_of(record: Record, vocabulary: Vocabulary) -> str:
     """Return why a replica rejected a request; empty if the record notes no rejection."""
     is_of_replica = record[CHAIN_ID] and record[CAUSE_ID] and not record[MESSAGE_ID]
-    if record[KIND] != "note" or not is_of_replica:
+    if record[KIND] != "note" or not is_of_replica or record[OUTCOME] not in vocabulary.objections:
         return ""
-    return _OBJECTIONS.get(record[OUTCOME], "")
+    return vocabulary.term(record[OUTCOME]).phrase
 
 
 def _step_of_reader(entry: Entry) -> HandlerStep:

@@ -33,7 +33,7 @@ from actors._fields import (
     is_end,
     is_hold,
 )
-from actors._old_phrases import with_old_terms
+from actors._old_phrases import combined
 from actors._trace import TraceLog
 from actors._trace_files.entries import RECORD, Entry, Filter, entries_of
 from actors._trace_files.reader import TraceReader
@@ -115,7 +115,7 @@ def files_as_source(
             entries = entries_of(reader, Filter(hops=hops, keys=keys), errors)
             yield from entries if reader.header.is_sampled else with_silences(entries)
 
-    return Source(read, with_old_terms(each.header.vocabulary for each in readers()))
+    return Source(read, combined(each.header.vocabulary for each in readers()))
 
 
 def memory_as_source(trace: TraceLog, chains: Iterable[int]) -> Source:
@@ -126,7 +126,7 @@ def memory_as_source(trace: TraceLog, chains: Iterable[int]) -> Source:
     older = sorted(each for each in kept if each[SEQ] < first or each[TYPE] == "Watched")
     entries = [(trace.anchor_s + each[AT], trace.node, each) for each in older]
     entries += with_silences((trace.anchor_s + each[AT], trace.node, each) for each in ring)
-    return Source(lambda: entries, with_old_terms([trace.vocabulary]))
+    return Source(lambda: entries, trace.vocabulary)
 
 
 def holds_between(source: Source, first_s: float, last_s: float) -> list[Entry]:
@@ -224,15 +224,14 @@ def _read(
 def worst_calls(source: Source, count: int, wanted: Filter, *, failed: bool) -> list[Entry]:
     """Return the end records of the slowest calls, or of the latest failed ones.
 
-    A request counts as a call unless it is part of a recorded call. Time that a blocking pop spends
-    waiting for an element is excluded.
+    A request counts as a call unless it is part of a recorded call. Idle waits are excluded.
     """
 
     def ranked() -> Iterator[tuple[float, Entry]]:
         blocked: dict[int, float] = {}
         for entry in source():
             _, node, record = entry
-            if record[TYPE] == "blocked":
+            if record[TYPE] in source.vocabulary.idle_waits:
                 blocked[record[CHAIN_ID]] = blocked.get(record[CHAIN_ID], 0.0) + record[TOOK]
             elif is_end(record):
                 took_s = record[TOOK] - blocked.pop(record[CHAIN_ID], 0.0)

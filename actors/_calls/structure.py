@@ -278,7 +278,7 @@ class CallStructure:
 def _reason_of(end: CallEvent | None, reasons: list[CallEvent]) -> str:
     """Return why a call failed, preferring the reason that the caller gave.
 
-    Clients up to 0.4.0 report no reason, so a node's reason is the fallback.
+    Old trace files have no reasons of clients, so a node's reason is the fallback.
     """
     if end is None or end.record.outcome == "ok" or not reasons:
         return ""

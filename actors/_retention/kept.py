@@ -32,7 +32,6 @@ from actors._fields import (
     is_in_story,
     subject_of,
 )
-from actors._old_phrases import with_old_terms
 from actors._retention.block import RecordBlock
 from actors._retention.followed import CALL_RECORDS_MAX, FollowedRequests
 from actors._retention.longest import ENTRY_BYTES, LongestEvents
@@ -65,7 +64,8 @@ class KeptCalls:
         self.fresh: Final[list[Any]] = []
         self.due_at = BLOCK_FIELDS
         self.on_notable: Callable[[list[Record]], None] | None = None
-        self.story: Final = KeptStory(with_old_terms([vocabulary]))
+        self.story: Final = KeptStory(vocabulary)
+        self._vocabulary: Final = vocabulary
         self._node: Final = node
         self._wake: Callable[[], None] | None = None
         self._followed: Final = FollowedRequests()
@@ -84,7 +84,7 @@ class KeptCalls:
 
     def add_to_story(self, record: Record) -> None:
         """Keep a record that `is_in_story`."""
-        self.story.add(episode_of(self._node, record, self.story.vocabulary))
+        self.story.add(episode_of(self._node, record, self._vocabulary))
 
     def pin(self, chain: int) -> None:
         """Keep the records of a call that is just ending, until `unpin`."""
@@ -161,7 +161,7 @@ class KeptCalls:
         for row, record in rows.items():
             chain = record[CHAIN_ID]
             took_s = record[TOOK]
-            if record[TYPE] == "blocked":  # a pop that waits for an element is not slow
+            if record[TYPE] in self._vocabulary.idle_waits:
                 blocked_s[chain] = blocked_s.get(chain, 0.0) + took_s
             elif is_end(record):
                 took_s -= blocked_s.get(chain, 0.0)
@@ -182,7 +182,7 @@ class KeptCalls:
         if group == "hold" and record[TYPE] == "Watched":
             self._watched.add(record)
             return
-        name = _delay_name(record, group) if took_s >= SLOW_S else ""
+        name = _delay_name(record, group, self._vocabulary) if took_s >= SLOW_S else ""
         if name:
             self._delays_s[name] = max(took_s, self._delays_s.get(name, 0.0))
         has_failed = is_end(record) and record[OUTCOME] != "ok"
@@ -230,7 +230,7 @@ def _group_of(record: Record) -> str:
     return "hold" if is_hold(record) else "wait"
 
 
-def _delay_name(record: Record, group: str) -> str:
+def _delay_name(record: Record, group: str, vocabulary: Vocabulary) -> str:
     """Return the name under which a delay is listed in `Watched` notes.
 
     A whole call gets an empty name, because its time may have been spent on another node.
@@ -239,7 +239,7 @@ def _delay_name(record: Record, group: str) -> str:
         return ""
     if record[KIND] == "fault":
         return "fault"
-    if record[TYPE] in {"Stall", "Busy", "disk", "journal"}:
+    if record[TYPE] in ("Stall", "Busy", *vocabulary.resource_waits):
         return record[TYPE].lower()
     return "" if group == "hold" else "request"
 

@@ -14,6 +14,7 @@ import msgpack
 
 from actors._errors import TraceFormatError
 from actors._fields import AT, TOOK, WAITED, ClockCheck
+from actors._old_phrases import OLD_VOCABULARY
 from actors._trace import Record, TraceRecord
 from actors._trace_files.clocks import check_of, last_check
 from actors._trace_files.compression import Content, compression_of
@@ -223,7 +224,7 @@ def _header_of(name: str, raw: Any) -> TraceHeader:
     if not -TIME_MAX_S < anchor_s < TIME_MAX_S:
         raise TraceFormatError(f"{name}: the anchor {anchor_s} is not a time")
     clock = check_of(raw.get("clock"), ClockCheck())
-    vocabulary = Vocabulary.of_json(raw.get("vocabulary", "{}"))
+    vocabulary = Vocabulary.of_json(raw["vocabulary"]) if "vocabulary" in raw else OLD_VOCABULARY
     is_sampled = raw.get("sample", 1) != 1
     return TraceHeader(node, boot_id, anchor_s, is_sampled, "keys" in raw, clock, vocabulary)
 

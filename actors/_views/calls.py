@@ -13,7 +13,7 @@ from actors._calls.explanation import explain, explanation_of, fault_text
 from actors._calls.search import Source, records_of, span_of, worst_calls
 from actors._calls.structure import CallEvent, CallStructure, PeerExchange, PlaceWork
 from actors._episodes import episode_of
-from actors._fields import ACTOR, BYTES, CHAIN_ID, KIND, LEAVES_OUT, OUTCOME, TOOK, TYPE
+from actors._fields import ACTOR, BYTES, CHAIN_ID, KIND, OUTCOME, TOOK, TYPE
 from actors._trace_files.entries import RECORD, Entry, Filter
 from actors._trace_files.writer import DROPPED
 from actors._views.lines import aligned, as_json, printable, time_text
@@ -45,6 +45,14 @@ def calls_in(source: Source, chains: Iterable[int]) -> Iterator[CallStructure]:
 def _steps(call: CallStructure) -> list[_ShownStep]:
     seen: set[PlaceWork] = set()
     return [step for root in call.roots for step in _of_work(root, "", 0, seen)]
+
+
+def _steps_and_decisions(call: CallStructure) -> list[_ShownStep]:
+    steps = _steps(call)
+    for each in call.decisions:
+        episode = episode_of(each.place, attrs.astuple(each.record), call.vocabulary)
+        steps.append(_ShownStep(1, each.end_s, each, f"{episode.what} {','.join(episode.peers)}"))
+    return steps
 
 
 def _in_order(groups: list[list[_ShownStep]]) -> list[_ShownStep]:
@@ -135,10 +143,7 @@ def _of_fault(fault: CallEvent, depth: int) -> _ShownStep:
 
 def tree(call: CallStructure) -> Iterator[str]:
     """Yield the steps as indented lines, followed by the explanation."""
-    steps = _steps(call)
-    for each in call.decisions:  # JSON output omits these, for backward compatibility
-        episode = episode_of(each.place, attrs.astuple(each.record), call.vocabulary)
-        steps.append(_ShownStep(1, each.end_s, each, f"{episode.what} {','.join(episode.peers)}"))
+    steps = _steps_and_decisions(call)
     yield f"chain {call.chain:x} at {time_text(steps[0].at_s)}"
     for step in steps:
         since_ms = (step.at_s - steps[0].at_s) * 1000
@@ -153,7 +158,7 @@ def tree_as_json(call: CallStructure) -> Iterator[str]:
 
     The step that ends the call also has the explanation, in `why`.
     """
-    for depth, at_s, event, text, _ in _steps(call):
+    for depth, at_s, event, text, _ in _steps_and_decisions(call):
         record = event.record
         yield json.dumps({
             "depth": depth, "message_id": f"{record.message_id:x}",
@@ -242,7 +247,7 @@ def missing_failures(source: Source) -> Iterator[str]:
     for _, node, record in source():
         if (
             record[KIND] == "decision"
-            and episode_of(node, record, source.vocabulary).code == LEAVES_OUT
+            and episode_of(node, record, source.vocabulary).code in source.vocabulary.omissions
         ):
             calls += record[BYTES]
         elif record[TYPE] == DROPPED and record[OUTCOME].isdecimal():

@@ -35,7 +35,6 @@ from actors._trace_files.writer import DROPPED
 from actors._views.lines import aligned, printable, time_text
 
 HEADINGS: Final = ("since", "key", "nodes", "event", "by", "outcome", "result", "chain", "stamp")
-LOCK_SUFFIX: Final = b":lock"
 NOTED_KEY_BYTES: Final = 100
 """The `Key` note of a reported call has at most this many bytes of its first key."""
 UNKNOWN: Final = "unknown"
@@ -67,7 +66,7 @@ def key_history(
     named.reverse()
     if not named:
         return []
-    calls = _LinkedCalls(source(), {entry[RECORD][CHAIN_ID] for entry, _ in named} - {0})
+    calls = _LinkedCalls(source, {entry[RECORD][CHAIN_ID] for entry, _ in named} - {0})
     history = []
     for key in dict.fromkeys(keys):
         entries = [entry for entry, its_key in named if its_key == key]
@@ -143,13 +142,13 @@ def _merged(entries: Iterable[Entry]) -> list[KeyHistoryRow]:
 class _LinkedCalls:
     """The calls that have one of the given trace ids, or that sent a request with such an id."""
 
-    def __init__(self, entries: Iterable[Entry], chains: set[int]) -> None:
+    def __init__(self, source: Source, chains: set[int]) -> None:
         self._ends: dict[int, Entry] = {}
         self._requests = {chain: {chain} for chain in chains}
         self._clears: dict[str, list[Entry]] = {}
         self._names = {name: name for name in map(client_name, chains)}
         """Maps default client names to the names that a scenario gave them."""
-        for entry in entries:
+        for entry in source():
             record = entry[RECORD]
             chain = record[CHAIN_ID]
             if record[KIND] in LINKS and (chain in chains or record[MESSAGE_ID] in chains):
@@ -160,13 +159,13 @@ class _LinkedCalls:
                 self._ends[chain] = entry
             if client_name(chain) in self._names and not record[ACTOR].startswith("/"):
                 self._names[client_name(chain)] = record[ACTOR]
-                if record[TYPE] == "clear":
+                if record[TYPE] in source.vocabulary.bulk_deletes:
                     self._clears.setdefault(record[ACTOR], []).append(entry)
 
     def join(self, events: Sequence[KeyHistoryRow], chains: set[int]) -> list[KeyHistoryRow]:
         """Add call details to a key's events, and return new rows for calls without an event."""
-        # A node that runs a call for a client, as the Redis port does, sends the requests under its
-        # own name. Copy the client's name to them from the call's event.
+        # A node that runs a call for a client sends the requests under its own name. Copy the
+        # client's name to them from the call's event.
         clients: dict[int, set[str]] = {}
         for event in events:
             end = self._ends.get(event.chain)
@@ -209,15 +208,17 @@ def _event_of_call(end: Entry) -> KeyHistoryRow:
     return KeyHistoryRow(begin_s, record[TYPE], record[CHAIN_ID], by, outcomes=outcomes, caller=by)
 
 
-def _without_polls(events: Iterable[KeyHistoryRow]) -> list[list[KeyHistoryRow]]:
+def _without_polls(
+    events: Iterable[KeyHistoryRow], locks: tuple[bytes, ...]
+) -> list[list[KeyHistoryRow]]:
     """Group the repeated attempts of each client that waits for a lock."""
     groups = []
     polls: dict[object, list[KeyHistoryRow]] = {}
     for each in events:
         group: list[KeyHistoryRow] = []
-        if each.key.endswith(LOCK_SUFFIX) and each.is_write:
+        if each.key.endswith(locks) and each.is_write:
             polls.clear()
-        elif each.key.endswith(LOCK_SUFFIX):
+        elif each.key.endswith(locks):
             same = each.key, each.caller, each.event, each.result, frozenset(each.outcomes.values())
             group = polls.setdefault(same, group)
         if not group:
@@ -226,10 +227,12 @@ def _without_polls(events: Iterable[KeyHistoryRow]) -> list[list[KeyHistoryRow]]
     return groups
 
 
-def table(events: Sequence[KeyHistoryRow], keys: Sequence[bytes]) -> Iterator[str]:
-    """Format the events as a table. Differing outcomes are listed in the order of the nodes."""
+def table(
+    events: Sequence[KeyHistoryRow], keys: Sequence[bytes], locks: tuple[bytes, ...]
+) -> Iterator[str]:
+    """Format the events, given the suffixes of locks. Outcomes are in the order of the nodes."""
     rows: list[Sequence[str]] = [HEADINGS]
-    for each, *repeats in _without_polls(events):
+    for each, *repeats in _without_polls(events, locks):
         nodes, outcomes = zip(*sorted(each.outcomes.items()), strict=True)
         outcome = outcomes[0] if len(set(outcomes)) == 1 else ",".join(outcomes)
         event = f"{each.event} ({1 + len(repeats)} times)" if repeats else each.event

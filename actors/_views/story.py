@@ -22,7 +22,7 @@ from actors._trace import Kind, TraceRecord
 from actors._trace_files.boots import TracedBoot
 from actors._trace_files.entries import Entry, Filter
 from actors._views.lines import WALL_FROM, aligned, printable, time_text
-from actors._vocabulary import Vocabulary
+from actors._vocabulary import Term, Vocabulary
 
 LINES: Final = 50
 EPISODES_MAX: Final = 100_000
@@ -30,7 +30,15 @@ NAMES_MAX: Final = 5
 NODES_GAP_S: Final = 0.5  # nodes that start or end further apart get separate lines
 HEADINGS: Final = ("since", "for s", "nodes", "actor", "decision")
 
-_STOPS: Final = "stops"
+ENDS: Final = Vocabulary(
+    {
+        "stops": Term("stops"),
+        "exits_after_a_crash": Term("exits after a crash"),
+        "disappears": Term("disappears without a shutdown"),
+        "trace_ends": Term("trace ends without a shutdown: died, or still running"),
+    }
+)
+"""The terms for the end of a boot."""
 
 
 @attrs.frozen
@@ -152,8 +160,8 @@ def episodes_in(entries: Iterable[Entry], vocabulary: Vocabulary) -> Iterator[Ep
         elif record.kind == Kind.RESTART:
             crashed[node].discard(record.actor)
         elif record.kind == Kind.DECISION and record.actor == f"/{node}":
-            if record.type == _STOPS and crashed[node]:
-                record = attrs.evolve(record, type="exits after a crash")
+            if record.type == "stops" and crashed[node]:
+                record = attrs.evolve(record, type="exits_after_a_crash")
             crashed[node].clear()
         yield episode_of(node, attrs.astuple(record), vocabulary)
 
@@ -162,13 +170,9 @@ def ends_of(boots: Sequence[TracedBoot], wanted: Filter) -> Iterator[Entry]:
     """Yield a decision for the end of each boot, since a killed node cannot record one."""
     latest = {boot.node: boot for boot in boots}
     for boot in boots:
-        if boot.has_stopped:
-            what = _STOPS
-        elif boot is latest[boot.node]:
-            what = "trace ends without a shutdown: died, or still running"
-        else:
-            what = "disappears without a shutdown"
-        record = sys.maxsize, 0.0, "decision", f"/{boot.node}", 0, 0, 0, 0, what, 0, 0.0, 0.0, "", 0
+        code = "trace_ends" if boot is latest[boot.node] else "disappears"
+        code, path = "stops" if boot.has_stopped else code, f"/{boot.node}"
+        record = sys.maxsize, 0.0, "decision", path, 0, 0, 0, 0, code, 0, 0.0, 0.0, "{}", 0
         if boot.boot_id and any(wanted.of_file(boot.node, [record])):
             yield boot.last_s, boot.node, record
 
@@ -191,7 +195,7 @@ def _event_of(episode: Episode) -> Hashable:
 def table(story: Story) -> Iterator[str]:
     """Yield the story as a text table, with a notice if it is empty or truncated."""
     if not story.episodes:
-        yield "no decisions: nothing happened, or the files are from a release before 0.4.0"
+        yield "no decisions were recorded"
         return
     if story.is_cut:
         yield "... earlier lines are omitted: see --story N and --until TIME"

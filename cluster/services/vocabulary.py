@@ -9,6 +9,7 @@ import enum
 from typing import Final
 
 from actors.calls import Cause, Term, Vocabulary
+from cluster.core.storage.record import LOCK_SUFFIX
 
 
 class _Code(enum.Enum):
@@ -58,6 +59,7 @@ class Decision(_Code):
         "hears of further clients that lose or regain"
     )
     LEAVES_OUT_FAILED_CALLS = Term("leaves out failed calls, as there are too many")
+    REFUSES_MANY_CONNECTIONS = Term("refuses many connections", hides_calls=True)
     # The ring
     ADOPTS_RING = _of_ring(" of")
     BEGINS_TO_ADD = _of_ring(", a change that adds")
@@ -159,12 +161,25 @@ _WAITS: Final = {
     "a connection": Term("a connection", cause=Cause.CONNECTING, is_indirect=True),
 }
 """Clients report these codes too. Any other wait is shown as it was recorded."""
+_OBJECTIONS: Final = {
+    "refused": Term("refused"),
+    "newer": Term("has a newer record"),
+    "expired": Term("not answered: too late, or the replica is not ready"),
+}
 
 VOCABULARY: Final = Vocabulary(
-    {each.code: each.value for each in (*Decision, *ProblemCode)} | _WAITS,
+    {each.code: each.value for each in (*Decision, *ProblemCode)} | _WAITS | _OBJECTIONS,
     entry_actors=["front_door", "replicator"],
     peer_actors=["peers"],
     requests=["ClientRequest"],
     direct_requests=["DirectRead", "DirectWrite"],
     hedged_requests=["Read"],
+    idle_waits=["blocked"],
+    contention_waits=["contention"],
+    resource_waits=["disk", "journal"],
+    objections=_OBJECTIONS,
+    refusals=["unavailable"],
+    bulk_deletes=["clear"],
+    lock_suffixes=[LOCK_SUFFIX.decode()],
+    omissions=[Decision.LEAVES_OUT_FAILED_CALLS.code],
 )

@@ -4,6 +4,7 @@ import heapq
 import random
 
 from actors.tracing import TraceLog
+from cluster.services.vocabulary import VOCABULARY
 
 PATH = "/n1/replicator"
 
@@ -13,7 +14,9 @@ class Coordinator:
 
     def __init__(self, seed=0):
         self.now = 0.0
-        self.trace = TraceLog("n1", prefix=1, capacity=1, clock=lambda: self.now)
+        self.trace = TraceLog(
+            "n1", prefix=1, capacity=1, clock=lambda: self.now, vocabulary=VOCABULARY
+        )
         self.records = {}
         self.notable = set()
         self._random = random.Random(seed)

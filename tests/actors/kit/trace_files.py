@@ -5,6 +5,7 @@ import io
 
 from actors.__main__ import main
 from actors.tracing import TraceLog, write_ring
+from cluster.services.vocabulary import VOCABULARY
 
 CHAIN = 0xABC
 
@@ -18,7 +19,14 @@ def add(trace, at, kind, actor, message_id=0, *, cause=0, chain=CHAIN, type_name
 
 
 def log(node="n1", *, prefix=1, anchor_s=1000.0, boot_id=1):
-    return TraceLog(node, prefix=prefix, clock=lambda: 0.0, anchor_s=anchor_s, boot_id=boot_id)
+    return TraceLog(
+        node,
+        prefix=prefix,
+        clock=lambda: 0.0,
+        anchor_s=anchor_s,
+        boot_id=boot_id,
+        vocabulary=VOCABULARY,
+    )
 
 
 def handled(trace, at, actor, message_id, *, waited=0.001, took=0.002, **more):

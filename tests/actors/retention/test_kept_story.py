@@ -4,14 +4,14 @@ import random
 
 import pytest
 
-from actors._old_phrases import with_old_terms
+from actors._old_phrases import OLD_VOCABULARY
 from actors._retention.story import RECORDS_MAX, UNMERGED_MAX
 from actors._views.story import episodes_in, gather
 from actors.tracing import TraceLog
 
 VERDICTS = ("suspects", "declares dead", "declares alive")
 SUMS = ("keeps hints for", "replays hints to")
-OLD = with_old_terms([])
+OLD = OLD_VOCABULARY
 
 
 def kept(trace):
@@ -22,7 +22,9 @@ def kept(trace):
 class Nodes:
     def __init__(self, *names):
         self.now = 0.0
-        self.traces = [TraceLog(name, prefix=0, clock=lambda: self.now) for name in names]
+        self.traces = [
+            TraceLog(name, prefix=0, clock=lambda: self.now, vocabulary=OLD) for name in names
+        ]
 
     def kept_story(self, *period):
         episodes = [each for trace in self.traces for each in kept(trace)]

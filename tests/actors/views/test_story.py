@@ -12,7 +12,7 @@ from collections import Counter
 
 import pytest
 
-from actors._old_phrases import with_old_terms
+from actors._old_phrases import OLD_VOCABULARY
 from actors._views import story
 from tests.actors.kit.trace_files import add, log, run, save
 
@@ -26,7 +26,7 @@ def record(at_s, node, what, peer="", amount=0, *, kind="decision", actor="", ch
 
 
 def lines_of(entries):
-    vocabulary = with_old_terms([])
+    vocabulary = OLD_VOCABULARY
     return story.gather(story.episodes_in(entries, vocabulary), vocabulary, 1000).episodes
 
 
@@ -175,7 +175,8 @@ def test_each_boot_ends_once_however_many_files_it_has(tmp_path, capsys):
         (3, "stops"),
         (4, "trace"),
     ]
-    assert run(capsys, *files, "--story", "--json")[1] == []
+    rows = map(json.loads, run(capsys, *files, "--story", "--json")[1])
+    assert [row["kind"] for row in rows] == ["disappears", "stops", "trace_ends"]
 
 
 @pytest.mark.parametrize(
