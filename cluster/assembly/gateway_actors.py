@@ -50,6 +50,7 @@ from cluster.redis.port.reports.server import Reports, settings_of
 from cluster.redis.port.scripts import Scripts
 from cluster.redis.port.transactions.execution import Transactions
 from cluster.services.asking import ask
+from cluster.services.call_records import RefusedConnections
 from cluster.services.messages.peers import GetMembers, Members
 from cluster.services.replicator.replica_reader import ReplicaReader
 from cluster.services.ring_automation.absence_tender import ABSENCE_TENDER, AbsenceTender
@@ -199,6 +200,7 @@ def _http(wiring: Wiring, gateway: GatewayParts) -> HttpActor:
         registry=wiring.registry,
         connections_max=gateway.budget.http,
         certificates=gateway.certificates,
+        on_refused=RefusedConnections(wiring.node, "http").record,
     )
 
 

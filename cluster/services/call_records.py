@@ -9,12 +9,34 @@ from cluster.core.messages.operations import DirectRead, DirectWrite
 from cluster.core.telemetry.calls import NO_NODE, OK, SLOW_S, Call
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.core.types import Level
+from cluster.services.decisions import record_decision
 from cluster.services.node_context import NodeContext
-from cluster.services.vocabulary import VOCABULARY
+from cluster.services.vocabulary import VOCABULARY, Decision
 
 KEY_BYTES_MAX: Final = 100
+REFUSALS_PER_S: Final = 20
 _DIRECT: Final = (DirectRead.__name__, DirectWrite.__name__)
 _LINK_FIELDS: Final = {"attempt": "message_id", "note": "bytes"}
+
+
+class RefusedConnections:
+    """Traces the connections that one port refuses as failed calls, up to `REFUSALS_PER_S`."""
+
+    def __init__(self, node: NodeContext, actor: str) -> None:
+        self._node: Final = node
+        self._path: Final = f"/{node.node_id}/{actor}"
+        self._second = self._count = 0
+
+    def record(self, reason: str) -> None:
+        """Trace a refusal. Beyond the limit, tell the story once per second that there are more."""
+        node, now = self._node, self._node.environment.now()
+        self._count = self._count + 1 if self._second == int(now) else 1
+        self._second = int(now)
+        if self._count <= REFUSALS_PER_S:
+            call = Call("CONNECT", now, now, chain=node.new_id(), outcome="refused", reason=reason)
+            record_call(node.trace, self._path, call, now)
+        elif self._count == REFUSALS_PER_S + 1:
+            record_decision(node.trace, self._path, Decision.REFUSES_MANY_CONNECTIONS)
 
 
 def note_call(node: NodeContext, actor: str, call: Call, now: float, client: str = "") -> None:

@@ -63,6 +63,7 @@ from cluster.net.compressed_connection import compressed
 from cluster.net.handshake import HANDSHAKE_TIMEOUT_S, Ask, Seal, accept_handshake, dial_handshake
 from cluster.net.interface import AcceptedConnection, Connection, Keep
 from cluster.net.websocket.pending_handshakes import PendingHandshakes
+from cluster.services.call_records import RefusedConnections
 from cluster.services.decisions import DecisionSums, SumsDue
 from cluster.services.inboxes import ToFrontDoor
 from cluster.services.messages.front_door import (
@@ -225,6 +226,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
 
     def __init__(self, node: NodeContext, options: FrontDoorOptions) -> None:
         self._node: Final = node
+        self._refused: Final = RefusedConnections(node, "front_door")
         self._options: Final = options
         self._local: LocalNode | None = None
         self._distant: list[str] = []
@@ -413,12 +415,16 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             seal = await admit(hello, ask)
             if not isinstance(seal, Reject):
                 self._pending_handshakes.leave(pending)
+            elif hello.role == ROLE_CLIENT:
+                self._refused.record(seal.reason)
             return seal
 
         def judged(hello: Hello) -> Welcome | Reject:
             answer = self._answer(hello, number)
             if isinstance(answer, Reject):
                 self._metrics.refused(hello)
+                if hello.role == ROLE_CLIENT and not self._clients.is_closed:
+                    self._refused.record(answer.reason)
             return answer
 
         try:

@@ -7,6 +7,7 @@ client can connect from then on. A node that starts again in the same process ke
 """
 
 import socket
+from collections.abc import Callable
 from typing import Final, TypeAlias
 
 import trio
@@ -49,6 +50,7 @@ class HttpActor(Behaviour[MembersChanged]):
         registry: for metrics of connections.
         connections_max: most open connections; see `HttpServer`.
         certificates: TLS of the connections; None serves without TLS.
+        on_refused: see `HttpServer`.
     """
 
     def __init__(
@@ -61,13 +63,14 @@ class HttpActor(Behaviour[MembersChanged]):
         registry: Registry,
         connections_max: int = CONNECTIONS_MAX,
         certificates: Certificates | None = None,
+        on_refused: Callable[[str], None] = lambda _: None,
     ) -> None:
         self._events: Final = events
         self._client: Final = client
         self._peers: Final = peers
         self._listeners: Final = listeners
         self._server: Final = HttpServer(
-            app, registry, connections_max, certificates, HEALTH_CHECKS
+            app, registry, connections_max, certificates, HEALTH_CHECKS, on_refused=on_refused
         )
         self._stopped: Final = trio.Event()
 

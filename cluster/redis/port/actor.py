@@ -332,7 +332,7 @@ class RedisActor(Behaviour[ToRedisPort]):
         try:
             if not self._admit(stranger):
                 outcome = "refused"
-                self._services.reports.log.record_refused(_AT_LIMIT)
+                self._services.reports.log.refused.record(_AT_LIMIT)
                 await _end(tcp, MAX_CLIENTS)
                 return
             self._open[number] = None
@@ -366,7 +366,7 @@ class RedisActor(Behaviour[ToRedisPort]):
 
     def _send_away(self, stranger: _Stranger) -> None:
         self._outcomes[stranger.number] = "refused"
-        self._services.reports.log.record_refused(_AT_LIMIT)
+        self._services.reports.log.refused.record(_AT_LIMIT)
         stranger.stream.close()
 
     async def _opened(self, tcp: RespStream) -> RespStream | None:
@@ -393,7 +393,7 @@ class RedisActor(Behaviour[ToRedisPort]):
         if refusal is None:
             self._strangers.leave(stranger)
             return None
-        self._services.reports.log.record_refused(refusal)
+        self._services.reports.log.refused.record(refusal)
         if client.principal is not None:
             self._places.take(client.number, client.principal)  # it keeps the place that it had
         return refusal

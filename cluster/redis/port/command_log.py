@@ -43,7 +43,7 @@ from cluster.redis.core.ordered.pieces import name_of
 from cluster.redis.core.ordered.transactions import Words, command_of
 from cluster.redis.port.client import RespClient
 from cluster.redis.port.parsing import TooLarge
-from cluster.services.call_records import record_call
+from cluster.services.call_records import RefusedConnections, record_call
 from cluster.services.messages.front_door import KeysUsed
 from cluster.services.node_context import NodeContext
 
@@ -205,6 +205,7 @@ class CommandLog:
         self._trace: Final = node.trace
         self._spans: Final = node.spans
         self._path: Final = f"/{node.node_id}/resp"
+        self.refused: Final = RefusedConnections(node, "resp")
         self._totals: Final = {x.word: _CommandTotals(x.name.upper()) for x in COMMANDS.values()}
         self._spelled: Final = self._totals | {x.name.encode(): x for x in self._totals.values()}
         self._unknown: Final = _CommandTotals("UNKNOWN")
@@ -376,15 +377,6 @@ class CommandLog:
         now = self.now()
         ended = Call(name, now, now, chain=self.node.new_id(), outcome="lost", reason=_DROPPED)
         record_call(self._trace, self._path, ended, now)
-
-    def record_refused(self, reason: str) -> None:
-        """Record a refused connection as a failed call, within the limit for slow ones."""
-        now = self.now()
-        if self._is_listed(now, 0.0):
-            self._listed += 1
-            chain = self.node.new_id()
-            ended = Call("CONNECT", now, now, chain=chain, outcome="refused", reason=reason)
-            record_call(self._trace, self._path, ended, now)
 
     def _is_listed(self, now: float, took_s: float) -> bool:
         """Whether a slow call goes into the slow lists. Each second begins a new count."""

@@ -14,7 +14,7 @@ it may still gets answers to health checks: a supervisor that gets none would re
 import contextlib
 import math
 import socket
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
 import trio
@@ -73,6 +73,7 @@ class HttpServer:
             never more than `connections_max` more.
         certificates: TLS of the connections; None serves without TLS.
         checks: paths that are served to refused connections, too.
+        on_refused: called with the reason for each request that is refused for lack of room.
     """
 
     def __init__(
@@ -82,7 +83,10 @@ class HttpServer:
         connections_max: int = CONNECTIONS_MAX,
         certificates: Certificates | None = None,
         checks: Collection[str] = (),
+        *,
+        on_refused: Callable[[str], None] = lambda _: None,
     ) -> None:
+        self._on_refused: Final = on_refused
         self._app: Final = app
         self._certificates: Final = certificates
         self._connections_max: Final = connections_max
@@ -248,6 +252,8 @@ class HttpServer:
 
         async def app(scope: Scope, receive: Receive, send: Send) -> None:
             answer = self._app if scope["path"] in self._checks else refusal
+            if answer is refusal:
+                self._on_refused(words)
             await answer(scope, receive, send)
 
         with trio.move_on_after(REFUSAL_S):
