@@ -554,7 +554,7 @@ async def _memory(services: Services, client: RespClient, arguments: Sequence[by
 @HANDLERS.executes("object")
 async def _object(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     subcommand, key = arguments
-    return inspect(await _read_cell(services, prefix_of(client.database) + key), subcommand)
+    return inspected(await _read_cell(services, prefix_of(client.database) + key), subcommand)
 
 
 async def _read_cell(services: Services, key: bytes) -> KeyCell:
@@ -570,6 +570,8 @@ def inspected(cell: KeyCell, subcommand: bytes) -> Answer:
         return inspect(cell, subcommand)
     except CommandError as error:
         return error.problem
+    finally:
+        cell.release()
 
 
 def usage_of(key: bytes, cell: KeyCell) -> int | None:

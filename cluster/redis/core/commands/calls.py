@@ -14,6 +14,7 @@ release 0.1.0 do not read the terms, and only check the condition of the request
 """
 
 import random
+import struct
 from collections.abc import Callable, Sequence
 from itertools import chain
 from typing import Final, TypeAlias
@@ -94,6 +95,8 @@ _FORMAT: Final = 1
 _HEAD: Final = bytes((BYTES, _FORMAT))
 _UINT32_BYTES: Final = 4
 _UINT64_BYTES: Final = 8
+_size_at: Final = struct.Struct(">I").unpack_from
+_INCOMPLETE: Final = "the calls are not complete"
 
 
 class CallError(CoreError):
@@ -143,7 +146,10 @@ def calls_of_body(body: bytes) -> tuple[list[Call], int, bytes | None]:
         raise CallError("the calls have a format that this release does not know")
     at = len(_HEAD) + _UINT64_BYTES
     value_max = int.from_bytes(body[len(_HEAD) : at], "big")
-    calls, at = _calls_from(body, at)
+    try:
+        calls, at = _calls_from(body, at)
+    except struct.error:
+        raise CallError(_INCOMPLETE) from None
     for call in calls:
         command = COMMANDS.get(call[0].decode("latin-1")) if call else None
         if command is None or command.function is None:
@@ -154,33 +160,26 @@ def calls_of_body(body: bytes) -> tuple[list[Call], int, bytes | None]:
 
 
 def _calls_from(body: bytes, at: int) -> tuple[list[Call], int]:
-    """Read the calls from a position on; returns the position after them, too."""
-
-    def size() -> int:
-        nonlocal at
-        at += _UINT32_BYTES
-        if at > len(body):
-            raise CallError("the calls are not complete")
-        return int.from_bytes(body[at - _UINT32_BYTES : at], "big")
-
-    def word() -> bytes:
-        nonlocal at
-        length = size()
-        at += length
-        if at > len(body):
-            raise CallError("the calls are not complete")
-        return body[at - length : at]
-
-    count, words_left = size(), WORDS_MAX
+    """Read the calls from a position on, and the position after them; raises `struct.error`."""
+    (count,), words_left = _size_at(body, at), WORDS_MAX
+    at += _UINT32_BYTES
     if not 0 < count <= CALLS_MAX:
         raise CallError(f"a request has 1 to {CALLS_MAX} commands on a key, not {count}")
     calls = list[Call]()
     for _ in range(count):
-        word_count = size()
+        (word_count,) = _size_at(body, at)
+        at += _UINT32_BYTES
         words_left -= word_count
         if words_left < 0:
             raise CallError(f"commands on a key have at most {WORDS_MAX} words in one step")
-        calls.append([word() for _ in range(word_count)])
+        words = []
+        for _ in range(word_count):
+            start = at + _UINT32_BYTES
+            at = start + _size_at(body, at)[0]
+            words.append(body[start:at])
+        calls.append(words)
+    if at > len(body):
+        raise CallError(_INCOMPLETE)
     return calls, at
 
 
@@ -221,6 +220,7 @@ def execute(calls: Sequence[Call], cell: KeyCell, *, is_sent: bool = False) -> C
         elif isinstance(answer, list | dict | SetMembers):
             cell.handled += len(answer)
         answers.append(answer)
+    cell.release()
     return CallOutcome(cell.body, cell.expiry_ms, cell.is_changed, answers)
 
 

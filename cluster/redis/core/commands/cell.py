@@ -19,6 +19,7 @@ from cluster.core.storage.claims import is_claim
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN, body_of_integer, integer_of_body
 from cluster.core.storage.record import BYTES, STR
 from cluster.core.types import CoreError
+from cluster.redis.core.commands import recent
 from cluster.redis.core.commands.answers import ErrorCause, Problem
 from cluster.redis.core.commands.packed import (
     TYPE_NAMES,
@@ -203,14 +204,13 @@ class KeyCell:
 
     def type_name(self) -> str:
         """The answer to TYPE."""
-        body = self.body
-        if body is None:
+        if self.is_absent:
             return "none"
         with suppress(CommandError):
             self.string()
             return "string"
         with suppress(NoCollectionError):
-            return TYPE_NAMES[type(collection_of(body))]
+            return TYPE_NAMES[type(self._collection())]
         return "msgpack"
 
     def string(self) -> bytes | None:
@@ -276,18 +276,26 @@ class KeyCell:
         """
         if self.is_absent:
             return kind()
-        if self._unpacked is None:
-            assert self._body is not None, "it is not absent"
-            try:
-                if items_in(self._body) > MEMBERS_MAX:
-                    raise CommandError(TOO_MANY)
-                self._unpacked = collection_of(self._body)
-            except NoCollectionError:
-                raise CommandError(WRONG_TYPE) from None
-        found = self._unpacked
+        try:
+            if (len(self._unpacked or ()) or items_in(self._body or b"")) > MEMBERS_MAX:
+                raise CommandError(TOO_MANY)
+            found = self._collection()
+        except NoCollectionError:
+            raise CommandError(WRONG_TYPE) from None
         if type(found) is not kind:
             raise CommandError(WRONG_TYPE)
         return found
+
+    def _collection(self) -> Collection:
+        if self._unpacked is None:
+            assert self._body is not None, "it is not absent"
+            self._unpacked = recent.take(self._body) or collection_of(self._body)
+        return self._unpacked
+
+    def release(self) -> None:
+        """Leave a large collection to the next cell with the same body, which may be this one."""
+        if self._unpacked and (body := self.body) and recent.put(body, self._unpacked):
+            self._unpacked = None
 
     def keep(self, collection: Collection) -> None:
         """Replace the value by a collection; an empty one deletes the key.

@@ -14,10 +14,12 @@ empty collection does not exist: its key is deleted. `interface` explains their 
 """
 
 import random
+from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import compress, repeat
-from operator import eq
+from math import isnan
+from operator import eq, itemgetter
 from types import NoneType
 from typing import Any, Final, TypeAlias, TypeVar
 
@@ -30,6 +32,8 @@ _V = TypeVar("_V")
 
 Ranked: TypeAlias = tuple[float, bytes]
 """Score and member, which is the order of a sorted set."""
+_SCORE: Final = itemgetter(0)
+_MOVED_MAX: Final = 100
 
 
 class List(list[bytes]):
@@ -108,31 +112,67 @@ class Set(_Names[None]):
 
 
 class SortedSet(_Names[float]):
-    """Members and their scores, in no order."""
+    """Members and their scores, in no order. Change it only by `update` and `remove`."""
 
-    __slots__ = ()
+    _order: list[Ranked] | None = None
+    """The sorted members, once a command has needed them."""
+
+    def update(self, pairs: Iterable[tuple[bytes, float]], /) -> None:  # type: ignore[override]
+        """Set the scores of members."""
+        scores = dict(pairs)
+        self._unsort(scores)
+        super().update(scores)
+        if self._order is not None:
+            for name, score in scores.items():
+                insort(self._order, (score, name))
+
+    def remove(self, names: Iterable[bytes], /) -> None:
+        """Remove members."""
+        self._unsort(distinct := dict.fromkeys(names))
+        super().remove(distinct)
+
+    def _unsort(self, names: Mapping[bytes, object]) -> None:
+        """Take members out of the order. If they are many, it is cheaper to sort again."""
+        if self._order is None or len(names) > _MOVED_MAX:
+            self._order = None
+            return
+        for name in names:
+            if name in self and not isnan(self[name]):
+                del self._order[self.rank(name, self[name])]
+
+    def _sorted(self) -> list[Ranked]:
+        if self._order is None:
+            scores = self.values()  # the SDK can store NaN, which has no place in the order
+            rows = compress(zip(scores, self, strict=True), map(eq, scores, scores))
+            self._order = sorted(sorted(rows, key=_SCORE))  # floats compare faster than pairs
+        return self._order
+
+    def _places(self, min_score: float, max_score: float) -> slice:
+        order = self._sorted()
+        return slice(bisect_left(order, (min_score,)), bisect_right(order, max_score, key=_SCORE))
 
     def by_score(
         self, min_score: float, max_score: float, *, is_reversed: bool, skip: int = 0
     ) -> list[Ranked]:
         """The members within a range of scores."""
-        found = [(score, name) for name, score in self.items() if min_score <= score <= max_score]
-        return sorted(found, reverse=is_reversed)[skip:]
+        found = self._sorted()[self._places(min_score, max_score)]
+        return found[-1 - skip :: -1] if is_reversed else found[skip:]
 
     def count(self, min_score: float, max_score: float) -> int:
         """How many members `by_score` would give."""
-        return sum([min_score <= score <= max_score for score in self.values()])
+        return len(range(len(self))[self._places(min_score, max_score)])
 
     def rank(self, name: bytes, score: float) -> int:
         """The place of a member."""
-        return sum(map((score, name).__gt__, zip(self.values(), self, strict=True)))
+        return bisect_left(self._sorted(), (score, name))
 
     def by_name(
         self, start: bytes, stop: bytes | None, *, is_reversed: bool, skip: int = 0
     ) -> list[Ranked]:
         """The members within a range of names."""
-        names = [name for name in self if start <= name and (stop is None or name < stop)]
-        return sorted([(self[name], name) for name in names], reverse=is_reversed)[skip:]
+        rows = self._sorted()
+        found = [row for row in rows if start <= row[1] and (stop is None or row[1] < stop)]
+        return found[-1 - skip :: -1] if is_reversed else found[skip:]
 
 
 Collection: TypeAlias = list[bytes] | Hash | Set | SortedSet

@@ -1,6 +1,6 @@
 """SETBIT, GETBIT, BITCOUNT, BITPOS, and the operations of BITOP."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence, Sized
 from operator import and_, or_, xor
 from typing import Final
 
@@ -19,6 +19,9 @@ _OPERATIONS: Final[Mapping[bytes, Callable[[int, int], int]]] = {
     b"OR": or_,
     b"XOR": xor,
 }
+_BLOCK_BITS: Final = 8192 * BYTE_BITS
+_BLOCK_WITHOUT: Final = [byte * (_BLOCK_BITS // BYTE_BITS + 1) for byte in (b"\xff", b"\0")]
+"""The bytes around a block without a 0, and without a 1. BITPOS skips those by one comparison."""
 _INVERTED: Final = bytes(reversed(range(256)))
 
 
@@ -117,7 +120,7 @@ def _unit_in(words: Sequence[bytes]) -> int:
     return _UNIT_BITS[unit]
 
 
-def _bits_between(string: bytes, first: int, last: int, unit_bits: int) -> range:
+def _bits_between(string: Sized, first: int, last: int, unit_bits: int) -> range:
     """The bits of a string from one unit to another; negative ones count from the end."""
     length = len(string) * BYTE_BITS // unit_bits
     first, last = (max(0, at + length) if at < 0 else at for at in (first, last))
@@ -144,9 +147,9 @@ def bitpos(cell: Value, arguments: Sequence[bytes]) -> Answer:
     bounds = arguments[1:]
     if wanted not in (0, 1):
         raise CommandError("ERR The bit argument must be 1 or 0.")
-    string = cell.string()
-    if string is None:
+    if cell.is_absent:
         return -1 if wanted else 0
+    string = cell.peek()
     if bounds[3:]:
         raise CommandError(SYNTAX)
     first = integer(bounds[0]) if bounds else 0
@@ -155,10 +158,13 @@ def bitpos(cell: Value, arguments: Sequence[bytes]) -> Answer:
     bits = _bits_between(string, first, integer(bounds[1]) if has_end else -1, unit_bits)
     if not bits:
         return -1
-    matches = read_bits(string if wanted else string.translate(_INVERTED), bits)
-    if not matches and (wanted or has_end):
-        return -1
-    return bits.stop - matches.bit_length()  # without an end, the 0 behind the string counts
+    for start in cell.counted(bits[::_BLOCK_BITS]):
+        if string.startswith(_BLOCK_WITHOUT[wanted], start // BYTE_BITS):
+            continue
+        block = range(start, min(start + _BLOCK_BITS, bits.stop))
+        if matches := read_bits(string, block) ^ (0 if wanted else (1 << len(block)) - 1):
+            return block.stop - matches.bit_length()
+    return -1 if wanted or has_end else bits.stop  # without an end, the 0 behind the string counts
 
 
 def combined(operation: bytes, strings: Iterable[bytes], count: int) -> bytes:

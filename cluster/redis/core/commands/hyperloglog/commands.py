@@ -48,6 +48,6 @@ def _union_of(strings: Iterable[bytes | None]) -> tuple[bytes, bool]:
     has_dense = False
     for string in strings:
         if string is not None:
-            sketch = union(sketch, sketch_in(string))
+            sketch = sketch_in(string) if sketch is EMPTY else union(sketch, sketch_in(string))
             has_dense |= is_dense(string)
     return sketch, has_dense
