@@ -38,6 +38,8 @@ _CONTAINER: Final = "the container's limit"
 FOLLOW_S: Final = 1.0
 """How often the limits are read again. The system does not announce a change."""
 
+KEPT_FREE_BYTES: Final = 8 << 20
+
 RELEASE_S: Final = 1.0
 RELEASE_PAUSES: Final = 100
 """Free memory is given back at most this often, and after a pause this many times as long as it
@@ -177,6 +179,15 @@ class SystemMemory:
                 self._limits = system_limits(self._root)
             if self.container.size_bytes != before_bytes:
                 on_change(self.container)
+
+
+def keep_free_buffers() -> None:
+    """Let glibc keep the buffers of a large command for the next one, which saves page faults.
+
+    It keeps twice the size of the largest mapped block that was freed; see mallopt(3). That is too
+    little if the block was a value, because a write makes several copies of it.
+    """
+    bytes(KEPT_FREE_BYTES // 2)
 
 
 async def release_free_memory(machine: MachineMemory) -> None:

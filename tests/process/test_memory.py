@@ -3,7 +3,10 @@
 import ctypes
 import errno
 import os
+import platform
 import resource
+import subprocess
+import sys
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -235,3 +238,23 @@ async def test_free_memory_is_given_back_after_growth_and_when_little_is_left(mo
         heap.spare = 100 * MIB
         assert await resident_mib_after(used=500, free=20) == 500
         nursery.cancel_scope.cancel()
+
+
+COPYING = """
+import resource
+from cluster.process.memory import keep_free_buffers
+
+keep_free_buffers()
+for _ in range(3):
+    before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
+    [b"v" * size for size in [{size}] * 6]
+print(resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="other allocators have other rules")
+@pytest.mark.parametrize("size", [MIB // 5, MIB])
+def test_copies_of_a_large_value_reuse_the_pages_of_earlier_ones(size):
+    page_faults = subprocess.check_output([sys.executable, "-c", COPYING.format(size=size)])
+    assert int(page_faults) < 20
