@@ -207,7 +207,7 @@ def make_app(
     )
     routes = []
     log = ThrottledLog()
-    for endpoint in ENDPOINTS:
+    for endpoint in sorted(ENDPOINTS, key=lambda each: not each.has_key):  # tried in this order
         timeout_s = time_limit(endpoint.topic, control.timeout_s)
         if endpoint.is_data:
             data_page = _with_response_headers(

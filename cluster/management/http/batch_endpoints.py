@@ -192,7 +192,8 @@ class BatchEndpoints:
                 elif len(values[key]) <= room_bytes:
                     room_bytes -= len(values[key])
                     results[key] = _shown(values[key])
-                    await trio.lowlevel.checkpoint()  # converting a value may take milliseconds
+                    if len(values[key]) > SMALL_BYTES:  # converting it may take milliseconds
+                        await trio.lowlevel.checkpoint()
                 else:
                     unread.append(key)
                     room_bytes = 0
@@ -305,6 +306,8 @@ def _split_by_permission(
 ) -> tuple[dict[bytes, dict[str, Any]], list[bytes]]:
     """The results of keys that the identity may not use, and the other keys, each once."""
     principal: Principal = request.state.principal
+    if principal.may((scope,), keys):
+        return {}, [*dict.fromkeys(keys)]
     results: dict[bytes, dict[str, Any]] = {}
     allowed = list[bytes]()
     for key in dict.fromkeys(keys):

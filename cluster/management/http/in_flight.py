@@ -109,23 +109,26 @@ class HttpInFlight:
         """Wait until a request has its turn; raises `Overloaded` if that takes too long."""
         principal: Principal = request.state.principal
         arrived_at = trio.current_time()
-        with standing_clock(request), trio.move_on_after(self._wait_s) as waiting:
-            async with own.first_in_line:
-                if own.turn_left <= 0:
-                    await self._next_turn(own, work)
-                own.turn_left -= work
-        if waiting.cancelled_caught:
-            self._turns.note_refused(PORT, principal, 1, arrived_at)
-            raise self._turns.refusal()
+        if self._turns.line.room > 0 and not own.first_in_line.locked():  # nothing to wait for
+            await self._use_turn(own, work)
+        else:
+            with standing_clock(request), trio.move_on_after(self._wait_s) as waiting:
+                async with own.first_in_line:
+                    await self._use_turn(own, work)
+            if waiting.cancelled_caught:
+                self._turns.note_refused(PORT, principal, 1, arrived_at)
+                raise self._turns.refusal()
         self._turns.note_begun(PORT, principal, 1, arrived_at)
 
-    async def _next_turn(self, own: _Requests, first_work: int) -> None:
-        entered_at = trio.current_time()
-        if self._turns.line.room <= 0:
-            await self._turns.wait(own.flight.usage.account, own.place)
-        turn_work = self._turns.line.turn_work(trio.current_time() - entered_at)
-        own.turn_left = max(first_work, turn_work)
-        self._turns.use(own.place, own.turn_left)
+    async def _use_turn(self, own: _Requests, work: int) -> None:
+        if own.turn_left <= 0:
+            entered_at = trio.current_time()
+            if self._turns.line.room <= 0:
+                await self._turns.wait(own.flight.usage.account, own.place)
+            turn_work = self._turns.line.turn_work(trio.current_time() - entered_at)
+            own.turn_left = max(work, turn_work)
+            self._turns.use(own.place, own.turn_left)
+        own.turn_left -= work
 
     async def _wait(self, request: Request, waiting: trio.lowlevel.ParkingLot, name: str) -> None:
         with standing_clock(request), trio.move_on_after(self._wait_s):

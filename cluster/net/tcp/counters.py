@@ -3,8 +3,9 @@
 import socket
 import struct
 import sys
+from collections.abc import Callable
 from math import inf
-from typing import Final, NamedTuple, Protocol, runtime_checkable
+from typing import Final, NamedTuple
 
 UNREAD_MIN_S: Final = 0.05
 """Shorter waits in a socket are ignored, since the kernel counts them in ticks of up to 10 ms."""
@@ -28,17 +29,10 @@ class TcpCounters(NamedTuple):
     """Whether the connection is over, as after a reset. Reads do not tell that after an EOF."""
 
 
-@runtime_checkable
-class OverTcp(Protocol):
-    """A stream or connection that has a socket."""
-
-    def tcp_counters(self) -> TcpCounters:
-        """Return the counters of the socket."""
-
-
 def counters_of(connection: object) -> TcpCounters:
     """Return the counters of a stream or connection; all 0 if it is simulated."""
-    return connection.tcp_counters() if isinstance(connection, OverTcp) else TcpCounters()
+    read: Callable[[], TcpCounters] = getattr(connection, "tcp_counters", TcpCounters)
+    return read()
 
 
 def unread_s(stream: object) -> float:

@@ -2,6 +2,7 @@
 
 import json
 from contextlib import AsyncExitStack, asynccontextmanager
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -10,6 +11,7 @@ from actors.testing import virtual
 from cluster.client import Cache
 from cluster.client.control.owner_poll import HUNG_S
 from cluster.client.values import PassOn
+from cluster.gateway.access.access_control import Principal
 from cluster.management.http import batch_endpoints
 from cluster.management.http.app import make_app
 from cluster.management.http.data_endpoints import DataEndpoints
@@ -263,3 +265,26 @@ async def test_only_the_other_keys_of_a_batch_fail_for_an_identity():
             own, other = answer["results"]
             assert own.get("error") in (None, "NotFound")
             assert other["error"] == "Forbidden"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("count", [10, 200])
+@virtual()
+async def test_a_batch_has_one_permission_check_and_pauses_only_for_large_values(
+    monkeypatch, count
+):
+    checks, pauses, check = [], [], Principal.check
+
+    async def pause():
+        pauses.append(None)
+
+    values = {"large": "x" * 5_000} | {f"k{number}": "v" for number in range(count)}
+    async with asked(1) as (_, cache, ask):
+        await cache.set_many(values)
+        counting = SimpleNamespace(lowlevel=SimpleNamespace(checkpoint=pause))
+        monkeypatch.setattr(batch_endpoints, "trio", counting)
+        monkeypatch.setattr(Principal, "check", lambda *given: checks.append(check(*given)))
+        _, answer = await ask("/v1/get_many", {"keys": [*values]})
+    assert answer["results"] == [{"key": key, "text": text} for key, text in values.items()]
+    assert len(pauses) == 1
+    assert len(checks) < 10

@@ -61,7 +61,9 @@ async def serve_http1(http_connection: HttpConnection, app: ASGIApp, received: b
         if not is_answer_whole or connection.states != _BOTH_DONE:
             break  # client or server has announced that this was the last request
         received, _ = connection.trailing_data
-        if not received:
+        if received:
+            await trio.lowlevel.checkpoint()  # many small requests may have arrived at once
+        else:
             http_connection.catch_up()
     await http_connection.linger()
 
@@ -139,7 +141,6 @@ async def _answer(
     target = request.target
     if not target.startswith((b"/", b"*")):  # http://host/path, as for a proxy
         target = b"/" + re.sub(rb"^[^/?#]*/?", b"", target.partition(b"://")[2])
-    await trio.lowlevel.checkpoint()  # many small requests may have arrived at once
     version = request.http_version.decode()
     scope = {
         **scope_of(version, request.method, target, [*request.headers]),

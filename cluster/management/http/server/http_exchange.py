@@ -7,10 +7,11 @@ at once.
 """
 
 import re
+import time
 import urllib.parse
 from collections.abc import Callable, Iterable
 from email.utils import formatdate
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, Final, Protocol, TypeAlias
 
 import trio
@@ -193,4 +194,10 @@ def _headers(given: Iterable[Any]) -> Headers:
     headers = [(bytes(name), bytes(value)) for name, value in given]
     if not any(name == b"cache-control" for name, _ in headers):
         headers.append((b"cache-control", b"no-store"))
-    return [*headers, *_OWN_PAGES_ONLY, (b"date", formatdate(usegmt=True).encode())]
+    second = int(time.time())  # noqa: TID251 - the server has real sockets and is not simulated
+    return [*headers, *_OWN_PAGES_ONLY, (b"date", _date_of(second))]
+
+
+@lru_cache(maxsize=1)
+def _date_of(second: int) -> bytes:
+    return formatdate(second, usegmt=True).encode()
