@@ -1,6 +1,6 @@
 """Counts the keys in partitions, so that owners can agree on a total without listing the keys."""
 
-from collections import Counter, OrderedDict
+from collections import OrderedDict
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
@@ -90,5 +90,5 @@ def _count_of(records: Mapping[bytes, bytes], selection: KeySelection, wall_ms: 
 
 def agreed_count(counts: Iterable[KeyCount], majority: int) -> int | None:
     """Return a partition's key count if a majority of its replicas has the same keys, else None."""
-    agreed = (count.keys for count, replicas in Counter(counts).items() if replicas >= majority)
-    return next(agreed, None)
+    votes = [*counts]
+    return next((each.keys for each in votes if votes.count(each) >= majority), None)

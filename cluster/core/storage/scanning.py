@@ -94,6 +94,9 @@ def scan(
         if looked >= SCAN_LOOKED_MAX:
             return ScanPage(found, f"{number:x}.")
         records = table.partition(number)
+        if not records:
+            after = _BEFORE_ALL_KEYS
+            continue
         keys = [key for key in records if key.startswith(prefix)] if prefix else [*records]
         if after or part:
             keys = [key for key in keys if key > after and part in key]

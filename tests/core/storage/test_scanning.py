@@ -3,6 +3,7 @@
 import pytest
 
 from cluster.core.storage import record as r
+from cluster.core.storage import scanning
 from cluster.core.storage.clock import stamp
 from cluster.core.storage.scanning import InvalidCursorError, largest, scan
 from cluster.core.storage.table import RecordTable
@@ -106,3 +107,12 @@ def test_a_scan_filters_by_a_part_of_the_keys():
         cursor, pages = page.cursor, pages + 1
     assert sorted(found) == [key for key in keys if b"777" in key]
     assert pages <= 4, "keys without it do not fill pages"
+
+
+@pytest.mark.parametrize("partitions", [16, 1024])
+def test_a_scan_does_not_filter_empty_partitions(monkeypatch, partitions):
+    table, filtered = RecordTable(partitions), []
+    table.apply(b"key", record(1))
+    monkeypatch.setattr(scanning, "visible_keys", lambda keys, *_: filtered.append(keys) or keys)
+    assert scan(table, cursor=f"0.{b'zzz'.hex()}", wall_ms=1).keys == [b"key"]
+    assert filtered == [[b"key"]]
