@@ -68,7 +68,7 @@ def place_in(data: Stored, prefix: bytes) -> Place:
             break
         if not is_begun and part.prefix != prefix:
             raise ConfigError("export: --resume needs the same --prefix as the original export")
-        keys += len(part.keys) + sum(each.is_last for each in part.pieces)
+        keys += part.key_count
         listed.update(part.keys)
         if part.incomplete:
             incomplete.append(part.incomplete)

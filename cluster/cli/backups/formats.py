@@ -5,7 +5,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.cli.backups.json_lines import line_of, line_of_piece
+from cluster.cli.backups.json_lines import END_MARK, START_MARK, line_of, line_of_piece, with_mark
 from cluster.management.exports.export_file import START, START_ORDERED, ExportPart, frame_of
 from cluster.management.exports.unpacking import GZIP
 
@@ -57,12 +57,14 @@ class ExportWriter:
         self._is_lines: Final = kind.startswith(LINES)
         self._gzip: Final = zlib.compressobj(wbits=GZIP) if kind.endswith(".gz") else None
         self._end = end
+        self._held = list[bytes]()
+        """The latest line, which waits because it may be the last."""
 
     def put_part(self, part: ExportPart) -> int:
         """Write the contents of a part; returns how many keys that completes."""
         names = "keys", "records", "database", "pieces", "incomplete"
         self.put(**{name: value for name in names if (value := getattr(part, name))})
-        return len(part.keys) + sum(each.is_last for each in part.pieces)
+        return part.key_count
 
     def put(self, *, has_ordered: bool = False, **fields: Any) -> None:
         """Write some fields of `ExportPart`; `total` ends the file.
@@ -70,10 +72,7 @@ class ExportWriter:
         The first call says whether the file `has_ordered` databases.
         """
         if self._is_lines:
-            data = b"".join(map(line_of, fields.get("keys", ()), fields.get("records", ())))
-            data += b"".join(
-                line_of_piece(fields["database"], piece) for piece in fields.get("pieces", ())
-            )
+            data = self._lines(fields)
         else:
             header = START_ORDERED if has_ordered else START
             data = header if self._end == 0 else b""
@@ -84,3 +83,14 @@ class ExportWriter:
             if "total" in fields:
                 data += self._gzip.flush()
         self._write(data)
+
+    def _lines(self, fields: dict[str, Any]) -> bytes:
+        """Return the JSON lines that can be written now."""
+        if "total" in fields:
+            return with_mark(self._held[0], END_MARK) if self._end else b"".join(self._held)
+        lines = [*self._held, *map(line_of, fields.get("keys", ()), fields.get("records", ()))]
+        lines += [line_of_piece(fields["database"], each) for each in fields.get("pieces", ())]
+        lines, self._held = lines[:-1], lines[-1:]
+        if lines and not self._end:
+            lines[0] = with_mark(lines[0], START_MARK)
+        return b"".join(lines)

@@ -203,7 +203,7 @@ class Importer:
                 done.damaged += 1
                 continue
             await self.write(part, retry)
-            done.read += len(part.keys) + sum(each.is_last for each in part.pieces)
+            done.read += part.key_count
             if part.incomplete:
                 done.incomplete.append(part.incomplete)
             if part.total is not None:

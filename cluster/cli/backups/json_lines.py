@@ -5,6 +5,9 @@
 `type` says how to store a value that JSON cannot tell from others; see docs/reference/exports.md.
 A value is written in a readable form only if that gives the same bytes again.
 
+An export of several lines has `"export": "start"` in its first line and `"export": "end"` in its
+last, which reveals a truncated file. Lines of their own would break programs that expect only keys.
+
 This is stored data: every later release has to read it.
 """
 
@@ -31,7 +34,7 @@ from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.storage import record as rec
 from cluster.core.storage.protection import is_protected
-from cluster.core.types import VALUE_BYTES_MAX, WALL_MS_MAX, CoreError, check_key
+from cluster.core.types import WALL_MS_MAX, CoreError, check_key
 from cluster.errors import InvalidValue
 from cluster.management.exports.export_file import PART_BYTES, ExportPart
 from cluster.parsing.text_file import UNDECODABLE, text_stream
@@ -56,10 +59,12 @@ from cluster.redis.core.ordered.pieces import (
 )
 from cluster.wire.formats.msgpack_format import flaw_of
 
-_COMMON_FIELDS: Final = ("key", "type", "value", "expires_at", "ttl", "database")
+_COMMON_FIELDS: Final = ("key", "type", "value", "expires_at", "ttl", "database", "export")
 FIELDS: Final = (*_COMMON_FIELDS, "protected")
 ORDERED_FIELDS: Final = (*_COMMON_FIELDS, "from", "length", "last_id")
 """Those of a key in an ordered database."""
+START_MARK: Final = '"export": "start"'
+END_MARK: Final = '"export": "end"'
 ESCAPED_MAX: Final = 8
 """Most characters of a line for each byte that is stored."""
 _ENCODINGS: Final = {"bytes": rec.BYTES, "serializer": rec.CUSTOM, "msgpack": rec.MSGPACK}
@@ -67,6 +72,8 @@ _NAMES: Final = {encoding: name for name, encoding in _ENCODINGS.items()}
 _UNFIT: Final = (ValueError, TypeError, OverflowError, RecursionError, CoreError, InvalidValue)
 _PYTHON: Final = "python"
 """The type of a value in which objects such as `{"$date": "2030-01-31"}` stand for other types."""
+_MARK: Final = re.compile(r'"export": ?"(start|end)"}\s*$')
+_MARK_CHARS: Final = 64
 _LAYOUT_CHARS: Final = 4096
 """How much of a file `wrong_layout` needs."""
 
@@ -138,6 +145,11 @@ def line_of_piece(database: int, piece: KeyPiece) -> bytes:
     return f"{json_text(fields)}\n".encode()
 
 
+def with_mark(line: bytes, mark: str) -> bytes:
+    """Add `START_MARK` or `END_MARK` to a line, as its last field."""
+    return line.removesuffix(b"}\n") + f", {mark}}}\n".encode()
+
+
 def _readable(body: bytes) -> dict[str, Any]:
     """Return the JSON fields of a text or of a msgpack value."""
     encoding = body[0]
@@ -181,7 +193,7 @@ def parts_in(
     """Yield the keys of a file in the parts that an export would have.
 
     A part has records of ordinary keys, and pieces of the keys of one ordered database. The last
-    part has only the number of all keys.
+    part has only the number of all keys, and is omitted if an export lacks its end.
 
     Args:
         data: the whole file, which has passed `check_encoding`.
@@ -193,6 +205,7 @@ def parts_in(
     records = dict[bytes, bytes]()
     part_bytes = 0
     total_keys = 0
+    open_exports = 0  # files may have been joined or sorted
     read_until = begin
     database = 0
     pieces = list[KeyPiece]()
@@ -205,6 +218,8 @@ def parts_in(
 
     chars_max = ESCAPED_MAX * value_max + PART_BYTES
     for number, (line, end) in enumerate(_lines(data, chars_max), 1):
+        # A line that is too long to read may have had the end mark. It is reported anyway.
+        open_exports = 0 if line is None else open_exports + _exports_opened_by(line)
         if end <= begin:
             continue
         parsed = None
@@ -230,7 +245,14 @@ def parts_in(
             total_keys += 1
         read_until = end
     yield part()
-    yield ExportPart(total=total_keys, end=len(data))
+    if open_exports <= 0:
+        yield ExportPart(total=total_keys, end=len(data))
+
+
+def _exports_opened_by(line: str) -> int:
+    """Return 1 for the first line of an export, -1 for its last, and 0 for any other."""
+    found = _MARK.search(line[-_MARK_CHARS:])
+    return 0 if found is None else 1 if found[1] == "start" else -1
 
 
 def _may_join(
@@ -245,13 +267,6 @@ def _may_join(
         are_whole = all(each.is_whole for each in (*pieces[:1], line.piece))
         return line.database == database and are_whole
     return line is None or line.key not in records
-
-
-def count_keys(data: Stored) -> int:
-    """Count the keys of a file by its good lines; a large key may have several."""
-    check_encoding(data)
-    parts = parts_in(data, 0, VALUE_BYTES_MAX, wall_ms=lambda: 0, leave_out=lambda *_: None)
-    return sum(part.total or 0 for part in parts)
 
 
 class _Reader(io.RawIOBase):

@@ -7,9 +7,9 @@ Clients have usually written some new keys by then, so the new file need not be 
 from pathlib import Path
 from typing import Final
 
-from cluster.cli.backups.json_lines import count_keys, is_json_lines
-from cluster.core.journal.frames import Damage, Stored
-from cluster.core.types import CoreError
+from cluster.cli.backups.json_lines import check_encoding, is_json_lines, parts_in
+from cluster.core.journal.frames import Damage
+from cluster.core.types import VALUE_BYTES_MAX, CoreError
 from cluster.management.exports.export_file import check_start, is_export, parts_of
 from cluster.management.exports.unpacking import START_BYTES, unpacked
 from cluster.services.journal.paged_file import PagedFile
@@ -59,14 +59,13 @@ def _keys_in(path: Path) -> int:
         unpacked(PagedFile(file.fileno()), lambda _: None, _check_format) as data,
     ):
         _check_format(data[:START_BYTES])
-        return _keys_in_frames(data) if is_export(data) else count_keys(data)
+        if is_export(data):
+            return sum(part.key_count for part in parts_of(data) if not isinstance(part, Damage))
+        check_encoding(data)
+        parts = parts_in(data, 0, VALUE_BYTES_MAX, wall_ms=lambda: 0, leave_out=lambda *_: None)
+        return sum(part.key_count for part in parts)
 
 
 def _check_format(start: bytes) -> None:
     if start and not is_json_lines(start):
         check_start(start)
-
-
-def _keys_in_frames(data: Stored) -> int:
-    parts = (part for part in parts_of(data) if not isinstance(part, Damage))
-    return sum(len(part.keys) + sum(each.is_last for each in part.pieces) for part in parts)

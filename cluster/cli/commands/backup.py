@@ -30,7 +30,14 @@ from cluster.cli.backups.formats import (
 )
 from cluster.cli.backups.from_redis import RedisCopy
 from cluster.cli.backups.importing import Imported, Importer
-from cluster.cli.backups.json_lines import check_encoding, is_json_lines, parts_in, wrong_layout
+from cluster.cli.backups.json_lines import (
+    END_MARK,
+    START_MARK,
+    check_encoding,
+    is_json_lines,
+    parts_in,
+    wrong_layout,
+)
 from cluster.cli.backups.ordered_keys import lacking_databases
 from cluster.cli.backups.redis_link import is_url, linked, parse_url
 from cluster.cli.backups.replacing import keep_if_fuller
@@ -368,6 +375,8 @@ async def _import_file(
         await importer.finish(retry)
     code = _imported(shell, importer)
     lacking = importer.done.lacks(len(data), from_start=begin == first)
+    if is_lines and importer.done.total is None:
+        lacking += f" (a line has {START_MARK}, but none has {END_MARK})"
     return _report_missing(shell, lacking, "imported") or code
 
 

@@ -78,6 +78,11 @@ class ExportPart:
     total: int | None = None
     end: int = 0
 
+    @property
+    def key_count(self) -> int:
+        """How many keys this part completes."""
+        return len(self.keys) + sum(each.is_last for each in self.pieces)
+
 
 _FIELDS: Final = {
     "wall_ms": int,

@@ -125,6 +125,28 @@ async def test_nothing_is_imported_from_a_file_that_cannot_be_decoded(tmp_path, 
 
 
 @pytest.mark.slow
+@virtual()
+async def test_an_export_that_is_cut_at_a_line_end_is_reported():
+    async with memory_cluster(1) as cluster, cluster.client() as cache:
+
+        async def imported(lines, *flags):
+            ran = await run(cluster, "import", "-", "--overwrite", *flags, stdin=b"".join(lines))
+            assert ("the end of the file is missing" in ran.err) == (ran.code == 1)
+            return ran.code
+
+        await cache.set_many({"a": 1, "b": {"export": "end"}, "c": {"export": "start"}, "d": 4})
+        lines = (await run(cluster, "export", "-", "--format", "jsonl")).out.splitlines(True)
+        assert sorted(json.loads(line)["key"] for line in lines) == [*"abcd"]
+        assert [await imported(lines[:count]) for count in (1, 2, 3, 4)] == [1, 1, 1, 0]
+        assert await imported(lines[:3], "--from-byte", len(lines[0])) == 1
+        assert await imported(lines[:3] + lines) == 1
+        assert await imported(line.replace(b": ", b":")[:-1] + b"\r\n" for line in lines[:3]) == 1
+        for edited in (lines * 2, lines[::-1], [lines[0], lines[-1]], lines[1:3]):
+            assert await imported(edited) == 0
+        assert await imported(lines, "--from-byte", len(lines[0])) == 0
+
+
+@pytest.mark.slow
 def test_reading_goes_on_at_the_end_of_any_part():
     lines = [b'{"key": "%d", "value": 1}\n' % number for number in range(2500)]
     data, count = b"".join(lines) + b"bad", 0
@@ -221,6 +243,7 @@ async def test_lines_are_taken_as_scripts_write_them_into_any_database(database)
     prefix = "redis-db2:" if int(database) == 2 else ""
     string, *others = (found[prefix + each["key"]] for each in lines)
     is_ordered = int(database) == 16
+    string.pop("export", None)
     assert string == {"type": "bytes", "value": "text"} | ({"database": 16} if is_ordered else {})
     _, hash_map, hash_pairs, zset_map, zset_pairs = (each["value"] for each in lines)
     a_hash, a_zset = (hash_pairs, zset_pairs) if is_ordered else (hash_map, zset_map)
