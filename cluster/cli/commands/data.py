@@ -8,8 +8,8 @@ counts as not found: exit code 1.
 import argparse
 import os
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager
 from typing import Any, Final
 
 from cluster.cli.exits import DONE, NOT_FOUND
@@ -49,7 +49,7 @@ _WRITES: Final = (
     "expire",
     "clear",
 )
-_ORDERED_PREFIXES: Final = (PREFIX, *(b"redis-db%d:" % number for number in DATABASES))
+_ORDERED_PREFIXES: Final = tuple(b"redis-db%d:" % number for number in DATABASES)
 """The prefixes by which a user may try to name the keys of ordered databases."""
 
 
@@ -173,6 +173,23 @@ def _add_ttl(command: Command, text: str, *, required: bool = False) -> None:
     )
 
 
+@asynccontextmanager
+async def _cache_for(shell: Shell, keys: Iterable[bytes], **options: Any) -> AsyncIterator[Any]:
+    """Connect a client for these keys.
+
+    Raises:
+        ConfigError: one names a key of an ordered database, and no ordinary key has that name.
+    """
+    async with shell.cache(**options) as cache:
+        for key in keys:
+            if key.startswith(_ORDERED_PREFIXES) and not await cache.exists(key):
+                raise ConfigError(
+                    f"{quoted_key(key)} is in an ordered database, which this command cannot "
+                    "access; use a Redis client, such as redis-cli"
+                )
+        yield cache
+
+
 @contextmanager
 def _trace_id_shown(shell: Shell, arguments: argparse.Namespace, cache: Any) -> Iterator[None]:
     """With `--trace-id`, print the trace id of the call in the block, even if the call fails."""
@@ -196,7 +213,7 @@ def _decoded(value: Any) -> Any:
 
 
 async def _get(shell: Shell, arguments: argparse.Namespace) -> int:
-    async with shell.cache(serializer=PassOn()) as cache:
+    async with _cache_for(shell, [arguments.key], serializer=PassOn()) as cache:
         entry = await cache.get_entry(arguments.key)
     if shell.output.as_json:
         shell.output.json(_entry_json(arguments.key, entry))
@@ -208,7 +225,7 @@ async def _get(shell: Shell, arguments: argparse.Namespace) -> int:
 
 
 async def _watch(shell: Shell, arguments: argparse.Namespace) -> int:
-    async with shell.cache(serializer=PassOn()) as cache:
+    async with _cache_for(shell, [arguments.key], serializer=PassOn()) as cache:
         async for entry in cache.watch(arguments.key):
             if shell.output.as_json:
                 shell.output.json(_entry_json(arguments.key, entry))
@@ -221,7 +238,7 @@ async def _watch(shell: Shell, arguments: argparse.Namespace) -> int:
 
 async def _set(shell: Shell, arguments: argparse.Namespace) -> int:
     value = _value(shell, arguments)
-    async with shell.cache() as cache:
+    async with _cache_for(shell, [arguments.key]) as cache:
         with _trace_id_shown(shell, arguments, cache):
             stamp = await cache.set(arguments.key, value, ttl=arguments.ttl)
     _done(shell, {"key": arguments.key, "stamp": str(stamp)})
@@ -230,7 +247,7 @@ async def _set(shell: Shell, arguments: argparse.Namespace) -> int:
 
 async def _add(shell: Shell, arguments: argparse.Namespace) -> int:
     value = _value(shell, arguments)
-    async with shell.cache() as cache:
+    async with _cache_for(shell, [arguments.key]) as cache:
         with _trace_id_shown(shell, arguments, cache):
             stamp = await cache.add(arguments.key, value, ttl=arguments.ttl)
     return _done_if(shell, arguments.key, stamp, "not added, the key exists")
@@ -249,14 +266,14 @@ async def _replace(shell: Shell, arguments: argparse.Namespace) -> int:
     elif arguments.expected_value is not None:
         condition["expected_value"] = _text(arguments.expected_value)
         why = "no such key, or it has a different value"
-    async with shell.cache() as cache:
+    async with _cache_for(shell, [arguments.key]) as cache:
         with _trace_id_shown(shell, arguments, cache):
             stamp = await cache.replace(arguments.key, value, ttl, **condition)
     return _done_if(shell, arguments.key, stamp, f"not replaced, {why}")
 
 
 async def _incr(shell: Shell, arguments: argparse.Namespace) -> int:
-    async with shell.cache() as cache:
+    async with _cache_for(shell, [arguments.key]) as cache:
         with _trace_id_shown(shell, arguments, cache):
             total = await cache.incr(arguments.key, arguments.amount, ttl=arguments.ttl)
     if shell.output.as_json:
@@ -275,7 +292,7 @@ async def _delete(shell: Shell, arguments: argparse.Namespace) -> int:
     keys = _keys(shell, arguments)
     if arguments.expected is not None:
         return await _delete_if(shell, arguments, keys)
-    async with shell.cache() as cache:
+    async with _cache_for(shell, keys) as cache:
 
         async def delete(portion: list[bytes]) -> None:
             with _trace_id_shown(shell, arguments, cache):
@@ -296,7 +313,7 @@ async def _delete_if(shell: Shell, arguments: argparse.Namespace, keys: list[byt
     if "consistency" in vars(arguments) and shell.options.consistency is not Level.LINEARIZABLE:
         raise ConfigError(f"del: --expected takes no other --consistency: {ONE_ORDER}")
     expected = Stamp.parse(arguments.expected)
-    async with shell.cache() as cache:
+    async with _cache_for(shell, keys) as cache:
         with _trace_id_shown(shell, arguments, cache):
             stamp = await cache.delete(keys[0], expected=expected)
     return _done_if(shell, keys[0], stamp, "not deleted, no such key, or it has a different stamp")
@@ -335,7 +352,7 @@ def _prefix_to_clear(arguments: argparse.Namespace) -> bytes:
     prefix = unquoted_prefix(text)
     if not prefix:  # as from a variable of the shell that is not set
         raise ConfigError("clear: --prefix is empty; to delete every key, write --all")
-    if prefix.startswith(_ORDERED_PREFIXES):
+    if prefix.startswith((PREFIX, *_ORDERED_PREFIXES)):
         raise ConfigError(f"clear: {ORDERED_STAY}")
     check_clearable(prefix, "hypercache keys --prefix TEXT | hypercache del -")
     return prefix
@@ -363,7 +380,7 @@ def _cleared_text(prefix: bytes, total: int, by_database: Mapping[int, int]) -> 
 
 async def _mget(shell: Shell, arguments: argparse.Namespace) -> int:
     keys = _keys(shell, arguments)
-    async with shell.cache(serializer=PassOn()) as cache:
+    async with _cache_for(shell, keys, serializer=PassOn()) as cache:
         stored = await _in_portions("mget", keys, cache.get_many)
     found = {key: _decoded(value) for key, value in stored.items()}
     if shell.output.as_json:
@@ -393,7 +410,7 @@ async def _mset(shell: Shell, arguments: argparse.Namespace) -> int:
             raise ConfigError(f"mset: {pair!r:.80} is not in the form KEY=VALUE")
         key_text, value_text = item
         items[unquoted(key_text)] = _text(value_text)
-    async with shell.cache() as cache:
+    async with _cache_for(shell, items) as cache:
 
         async def put(keys: list[bytes]) -> None:
             with _trace_id_shown(shell, arguments, cache):
@@ -405,7 +422,7 @@ async def _mset(shell: Shell, arguments: argparse.Namespace) -> int:
 
 
 async def _touch(shell: Shell, arguments: argparse.Namespace) -> int:
-    async with shell.cache(serializer=PassOn()) as cache:
+    async with _cache_for(shell, [arguments.key], serializer=PassOn()) as cache:
         before = await _end_of(cache, arguments.key)
         with _trace_id_shown(shell, arguments, cache):
             found = await cache.touch(arguments.key, arguments.ttl)
@@ -433,7 +450,7 @@ async def _end_of(cache: Any, key: bytes) -> tuple[float | None] | None:
 
 
 async def _expire(shell: Shell, arguments: argparse.Namespace) -> int:
-    async with shell.cache() as cache:
+    async with _cache_for(shell, [arguments.key]) as cache:
         with _trace_id_shown(shell, arguments, cache):
             found = await cache.expire(arguments.key, arguments.ttl)
     if not found:
@@ -447,7 +464,7 @@ def _seconds_or_never(text: str) -> float | None:
 
 
 async def _ttl(shell: Shell, arguments: argparse.Namespace) -> int:
-    async with shell.cache(serializer=PassOn()) as cache:
+    async with _cache_for(shell, [arguments.key], serializer=PassOn()) as cache:
         entry = await cache.get_entry(arguments.key)
     if entry is None:
         return _absent(shell, arguments.key)
