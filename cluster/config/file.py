@@ -1,15 +1,15 @@
-"""Reads the TOML file of options, in the forms in which people and editors write it.
+"""Reads the TOML file of options.
 
-A key may contain dashes like the flag, and may be below a table header. Values may be texts,
-numbers or booleans if their meaning is clear.
+A key may contain dashes like the flag. Values may be texts, numbers or booleans if their meaning is
+clear.
 
 Relative paths in the file are looked up in its own folder first, then in the working directory.
 """
 
 import os
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from cluster.errors import ConfigError
 from cluster.parsing.option_table import Option, Written, unquoted
@@ -18,24 +18,24 @@ from cluster.parsing.values import check_one_meaning, with_home
 from cluster.parsing.values import path as path_value
 
 TOML_BYTES_MAX: Final = 1024 * 1024
-GROUPS_MAX: Final = 4
-"""Deepest nesting of tables, as in `[tool.hypercache]`."""
-LINE_CHARS_MAX: Final = 80
-"""Most characters of a line that an error message shows."""
 
 
 def options_in(text: str, path: str, table: Sequence[Option]) -> dict[str, Written]:
     """Read the options in a file, by option key. Unknown keys are kept as they are written.
 
     Raises:
-        ConfigError: the text is no TOML, has a key twice, or a path with two meanings.
+        ConfigError: the text is no TOML, has a table, a key twice, or a path with two meanings.
     """
+    try:
+        toml = parse_toml(text)
+    except TomlError as error:
+        raise ConfigError(f'{path}: {error}; write options as in node_id = "n1"') from None
     known = {each.key: each for each in table}
-    plurals = {f"{each.key}s": each.key for each in table if each.repeatable}
     found: dict[str, Written] = {}
-    for place, name, value in _flat(_parse(path, text), known, path):
-        key = name.replace("-", "_").lower()
-        key = plurals.get(key, key)
+    for name, value in toml.items():
+        key, place = name.replace("-", "_").lower(), f"{path}: {name:.80}"
+        if key not in known and isinstance(value, dict):
+            raise ConfigError(f"{place}: is a table; write options at the top, without [headers]")
         if key not in known:
             found[name] = [value], path
             continue
@@ -50,28 +50,6 @@ def options_in(text: str, path: str, table: Sequence[Option]) -> dict[str, Writt
                 raise ConfigError(f"{place}: {error}") from None
         found[key] = values, place
     return found
-
-
-def _parse(path: str, text: str) -> dict[str, Any]:
-    try:
-        return parse_toml(text)
-    except TomlError as error:
-        raise ConfigError(f'{path}: {error}; write options as in node_id = "n1"') from None
-
-
-def _flat(
-    toml: Mapping[str, Any], known: Mapping[str, Option], place: str, depth: int = 0
-) -> Iterator[tuple[str, str, Any]]:
-    """Yield place, name and value of all keys. A table that is no option only groups its keys."""
-    if depth > GROUPS_MAX:
-        raise ConfigError(
-            f"{place}: too many nested tables; write options at the top level or in one table"
-        )
-    for name, value in toml.items():
-        if isinstance(value, dict) and name.replace("-", "_").lower() not in known:
-            yield from _flat(value, known, f"{place}: [{name:.{LINE_CHARS_MAX}}]", depth + 1)
-        else:
-            yield f"{place}: {name}", name, value
 
 
 def _beside(path: str, text: str) -> str:

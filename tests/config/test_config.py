@@ -284,11 +284,11 @@ def test_a_node_that_other_machines_cannot_reach_is_doubted(arguments, expected)
 
 def test_one_start_tells_the_first_five_mistakes_and_where_each_was_made(tmp_path):
     file = tmp_path / "node.toml"
-    file.write_text('weight = true\nnodeid = 1\n[a]\nzone = "a b"\njion = true\ncodec = "xml"')
+    file.write_text('weight = true\nnodeid = 1\nzone = "a b"\njion = true\ncodec = "xml"')
     told = refusal(["--config", str(file), "--seed", "a:"], {"HYPERCACHE_CODEC": "pickle"})
     assert [each.partition("; ")[0].removeprefix(str(tmp_path)) for each in told.split(" | ")] == [
         "--seed: 'a:' is not an address",
-        "/node.toml: [a]: zone: 'a b' is not a valid name",
+        "/node.toml: zone: 'a b' is not a valid name",
         "/node.toml: weight: takes text or a number, not true",
         "HYPERCACHE_CODEC: 'pickle' is not one of msgpack, json",
         "/node.toml: unknown key 'jion'",
@@ -333,7 +333,8 @@ def test_an_unknown_variable_is_refused():
         ("zone = ", "not valid TOML"),
         ("zone = 1\nzone = '\x80'", "save it as UTF-8"),
         ("\nzone = n1", "(at line 2, column 8); write options as in node_id"),
-        ("zone = 1\n[a]\nzone = 2", "[a]: zone: is set twice, also as"),
+        ("[hypercache]\nzone = 2", "hypercache: is a table; write options at the top"),
+        ('seeds = ["a:1"]', "unknown key 'seeds'; is it seed?"),
         ("node-id = 1\nnode_id = 1", "node_id: is set twice"),
         ("zone = true", "not true"),
         ("zone = 2026-01-01", "not a date"),
@@ -345,7 +346,7 @@ def test_an_unknown_variable_is_refused():
         (f'clock_offset_max = "{"9" * 400}s"', "is not a whole number of milliseconds"),
         ("\nzone = 1\nzone = 2", "Cannot overwrite a value"),
         ("zone = " + "[" * 5000, "not valid TOML"),
-        ("a." * 500 + "zone = 1", "too many nested tables"),
+        ("a." * 500 + "zone = 1", "a: is a table"),
     ],
 )
 def test_a_bad_file_is_refused(text, part, tmp_path):
@@ -396,8 +397,6 @@ def test_files_that_a_file_names_stand_beside_it_or_in_the_working_directory(tmp
         ('node-id = "n1"', "node_id", "n1"),
         ('Node_ID = " n1 "', "node_id", "n1"),
         ("node_id = 5", "node_id", "5"),
-        ('[hypercache]\nnode-id = "n1"', "node_id", "n1"),
-        ('[tool.hypercache]\nnode-id = "n1"', "node_id", "n1"),
         ('log_level = "WARNING"', "log_level", "warning"),
         ('log_level = "warn"', "log_level", "warning"),
         ('codec = "JSON"', "codec", "json"),
@@ -411,7 +410,6 @@ def test_files_that_a_file_names_stand_beside_it_or_in_the_working_directory(tmp
         ('hint_count_max = "1_000"', "hint_count_max", 1000),
         ('weight = "2"', "weight", 2.0),
         ("memory_max = 0", "memory_max_bytes", 0),
-        ('seeds = ["a:1", "b:2"]', "seeds", ("a:1", "b:2")),
         ('seed = "a:1, b:2,"', "seeds", ("a:1", "b:2")),
     ],
 )
