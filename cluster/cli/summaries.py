@@ -16,7 +16,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "set": "set a key to a string, or to standard input",
         "del": "delete keys",
         "keys": "list the keys of the whole cluster",
-        "clear": "delete all keys with a prefix, including locks",
+        "clear": "delete all keys with a prefix, except held locks",
         "mget": "print the values of several keys",
         "mset": "set several keys to strings",
         "incr": "increment a counter (0 if absent) and print the result",

@@ -22,7 +22,7 @@ class MemoryOptions:
         "0",
         "memory limit for records; 0: the container's limit",
     )
-    """This covers keys, values and 145 to 153 bytes of overhead per record; the process uses more
+    """This covers keys, values and 145 to 169 bytes of overhead per record; the process uses more
     (see docs/operating/sizing.md). It must be at least 16 times `--value-max`. With 0, the node
     rejects writes shortly before memory runs out instead of evicting."""
 

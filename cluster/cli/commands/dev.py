@@ -361,6 +361,7 @@ def _introduce(
         f"Redis clients, ordered port (if in doubt, use this one): {ordered}",
         f"Redis clients, cache port (only for large caches): {resp}",
         f"Console, in a browser: {scheme}://{first.http}/",
+        f"Process ids: {', '.join(f'{node.id} {node.pid}' for node in local.nodes)}",
         f"Logs: {local.log_dir}. Ctrl-C stops it{about_data}",
         "",
     ]
@@ -422,6 +423,7 @@ async def attend(
         except LaunchError as error:
             say(str(error))
             break
+        say(f"node {node.id} now has the process id {node.pid}")
     node.free_ports()  # so that the node can be restarted there
     if code == EXIT_UNSAVED:
         say(f"node {node.id}: {UNSAVED}")

@@ -47,10 +47,14 @@ def test_the_printed_command_can_be_pasted_if_the_program_runs_as_a_module(monke
 
 
 def introduction(capsys, files):
-    node = NodeProcess("n1", (), Path(), Path(), print, ws="127.0.0.1:7946")
+    node = SimpleNamespace(id="n1", ws="127.0.0.1:7946", http="127.0.0.1:8946", pid=4711)
     node.resp, node.resp_ordered = "127.0.0.1:9946", "127.0.0.1:10946"
     _introduce(SimpleNamespace(nodes=[node], log_dir="logs"), files, None, "", "")
     return capsys.readouterr().out.splitlines()
+
+
+def test_redirected_output_has_the_process_ids(capsys):
+    assert "Process ids: n1 4711" in introduction(capsys, TlsFiles())
 
 
 def test_redis_clients_are_offered_the_ordered_port_first(capsys):
@@ -127,6 +131,10 @@ class Node(NodeProcess):
         self.codes = list(codes)
         self.starts = 1
 
+    @property
+    def pid(self):
+        return 100 + self.starts
+
     async def wait(self):
         return self.codes.pop(0)
 
@@ -142,7 +150,7 @@ async def test_a_killed_node_is_started_again_if_asked_until_it_stops_cleanly(
     await attend(node, (), said.append, restarts=restarts)
     assert node.starts == starts
     assert "to start it again, in another terminal" in said[-1]
-    assert len(said) == starts
+    assert said[1::2] == [f"node n1 now has the process id {102 + n}" for n in range(starts - 1)]
 
 
 async def test_a_node_that_was_stopped_with_unsaved_changes_stays_down(autojump_clock):
