@@ -9,16 +9,13 @@ from pathlib import Path
 import pytest
 
 import cluster
+from docs.site.internal_members import INTERNAL_MEMBERS
 
 ROOT = Path(__file__).parents[1]
-PAGE, CLASSES = (ROOT / "docs" / "public-api.md").read_text().split("\n## Members of classes\n")
+PAGE = (ROOT / "docs" / "public-api.md").read_text()
 LISTED = {
     module: re.findall(r"`(\w+)`", names)
     for module, names in re.findall(r"^\| `([\w.]+)` \|.*\| (.*) \|$", PAGE, re.MULTILINE)
-}
-MEMBERS = {
-    name: [re.findall(r"`(\w+)`", each) for each in columns]
-    for name, *columns in re.findall(r"^\| `([\w.]+)` \|(.*)\|(.*)\|$", CLASSES, re.MULTILINE)
 }
 
 
@@ -64,12 +61,11 @@ def members_of(kind):
     }
 
 
-@pytest.mark.parametrize("name", MEMBERS)
-def test_each_member_of_a_listed_class_is_for_users_or_internal(name):
+@pytest.mark.parametrize("name", INTERNAL_MEMBERS)
+def test_each_internal_member_exists(name):
     module, _, kind = name.rpartition(".")
     assert kind in LISTED[module]
-    for_users, internal = MEMBERS[name]
-    assert sorted(for_users + internal) == sorted(members_of(pkgutil.resolve_name(name)))
+    assert INTERNAL_MEMBERS[name] <= members_of(pkgutil.resolve_name(name))
 
 
 def test_the_manual_and_its_scenarios_use_no_internal_member_of_the_world():
@@ -77,5 +73,4 @@ def test_the_manual_and_its_scenarios_use_no_internal_member_of_the_world():
     paths += (ROOT / "chaos" / "scenarios").rglob("*.py")
     used = {name for path in paths for name in re.findall(r"\bworld\.(\w+)", path.read_text())}
     assert "workload" in used
-    _, internal = MEMBERS["chaos.world.World"]
-    assert not used & set(internal)
+    assert not used & INTERNAL_MEMBERS["chaos.world.World"]

@@ -2,7 +2,7 @@
 
 Each section of docs/README.md is a group. It has the pages whose links begin the items of its
 lists. The README.md of a folder has below it the pages of that folder to which it links. A page
-that is in neither fails the build, unless it only says where its text has moved.
+that is in neither fails the build.
 """
 
 import posixpath
@@ -13,8 +13,6 @@ from sphinx.application import Sphinx
 
 ITEM = re.compile(r"^\* \[([^]]+)\]\(([^)#]+)\.md\)", re.MULTILINE)
 NEIGHBOUR = re.compile(r"\]\(([\w-]+)\.md[#)]")
-MOVED = "# Moved\n"
-UNLISTED = "---\norphan: true\nnosearch: true\n---\n"
 
 
 def _tree(entries: list[str], caption: str = "") -> str:
@@ -27,8 +25,6 @@ def _add_trees(app: Sphinx, page: str, source: list[str]) -> None:
         for section in source[0].split("\n## ")[1:]:
             entries = [f"{title} <{target}>" for title, target in ITEM.findall(section)]
             source[0] += _tree(entries, caption=section.partition("\n")[0])
-    elif source[0].startswith(MOVED):
-        source[0] = UNLISTED + source[0]
     elif page.startswith("docs/") and posixpath.basename(page) == "README":
         entries = list(dict.fromkeys(NEIGHBOUR.findall(source[0])))
         source[0] += _tree(entries) if entries else ""

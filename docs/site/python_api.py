@@ -15,10 +15,11 @@ import textwrap
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator
 from itertools import pairwise
-from pathlib import Path
 from typing import Any
 
 import attrs
+
+from docs.site.internal_members import INTERNAL_MEMBERS
 
 FIELD = re.compile(r"^    (\*{0,2}[\w, ]+): (.*(?:\n {8}.*)*)", re.MULTILINE)
 SECTION = re.compile(r"(Args|Attributes|Raises|Returns|Yields):\n(.*)", re.DOTALL)
@@ -195,14 +196,8 @@ def _paragraphs(docstring: str | None, known: Container[tuple[str, str]] = ()) -
 
 
 def _internal_members(kind: type) -> set[str]:
-    page = (Path(__file__).parents[1] / "public-api.md").read_text(encoding="utf-8")
-    table = page.partition("## Members of classes")[2]
-    return {
-        member
-        for name, internal in re.findall(r"^\| `([\w.]+)` \|.*\|(.*)\|$", table, re.MULTILINE)
-        if pkgutil.resolve_name(name) in kind.__mro__
-        for member in re.findall(r"\w+", internal)
-    }
+    bases = (name for name in INTERNAL_MEMBERS if pkgutil.resolve_name(name) in kind.__mro__)
+    return {member for name in bases for member in INTERNAL_MEMBERS[name]}
 
 
 def _class(name: str, kind: type, only: list[str], *, has_init: bool) -> Iterator[str]:

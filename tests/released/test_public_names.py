@@ -1,36 +1,40 @@
-"""Today's list of public names has all those of the last release.
+"""Today's code has all public names of the last release.
 
-`tests/test_public_api.py` compares that list with the code, so it misses a name that left both.
+`tests/test_public_api.py` compares today's list with the code, so it misses a name that left both.
 """
 
+import inspect
 import pickle
+import pkgutil
 import re
 
 import pytest
 
 from cluster.client import Consistency
-from tests.process.cluster.test_rolling_upgrade import ROOT
 from tests.released.history import released_files
+from tests.test_public_api import members_of
 
 PAGE = "docs/public-api.md"
 REMOVED = {("chaos", "SimulationWarning")}
 """The changelog has an upgrade step for each."""
 
 
-def names_in(page):
-    """Return pairs of a module or class, and one of its names."""
-    return {
-        (owner, name)
-        for owner, columns in re.findall(r"^\| `([\w.]+)` \|(.*)$", page, re.MULTILINE)
-        for name in re.findall(r"`(\w+)`", columns)
-    }
+def names_of(owner):
+    """Return the exports of a module, or the members of a class."""
+    found = pkgutil.resolve_name(owner)
+    return members_of(found) if inspect.isclass(found) else found.__all__
 
 
 @pytest.mark.slow
 def test_no_public_name_is_gone():
-    released = names_in(released_files(".", PAGE)[PAGE])
-    assert {("cluster.client", "Stamp"), ("chaos.world.World", "crash")} <= released
-    assert released - names_in((ROOT / PAGE).read_text()) <= REMOVED
+    page = released_files(".", PAGE)[PAGE]
+    # 0.9.0 also has a table of classes, whose last column lists internal members.
+    modules, _, classes = page.partition("## Members of classes")
+    rows = re.findall(r"^\| `([\w.]+)` \|.*\|(.*)\|$", modules, re.MULTILINE)
+    rows += re.findall(r"^\| `([\w.]+)` \|(.*)\|.*\|$", classes, re.MULTILINE)
+    released = {(owner, name) for owner, names in rows for name in re.findall(r"`(\w+)`", names)}
+    assert ("cluster.client", "Stamp") in released
+    assert released - {(owner, name) for owner, _ in rows for name in names_of(owner)} <= REMOVED
 
 
 def test_a_consistency_level_has_the_pickle_of_earlier_releases():

@@ -1,5 +1,6 @@
 """The last release takes over what this one has stored; see docs/operating/upgrading.md."""
 
+import json
 import re
 import shutil
 import subprocess
@@ -163,6 +164,20 @@ async def test_the_last_release_opens_the_disks_of_crashed_nodes_and_a_backup(
         await assert_the_last_release_imports(machines, backup, hyperloglogs)
         await at_all_nodes(cluster, lambda node: machines.start_with(machines.earlier, node))
         await assert_the_last_release_has_everything(machines, first, hyperloglogs)
+
+
+@pytest.mark.nightly
+async def test_the_last_release_imports_json_lines_without_the_new_fields(machines):
+    backup = machines.folder / "backup.jsonl"
+    async with launch_cluster(1, options=OPTIONS) as cluster:
+        hyperloglogs = await store_everything(cluster.nodes[0])
+        await export(cluster.nodes[0], backup)
+    with pytest.raises(subprocess.CalledProcessError, match="exit status 1"):
+        await assert_the_last_release_imports(machines, backup, hyperloglogs)
+    rows = map(json.loads, backup.read_bytes().splitlines())
+    known = ({x: row[x] for x in row.keys() - {"protected", "export"}} for row in rows)
+    backup.write_text("\n".join(map(json.dumps, known)))
+    await assert_the_last_release_imports(machines, backup, hyperloglogs)
 
 
 @pytest.mark.nightly
