@@ -6,7 +6,6 @@ message names what happened, at which level, how many replicas have answered, an
 names no key or value: programs log messages, and a key may be the id of a session.
 """
 
-import re
 from collections.abc import Mapping
 from typing import Any, Self
 
@@ -178,8 +177,7 @@ class StoreFull(ClusterError):
 class LevelConflict(ClusterError):
     """A node refused a write below level LINEARIZABLE to a key that was written at that level.
 
-    You need not catch it, because the client retries at LINEARIZABLE. Only builds before 0.1.0
-    reject such writes.
+    You need not catch it. Nodes continue such writes at LINEARIZABLE instead.
     """
 
     effect = Effect.UNKNOWN
@@ -312,13 +310,6 @@ _BY_CODE: dict[FailureCode, type[ClusterError]] = {
     FailureCode.UNAUTHORIZED: Unauthorized,
     FailureCode.FORBIDDEN: Forbidden,
 }
-_TEXTS_OF_0_2 = {
-    FailureDetail.UNKNOWN_TOPIC: r"^unknown topic ",
-    FailureDetail.UNKNOWN_ARGUMENT: r"^\w+: unknown argument ",
-    FailureDetail.LASTING: r"^\S+ is needed: .*(which would be lost|until it is back)$",
-    FailureDetail.UNFINISHED: r"^large_keys: .*: ask again$",
-}
-"""Nodes up to release 0.2.0 send no detail, but their texts cannot change any more."""
 
 
 def error_for(
@@ -327,8 +318,7 @@ def error_for(
     """Return the exception for a node's failure reply."""
     is_busy = code is FailureCode.OVERLOADED
     error = Overloaded(message, retry_after_s) if is_busy else _BY_CODE[code](message)
-    old = (each for each, text in _TEXTS_OF_0_2.items() if re.match(text, message))
-    return error.with_detail(detail or next(old, FailureDetail.OTHER))
+    return error.with_detail(detail or FailureDetail.OTHER)
 
 
 _ABOUT_THE_CLUSTER = frozenset((
@@ -348,8 +338,8 @@ _FIXED_REASONS: dict[type[BaseException], str] = {
 def reason_for_trace(error: BaseException) -> str:
     """Return why a call has ended with an error, for traces. The text has no key and no value.
 
-    Some messages may quote a bad argument, or come from the caller's own code or from a node of an
-    earlier release. Their errors get a fixed text.
+    Some messages may quote a bad argument, or come from the caller's own code. Their errors get
+    a fixed text.
     """
     if isinstance(error, BatchError) and error.errors:
         return reason_for_trace(next(iter(error.errors.values())))

@@ -4,7 +4,7 @@ import pickle
 
 import pytest
 
-from cluster.core.messages.operations import FailureCode, FailureDetail
+from cluster.core.messages.operations import FailureCode
 from cluster.errors import (
     BatchError,
     ClusterError,
@@ -62,18 +62,3 @@ def test_a_batch_error_is_transient_if_all_of_its_errors_are(other):
 
 def test_a_batch_with_results_was_done_in_part():
     assert BatchError("", {"a": 1}, {"b": Timeout()}).effect is Effect.PARTIAL
-
-
-@pytest.mark.parametrize(
-    ("text", "detail"),
-    [
-        ("unknown topic 'databases'; known: status", "UNKNOWN_TOPIC"),
-        ("publish: unknown argument 'origin'; known: channel", "UNKNOWN_ARGUMENT"),
-        ("n1 is needed: it holds the only copy of keys, which would be lost", "LASTING"),
-        ("n1 is needed: n2 cannot be reached", "OTHER"),
-        ("large_keys: 63 % of the keys are searched: ask again", "UNFINISHED"),
-    ],
-)
-def test_a_text_counts_only_if_an_old_node_sends_no_detail(text, detail):
-    assert error_for(FailureCode.INVALID, text).detail == FailureDetail[detail]
-    assert error_for(FailureCode.INVALID, text, detail=99).detail == 99

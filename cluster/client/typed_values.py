@@ -1,8 +1,7 @@
 """Stores the types that msgpack lacks: dates, times, decimals, UUIDs and sets.
 
 Such a value is a map whose only key is a list that names its type: `{["date"]: "2030-01-31"}`. No
-dict has that form, so clients up to release 0.2.0 reject it. A msgpack extension type would be
-unsafe, because those clients would return it as if it were the value.
+dict has that form.
 
 This is a stored format, which every later release must be able to read.
 """

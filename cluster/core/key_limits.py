@@ -19,7 +19,7 @@ REDIS_REQUEST_KEYS_MAX: Final = 1000
 LISTED_KEYS_MAX: Final = 1000
 """Keys per page of a key listing. With maximum-length keys, a page is 1 MiB."""
 LONG_PAGE_KEYS_MAX: Final = 5000
-"""Keys per page of a listing if the keys are short. Nodes of release 0.2.0 refuse this limit."""
+"""Keys per page of a listing if the keys are short."""
 DEADLINE_SLOT_S: Final = 0.05
 """Writes that cannot be separated later are combined only if their deadlines are in one slot."""
 

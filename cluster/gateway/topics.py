@@ -145,12 +145,6 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
         Parameter("chain", "the trace id of a client's request, in hexadecimal"),
         *_key("read this key and show the resulting request"),
     ),
-    "publish": (
-        Parameter("channel", "the channel of a message without a number", schema=BASE64),
-        Parameter("message", "that message", schema=BASE64),
-        Parameter("origin", "the node and boot that numbered `messages`"),
-        Parameter("messages", "numbered messages, with semicolons between them"),
-    ),
     "channels": (
         Parameter("pattern_b64", "count the listeners of channels that match", schema=BASE64),
         Parameter("names", "count the listeners of these channels: in base64, each after a comma"),

@@ -58,8 +58,7 @@ class DiallerHandshake:
         hello: introduces the dialler.
         codec: encodes and decodes the handshake frames.
         remote: the other end's address.
-        credential: proves the dialler's identity. With None, the dialler cannot authenticate, like
-            releases that predate identities.
+        credential: proves the dialler's identity. With None, the dialler cannot authenticate.
     """
 
     def __init__(

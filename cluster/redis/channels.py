@@ -14,9 +14,6 @@ that is not connected misses them, as with Redis.
 * These waits continue while a large message makes progress on the link; see `core.progress`.
 
 Channels have their full names here (`core.channel_names`), so shard channels follow the same rules.
-
-Batches travel by the links. Nodes of release 0.2.0 send and take them by the topic `publish`, and
-those of 0.1.0 single messages without numbers; earlier ones have no channels.
 """
 
 import base64
@@ -349,31 +346,7 @@ class Channels:
         )
 
     def answer(self, given: Arguments) -> Any:
-        """Answer the topic `publish` or `channels`; raises `ClusterError` for bad arguments."""
-        return (
-            self._answer_publish(given)
-            if given.topic == "publish"
-            else self._answer_channels(given)
-        )
-
-    def _answer_publish(self, given: Arguments) -> Any:
-        """Pass on the messages of another node, or one without a number."""
-        try:
-            if not given.has("origin"):
-                words = [given.given[name] for name in ("channel", "message")]
-                return {"heard": self.deliver(*map(from_base64, words))}
-            rows = [text.split(",") for text in str(given.given["messages"]).split(";")]
-            messages = [
-                (int(number), int(at_ms), from_base64(name), from_base64(data))
-                for number, at_ms, name, data in rows
-            ]
-        except (KeyError, TypeError, ValueError):
-            raise InvalidValue("publish: needs channel and message in base64") from None
-        origin = given.text("origin")
-        return {"heard": [self.deliver_in_order(origin, *each) for each in messages]}
-
-    def _answer_channels(self, given: Arguments) -> Any:
-        """The highest known numbers of messages; with `names`, what `survey` finds, in base64."""
+        """Answer the topic `channels` with the highest message numbers, or `survey` for `names`."""
         if not given.has("names"):
             numbers = dict([*self._numbers.items()][-ORIGINS_MAX // 2 :])
             return {"numbers": numbers, "age_s": self._now() - self._began_at}

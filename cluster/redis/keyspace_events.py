@@ -54,8 +54,7 @@ DELIVERED_AT_ONCE: Final = 200
 WHY_CUT_OFF: Final = {
     "missed": "this node has missed keyspace events",
     "unreadable": "this node cannot check whether it has all keyspace events",
-    "not_sent": "an ordered database sends no keyspace events: its leader runs an earlier release, "
-    "or does not answer",
+    "not_sent": "an ordered database sends no keyspace events: its leader does not answer",
 }
 """By the label of the metric."""
 
@@ -107,7 +106,7 @@ class KeyspaceEvents:
         request = RunTransaction(database, Transaction(LOAD_EVENT_SETTING))
         outcome = await ask(ordered_ref(self._node), request, timeout_s)
         if [*outcome.answers] != [encoded(OK)]:
-            why = "its leader runs an earlier release, upgrade all nodes first"
+            why = "its leader could not load the setting of keyspace events"
             raise Unavailable(f"ordered database {database}: {why}")
 
     # ------------------------------------------------------------------ events

@@ -20,8 +20,7 @@ DEGRADED: Final = 2
 DISTANT: Final = 4
 """The health flags that a node sends in each frame to a client. A busy node makes clients wait a
 long time for their turns. A degraded node gets late or no answers from most peers, or has an
-essential actor that is stuck. A distant node has no majority nearby. Releases up to 0.5.0 have no
-flags, and 0.6.0 ignores `DISTANT`.
+essential actor that is stuck. A distant node has no majority nearby.
 """
 
 
@@ -46,8 +45,7 @@ class FrameHeader:
 class RingRequest:
     """Asks for the receiver's ring.
 
-    In `unreached`, a client lists the ring members that do not answer it. Releases up to 0.4.0
-    ignore this field.
+    In `unreached`, a client lists the ring members that do not answer it.
     """
 
     unreached: list[str] = attrs.field(factory=list)

@@ -35,10 +35,6 @@ PROTOCOL_VERSION: Final = 1
 
 REQUEST_TAG_MAX: Final = 29
 """The highest client request tag that this release supports."""
-POPULAR_KEYS_TAG: Final = 94
-"""The tag of `PopularKeys`, which release 0.4.0 does not support."""
-RELAYED_REPLY_TAG: Final = 96
-"""Nodes with a lower `Hello.tag_max` do not support relayed pulls."""
 PEER_TAG_MAX: Final = 96
 """The highest peer message tag that this release supports."""
 
@@ -55,6 +51,8 @@ _CLONE_ADVICE: Final = "give the nodes of a clone only each other as --seed"
 class Hello:
     """Introduces the dialler.
 
+    Nodes set all reserved flags, because release 0.9.0 turns features off if a peer lacks one.
+
     Attributes:
         version_min: oldest protocol version the dialler supports.
         version_max: newest protocol version the dialler supports.
@@ -65,29 +63,23 @@ class Hello:
         virtual_nodes: number of partitions; 0 for a client.
         replication_factor: replicas per record; 0 for a client.
         address: the node's advertised `host:port`; empty for a client.
-        changes_ring: whether the node supports ring changes. If not, it must not be sent ring
-            consensus messages.
-        nonce: a random value for this connection; empty if the release cannot authenticate.
+        changes_ring: reserved.
+        nonce: a random value for this connection; empty if the dialler cannot authenticate.
         compression: the frame compression format that the dialler supports, if any; see
             `formats.frame_compression`.
-        keeps_hints: whether the node keeps hints for coordinators that own no replica. If not, it
-            must not be sent `DirectMissed`.
+        keeps_hints: reserved.
         journal_boots: the boots in which the node used its loaded journal, in ascending order;
             empty if it started without records. See `peer_journals`.
-        journal_end_ms: when that journal was last written, in milliseconds since the epoch.
-        has_ordered: whether the node supports ordered databases. If not, it must not be sent
-            `OrderedPart`.
-        tag_max: the highest message tag that the node supports; 0 up to release 0.2.0.
-        roots: the node's cluster ids, and the last known boot of the member being dialled; empty up
-            to release 0.3.0.
+        journal_end_ms: reserved; the highest of `journal_ends_ms`.
+        has_ordered: reserved.
+        tag_max: the highest message tag that the node supports; 0 for a client.
+        roots: the node's cluster ids, and the last known boot of the member being dialled.
         sought: that member's id; empty if no member is known at this address.
         is_to_seed: whether the node is dialling one of its seeds.
-        knows_void: whether the node purges and recovers without the replicas of void members; false
-            up to release 0.4.0.
-        journal_ends_ms: when the journal was last written in each of `journal_boots`; empty up to
-            release 0.5.0.
+        knows_void: reserved.
+        journal_ends_ms: when the journal was last written in each of `journal_boots`.
         journal_position: one tuple of the journal's boot, its flush number and whether the node
-            considers it intact; empty without a journal, and up to release 0.6.0.
+            considers it intact; empty without a journal.
         runs_detector: whether the node answers SWIM probes. None if the row ends before this field,
             as a peer's does only up to release 0.8.0.
         connected: the id and boot of the node's reachable peers, if it is dialling a seed; empty up
@@ -126,8 +118,7 @@ class Hello:
 
     def journal_end_by_boot(self) -> dict[int, int]:
         """Map each of the journal's boots to an upper bound on the time of its last write."""
-        told = dict(zip(self.journal_boots, self.journal_ends_ms, strict=False))
-        return {boot: told.get(boot, self.journal_end_ms) for boot in self.journal_boots}
+        return dict(zip(self.journal_boots, self.journal_ends_ms, strict=False))
 
     def introduced(self, by: Introduction) -> "Hello":
         """Return a copy with the fields that depend on the address being dialled."""
@@ -205,19 +196,19 @@ class Welcome:
         value_max: largest value it stores, in bytes.
         frame_max: largest frame it accepts, in bytes.
         ring: its ring view as `RingView.as_wire`, or None while it has none.
-        replication_factor: replicas per record; 0 from releases without this field.
-        wall_ms: its machine's wall clock; 0 from releases without this field.
+        replication_factor: replicas per record.
+        wall_ms: its machine's wall clock, or 0.
         request_tag_max: the highest client request tag that it supports. A higher tag would close
             the connection.
         seal: proves that the node knows the dialler's secret; empty if it gives no proof.
         compression: the format in which both sides may now compress frames, if any.
         takes_any_keys: whether a client may send it a whole batch, whichever nodes own the keys.
-            False for releases that need one round per set of owners. Also false for nodes that
-            refuse writes when full, since only an owner can refuse before anything is written.
-        roots: its cluster ids and its boot; empty up to release 0.3.0.
+            False for nodes that refuse writes when full, since only an owner can refuse before
+            anything is written.
+        roots: its cluster ids and its boot.
         ticket_before: the ticket in the last frame of the client's session, or 0 if unknown.
-        health_flags: as in the trailer of its frames to clients; 0 up to release 0.5.0.
-        distant: members that it knows to be far from the majority; empty up to release 0.6.0.
+        health_flags: as in the trailer of its frames to clients.
+        distant: members that it knows to be far from the majority.
         runs_detector: whether it answers SWIM probes.
         release: as in `Hello`.
     """

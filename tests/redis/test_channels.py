@@ -2,7 +2,6 @@
 
 from contextlib import asynccontextmanager, suppress
 
-import attrs
 import pytest
 import trio
 
@@ -10,7 +9,6 @@ from actors.testing import virtual
 from cluster.gateway.scheduling.buffer_limit import KeptBytes
 from cluster.redis import channels
 from cluster.redis.port import publisher
-from cluster.wire.handshake import LocalNode
 from tests.gateway.kit.identities import rules
 from tests.redis.port.ports import ports
 from tests.redis.port.talk import redis_cluster, services_of, talker
@@ -158,16 +156,6 @@ def lose_messages_to_n3(cluster):
     return cluster.network.faults.drop("n1", "n3", 1.0, message="Published").stop
 
 
-def as_release_0_2(monkeypatch, *names):
-    """Let nodes say that they take no messages of channels by their links."""
-    hello = LocalNode.hello
-
-    def older(node):
-        return attrs.evolve(hello(node), tag_max=0) if node.node_id in names else hello(node)
-
-    monkeypatch.setattr(LocalNode, "hello", older)
-
-
 @pytest.mark.slow
 @virtual()
 async def test_many_publishers_at_once_lose_nothing():
@@ -254,38 +242,6 @@ async def test_without_a_majority_listeners_are_cut_off_and_publishers_are_told(
 
 @pytest.mark.slow
 @virtual()
-async def test_a_node_of_release_0_1_gets_single_messages(monkeypatch):
-    as_release_0_2(monkeypatch, "n3")
-    async with listening_at_n3() as (cluster, _, listener):
-        topics = cluster["n3"].node.control._topics
-        publish = topics["publish"]
-
-        async def publish_one(given, timeout_s):
-            given.allow("channel", "message")
-            return await publish(given, timeout_s)
-
-        topics["publish"] = publish_one
-        listener.services.publisher.channels.lacks = lambda _: False
-        await listener("SUBSCRIBE news")
-        say = await talker(cluster)
-        assert [await say("PUBLISH news a"), await say("PUBLISH news b")] == [1, 1]
-        assert [message for _, _, message in await heard(listener)] == [b"a", b"b"]
-
-
-@pytest.mark.slow
-@virtual()
-async def test_nodes_of_releases_without_channels_count_for_the_majority(monkeypatch):
-    as_release_0_2(monkeypatch, "n1", "n2")
-    async with listening_at_n3() as (cluster, _, listener):
-        for name in ("n1", "n2"):
-            for topic in ("publish", "channels"):
-                del cluster[name].node.control._topics[topic]
-        await listener("SUBSCRIBE news")
-        assert await (await talker(cluster, "n3"))("PUBLISH news a") == 1
-
-
-@pytest.mark.slow
-@virtual()
 async def test_messages_come_before_the_end_of_their_subscription():
     async with redis_cluster(1) as cluster:
         say = await talker(cluster)
@@ -331,15 +287,11 @@ async def test_messages_that_leave_together_fit_the_smallest_frame():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("old", [(), ("n3",)])
 @virtual()
-async def test_a_pipeline_shares_round_trips_and_keeps_its_order(monkeypatch, old):
-    as_release_0_2(monkeypatch, *old)
+async def test_a_pipeline_shares_round_trips_and_keeps_its_order():
     async with listening_at_n3() as (cluster, _, listener):
         say = await talker(cluster)
         await listener("SUBSCRIBE news")
-        if old:
-            lose_messages_to_n3(cluster)  # it would not understand them
         cluster.network.faults.delay("n1", ["n2", "n3"], 0.01, 0.01)
         texts, began = [b"%d" % number for number in range(400)], trio.current_time()
         commands = [[b"PUBLISH", b"news", text] for text in texts]

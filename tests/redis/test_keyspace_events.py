@@ -16,7 +16,6 @@ from cluster.redis.core.ordered.events.announcing import EventAnnouncer
 from cluster.redis.core.ordered.transactions import BatchCommitted
 from cluster.redis.ordered import waiting_events
 from cluster.redis.ordered.actor import OrderedActor
-from cluster.redis.port import publisher
 from tests.gateway.kit.identities import digest_of, rules
 from tests.redis.port.talk import ORDERED_PORT, redis_cluster, talker
 
@@ -284,17 +283,6 @@ async def test_without_events_a_subscriber_of_all_channels_needs_no_heads():
         await trio.sleep(10)
         subscriber = await at(cluster, "n3", "PSUBSCRIBE *")
         assert await heard(subscriber, 15) == []
-
-
-@pytest.mark.slow
-@virtual()
-async def test_config_set_turns_no_events_on_beside_the_last_release(monkeypatch):
-    monkeypatch.setattr(publisher, "_lacks_shards", lambda _: True)
-    async with redis_cluster(2, **ORDERED_PORT) as cluster:
-        say = await at(cluster, "n1")
-        assert "need an upgrade of all nodes: n2" in await say(f"{SET} KEA")
-        assert await say(GET) == {NAME: b""}
-        assert await say(SET, b"") == "OK"
 
 
 @pytest.mark.slow

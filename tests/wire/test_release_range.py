@@ -7,10 +7,21 @@ import attrs
 import msgpack
 import pytest
 
+from cluster.core.replicator.replication.quorum import WriteRound
+from cluster.core.replicator.replication.verdict import WriteKind
 from cluster.errors import HandshakeRefused
 from cluster.net.dialler_handshake import DiallerHandshake
 from cluster.wire.codec import Codec
-from cluster.wire.handshake import RELEASE, LocalNode, Reject, Welcome, client_hello, judge
+from cluster.wire.handshake import (
+    PEER_TAG_MAX,
+    RELEASE,
+    REQUEST_TAG_MAX,
+    LocalNode,
+    Reject,
+    Welcome,
+    client_hello,
+    judge,
+)
 
 MINE = LocalNode(
     cluster="blue",
@@ -94,6 +105,16 @@ def test_a_dialler_refuses_a_node_before_0_7(release, hello, name):
 def test_a_dialler_accepts_a_node_of_0_9(rest):
     welcome = dial(client_hello(5), [*NODE, 29, b"", "", False, [], 0, 0, *rest])
     assert welcome.node_id == "n2"
+
+
+def test_a_node_still_sends_what_0_9_requires():
+    hello = MINE.hello()
+    assert (hello.changes_ring, hello.keeps_hints, hello.has_ordered, hello.knows_void) == (
+        True,
+    ) * 4
+    assert hello.tag_max == PEER_TAG_MAX >= 96
+    assert judge(client_hello(5), MINE).request_tag_max == REQUEST_TAG_MAX >= 29
+    assert WriteRound(1, ("n1",), 1, WriteKind.GUESS).message().is_strict
 
 
 def test_a_stated_release_is_compared_by_its_numbers():

@@ -21,7 +21,7 @@ from cluster.core.ring_keeper.effects import (
     SendToPeer,
 )
 from cluster.core.ring_keeper.founding import FoundingOptions, plan_start
-from cluster.core.ring_keeper.ring_agreement import PeerVote, RingPeer
+from cluster.core.ring_keeper.ring_agreement import PeerVote
 from cluster.core.ring_keeper.ring_consensus import RingConsensus
 from cluster.core.ring_keeper.ring_machine import RingMachine
 from cluster.wire.client_messages import FrameHeader
@@ -104,7 +104,7 @@ class KeeperHost:
         """Take a peer for reachable, and hear how it introduces itself."""
         if peer.name not in self.links:
             self.links[peer.name] = peer
-            self.core.on_peer_up(peer.name, RingPeer(boot=peer.boot))
+            self.core.on_peer_up(peer.name, peer.boot)
         self.known.update(peer.known)
         self.core.on_met(
             member_of(peer.name),

@@ -394,7 +394,7 @@ class World:
         """Decide the next ring: `finish`, `cancel`, or begin a change to members, by digits.
 
         Killed members that leave are removed as dead. `void` with digits, or with none, begins the
-        change after which exactly these members are void; nodes of 0.5.0 end an absence that way.
+        change after which exactly these members are void.
         `return` lets the driver return, if it is void.
         """
         view, node = self.view, self.awake(driver)

@@ -8,7 +8,6 @@ asked for the keys after the same cursor, and the page ends where the earliest o
 * Owners drop replicas when the ring changes. If one of them knows a newer ring, the page is listed
   again with the owners of that ring.
 * An owner may have missed a delete, so a key that few owners list may no longer exist.
-* Owners on release 0.1.0 also list reserved keys, which are filtered out here.
 
 As a result, every key that exists throughout the listing appears on a page. This module does not
 depend on trio.
@@ -27,8 +26,6 @@ import attrs
 
 from cluster.client.control.answers import bytes_of, partitions_of, replicas_per_key
 from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
-from cluster.core.messages.operations import FailureDetail
-from cluster.core.reserved_keys import without_reserved
 from cluster.core.types import has_bit, partition_of, partition_shift
 from cluster.core.values import quorum
 from cluster.errors import (
@@ -127,11 +124,12 @@ class KeyListing:
     ) -> None:
         self._control: Final = control
         self._poll: Final = poll
-        self._prefix: Final = prefix
         wanted = {"prefix_b64": prefix, "match_b64": match}
-        self._wanted: Final = {name: b64encode(v).decode() for name, v in wanted.items() if v}
-        self._with_claims: Final = with_claims
-        self._owners_without_claims: Final = set[str]()
+        self._wanted: Final[dict[str, Any]] = {
+            name: b64encode(value).decode() for name, value in wanted.items() if value
+        }
+        if with_claims:
+            self._wanted["claims"] = True
         self._ring: Any = None
         self._limit_max = LONG_PAGE_KEYS_MAX
 
@@ -174,11 +172,10 @@ class KeyListing:
             refusals = (e for e in errors.values() if isinstance(e, Unauthorized | Forbidden))
             raise next(refusals, Unavailable(gap))
         # An owner with an older ring may list replicas that have missed a delete. A key is then
-        # certain only if all its owners list it. Release 0.1.0 reports no epoch.
-        is_behind = any(a.get("epoch", math.inf) < self._ring["epoch"] for a in answers.values())
-        lists = [_counting_keys(self._ring, each) for each in answers.values()]
+        # certain only if all its owners list it.
+        is_behind = any(a["epoch"] < self._ring["epoch"] for a in answers.values())
         return ListedPage(
-            lists=[without_reserved(keys, self._prefix) for keys in lists],
+            lists=[_counting_keys(self._ring, each) for each in answers.values()],
             ends=[place_of(each["cursor"]) for each in answers.values()],
             after=min((each["cursor"] for each in answers.values()), key=place_of),
             partitions=partitions_of(self._ring),
@@ -189,33 +186,22 @@ class KeyListing:
 
     async def _ask(self, answers: dict[str, Any], cursor: str, limit: int, owner: str) -> None:
         """Record an owner's answer. A recovering owner still counts as failed in the poll."""
-        ask = partial(self._keys_of, node=owner, cursor=cursor, **self._wanted)
+        ask = partial(self._control, "keys", node=owner, cursor=cursor, **self._wanted)
         try:
             answers[owner] = await ask(limit=limit)
-        except (InvalidValue, InternalError):  # old nodes or small frames forbid long pages
+        except (InvalidValue, InternalError):  # small frames forbid long pages
             if limit <= LISTED_KEYS_MAX:
                 raise
             self._limit_max = LISTED_KEYS_MAX
             answers[owner] = await ask(limit=LISTED_KEYS_MAX)
-        if answers[owner].get("recovering"):
+        if answers[owner]["recovering"]:
             raise Unavailable("it is recovering its replicas")
-
-    async def _keys_of(self, **arguments: Any) -> Any:
-        """Ask an owner for its keys. Nodes up to release 0.3.0 cannot list claims."""
-        if self._with_claims and arguments["node"] not in self._owners_without_claims:
-            try:
-                return await self._control("keys", claims=True, **arguments)
-            except InvalidValue as error:
-                if error.detail != FailureDetail.UNKNOWN_ARGUMENT:
-                    raise
-                self._owners_without_claims.add(arguments["node"])
-        return await self._control("keys", **arguments)
 
     async def _newer_ring(self, answers: Mapping[str, Any], *, has_gap: bool) -> Any:
         """Fetch a newer ring if the answers suggest one, or return None.
 
         Args:
-            answers: the answers by node. Release 0.1.0 reports no epoch, so it may always be ahead.
+            answers: the answers by node.
             has_gap: whether answers are missing, perhaps because owners have left the ring.
 
         Raises:
@@ -223,9 +209,7 @@ class KeyListing:
         """
         epoch = self._ring["epoch"]
         failure = None
-        ahead = [
-            node for node, each in answers.items() if "epoch" not in each or each["epoch"] > epoch
-        ]
+        ahead = [node for node, each in answers.items() if each["epoch"] > epoch]
         if not ahead and not has_gap:
             return None
         any_node = None
@@ -236,7 +220,7 @@ class KeyListing:
                     return ring
             except ClusterError as error:
                 failure = error
-        if any("epoch" in answers[node] for node in ahead):
+        if ahead:
             raise Unavailable(f"the ring has changed, and the new one is not known: {failure}")
         return None
 
@@ -246,7 +230,7 @@ def _is_covered(ring: Any, answers: Mapping[str, Any]) -> bool:
     every = (1 << partitions_of(ring)) - 1
     at_least = [every] + [0] * quorum(replicas_per_key(ring))  # partitions with 0, 1, ... votes
     for each in answers.values():
-        votes = int(each["voting"], base=16) if each.get("epoch") == ring["epoch"] else 0
+        votes = int(each["voting"], base=16) if each["epoch"] == ring["epoch"] else 0
         at_least[1:] = [more | fewer & votes for fewer, more in pairwise(at_least)]
     return at_least[-1] == every
 
@@ -259,7 +243,7 @@ def _counting_keys(ring: Any, answer: Mapping[str, Any]) -> list[bytes]:
         keys = [*map(str.encode, keys)]
     elif types != {bytes}:  # a node's own keys already arrive as bytes
         keys = [*map(bytes_of, keys)]
-    if answer.get("epoch") != ring["epoch"] or not (answer["recovering"] or ring.get("change")):
+    if answer["epoch"] != ring["epoch"] or not (answer["recovering"] or ring.get("change")):
         return keys
     votes, shift = int(answer["voting"], base=16), partition_shift(partitions_of(ring))
     return [key for key in keys if has_bit(votes, partition_of(key, shift))]

@@ -15,8 +15,7 @@ unknown. This common coordinator is the key's first owner in ring order. A clien
   possibly more than this client can remember.
 
 Takeovers are ignored for a while after the client changes coordinators, because it may have caused
-them itself. Nodes of the first release do not report takeovers, so while one is connected, all keys
-go to their first owners.
+them itself.
 
 A fit node (`health`) is *steady*: it keeps its keys even while it is late. The exception is a node
 that reports being far from the others while most do not. All clients get that report, so they
@@ -32,9 +31,6 @@ from cluster.client.machine.links import ClientLink, best_ranked
 from cluster.core.distance import nearest
 from cluster.core.types import SUCCESSOR_MAX_MS, hash_of
 from cluster.wire.client_messages import DISTANT
-
-TELLS_FROM_TAG: Final = 7
-"""Nodes whose highest request tag is at least this report takeovers."""
 
 KEYS_REMEMBERED: Final = 5_000
 """The client remembers at least this many of the latest shared keys, and up to twice as many."""
@@ -98,9 +94,7 @@ class Coordinators:
             self._far = far
             self._orders.clear()
         lost = self._steady.keys() - steady.keys()
-        use_own_order = now >= self.together_until and all(
-            link.request_tag_max >= TELLS_FROM_TAG for link in links
-        )
+        use_own_order = now >= self.together_until
         has_any_returned = not self._gone.isdisjoint(steady)
         begins_own_order = use_own_order and (has_new_order or not self._uses_own_order)
         if lost or has_any_returned or begins_own_order:  # keys change their coordinators

@@ -26,7 +26,7 @@ from cluster.client.machine.in_flight.operations import IN_FLIGHT_MAX, Operation
 from cluster.client.machine.in_flight.refusals import RefusedKey
 from cluster.client.machine.links import ClientLink, Links, LinkState, NotAccepted
 from cluster.client.machine.node_time import NodeTime
-from cluster.client.machine.operation import POLL_TAG, BatchOperation, PollOperation
+from cluster.client.machine.operation import BatchOperation, PollOperation
 from cluster.client.machine.output import AT_ONCE, Actions, Flush
 from cluster.client.machine.probing import SilenceJudge
 from cluster.client.machine.routing import Router
@@ -50,8 +50,6 @@ if TYPE_CHECKING:
 KEYS_BEFORE_DIRECT: Final = 32
 """Number of keys that a client requests through coordinators before it opens the direct path."""
 
-REPORT_TAG: Final = 18
-"""The tag of `CallReport`, which nodes up to release 0.2.0 do not know."""
 
 REPORTS_HELD_S: Final = 30.0
 """Maximum time for which a call report is held back because nodes are busy."""
@@ -182,11 +180,6 @@ class ClientCore:
     def session_id(self) -> int:
         """The 64 random bits that identify this client to nodes."""
         return self._requests.session_id
-
-    @property
-    def can_poll(self) -> bool:
-        """Whether all connected nodes support shared near caches. Safe to read from any thread."""
-        return all(link.request_tag_max >= POLL_TAG for link in self._links.up.copy().values())
 
     @property
     def awaited_probe_at(self) -> float:
@@ -506,17 +499,11 @@ class ClientCore:
             The address and the frame, or None if there is nothing to send now.
         """
         connected = self._links.up.values()
-        takers = [link for link in connected if link.request_tag_max >= REPORT_TAG]
-        if not takers:
-            if connected:  # all nodes run an earlier release
-                self.calls.pending.clear()
-            self.calls.put_off_reports(now)
-            return None
         held_until = min(self._links.busy_until, self.calls.pending_since + REPORTS_HELD_S)
-        if now < held_until and not is_last:
+        if not connected or (now < held_until and not is_last):
             self.calls.put_off_reports(now)
             return None
-        link = max(takers, key=lambda each: each.heard_at)
+        link = max(connected, key=lambda each: each.heard_at)
         messages = self.calls.take_reports(now, started_before=inf if is_last else link.heard_at)
         if not messages:
             return None

@@ -116,8 +116,6 @@ class ClientLink(NodeHealth):
     """When that reading first arrived. Answers to probes repeat it, however old it is."""
     wall_offset_ms: float | None = None
     """How far the node's wall clock is ahead of the client's clock, or None if unknown."""
-    request_tag_max: int = 0
-    """The highest request tag that the node supports."""
     takes_any_keys: bool = False
     """Whether the node accepts keys that it does not own in a batch; see `Welcome`."""
     tells_ring: bool = False
@@ -340,7 +338,6 @@ class Links:
         link.boot = welcome.boot
         link.cluster = welcome.cluster
         link.value_bytes_max = welcome.value_max
-        link.request_tag_max = welcome.request_tag_max
         link.takes_any_keys = welcome.takes_any_keys
         link.tells_ring = welcome.ring is not None
         if node_id in self.members:

@@ -25,8 +25,6 @@ from cluster.core.types import BITS_PER_BYTE, bytes_for_bits, hash_of, partition
 if TYPE_CHECKING:  # short programs never compute the owners
     from cluster.core.ring.ring import RingView
 
-FOLLOW_TAG: Final = 16
-"""The wire tag of `Follow`, which older nodes do not support."""
 
 IN_VAIN_MAX: Final = 1000
 """After this many invalidations of uncached keys from one node, idle partitions are unfollowed."""
@@ -102,7 +100,7 @@ class Feed:
         self, link: ClientLink, messages: Iterable[Any], ring: RingSpec | None
     ) -> Sequence[Follow]:
         """Return the requests to follow partitions that must be sent before these messages."""
-        if ring is None or link.request_tag_max < FOLLOW_TAG:
+        if ring is None:
             return ()
         self.moved(ring)
         shift = partition_shift(self._partitions)

@@ -39,16 +39,6 @@ if TYPE_CHECKING:  # programs that only import the client need no links
 Request = ClientRequest | ControlRequest
 
 
-ANY_RELEASE_TAG: Final = 0
-"""The tag required by requests that every release supports."""
-
-EXPIRE_TAG: Final = 7
-
-DIRECT_TAG: Final = 10
-"""The highest request tag of the direct path. Nodes that support it can continue direct writes."""
-
-POLL_TAG: Final = 29
-
 QUESTIONS: Final = frozenset((
     "actors", "busiest_clients", "channels", "clients", "config", "databases", "events",
     "evictions", "hints", "hints_drained", "hot_keys", "key_counts", "keys", "large_keys",
@@ -76,8 +66,6 @@ class BatchOperation:
 
     meets_others: ClassVar[bool] = False
     """Whether this kind of operation is meant for keys that other clients also change."""
-    needs_tag: ClassVar[int] = ANY_RELEASE_TAG
-    """The tag of its request, if older nodes do not support it."""
 
     level: Level
     deadline: float
@@ -127,11 +115,6 @@ class BatchOperation:
     def __attrs_post_init__(self) -> None:
         self.open = count = len(self.keys)
         self.outcomes = [OPEN] * count
-
-    @property
-    def tag(self) -> int:
-        """The request tag that a node must support to execute this operation."""
-        return DIRECT_TAG if self.tried else self.needs_tag
 
     @property
     def moves_freely(self) -> bool:
@@ -280,8 +263,6 @@ class TouchOperation(BatchOperation):
 @attrs.define(eq=False)
 class ExpireOperation(TouchOperation):
     """Sets the expiry of keys; a `ttl_ms` of 0 removes it. Outcomes are those of a touch."""
-
-    needs_tag: ClassVar[int] = EXPIRE_TAG
 
     def request(self, request_id: int, indices: Sequence[int] | None) -> Expire:
         """Make an `Expire`."""

@@ -20,8 +20,6 @@ After wall clocks are set back, the nodes' hybrid clock stalls. A waiter that se
 lease even if it is not first, so that the new stamp gives later waiters higher numbers. The first
 place does not expire then, so waiters also time it with their own clocks. Nor does a reservation,
 so a caller takes a reserved lock rather than give up.
-
-Clients up to release 0.3.0 ignore both the place and the mark, and wait for a reservation to end.
 """
 
 import enum
@@ -279,7 +277,7 @@ class LockLine:
             raise
         except PASSING:  # the next attempt marks it
             return
-        except ClusterError:  # nodes up to release 0.2.0 cannot keep an expiry
+        except ClusterError:  # retrying cannot help, and waiting works without the mark
             pass
         self._marked = body
         self._marked_at = self._driver.now()

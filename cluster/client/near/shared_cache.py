@@ -191,9 +191,6 @@ class SharedCache(BaseNearCache[_Request]):
 
     def _usable_view(self) -> RingView | None:
         core, view = self._driver.core, self._view
-        if not core.can_poll:
-            self._warn("a node runs release 0.6.0 or earlier")
-            return None
         if core.home is None:
             return None
         ring = core.home.ring  # `core.view` may only be computed under the driver's lock

@@ -162,8 +162,6 @@ class HintedHandoff:
         self._view: RingView | None = None
         self._paces: dict[NodeId, ReplayPace] = {}
         """The replay pace for each reachable peer."""
-        self._keepers: set[NodeId] = set()
-        """Reachable peers that accept hints from coordinators that do not own the key."""
         self._batches: dict[NodeId, _Batch] = {}
         self._output = HintOutput()
 
@@ -188,19 +186,12 @@ class HintedHandoff:
             if node not in owners or self._node_id not in owners:
                 self._drop(node, partition, MOVED, marks=node in owners)
 
-    def peer_up(self, node: NodeId, now: float, *, keeps_hints: bool = True) -> None:
+    def peer_up(self, node: NodeId, now: float) -> None:
         """Start replaying to a peer that has become reachable.
 
         The replay includes hints for the peer's earlier boots, because they remain valid.
-
-        Args:
-            node: the peer.
-            now: the current time.
-            keeps_hints: whether the peer accepts hints from coordinators that do not own the key.
         """
         self._paces[node] = ReplayPace(now + RESUME_S, self._window_max)
-        if keeps_hints:
-            self._keepers.add(node)
 
     def peer_progressed(self, node: NodeId, now: float) -> None:
         """Extend the deadline of a peer's batch while a large message is making progress."""
@@ -210,7 +201,6 @@ class HintedHandoff:
     def peer_down(self, node: NodeId) -> None:
         """Stop replaying to a peer that has become unreachable."""
         self._paces.pop(node, None)
-        self._keepers.discard(node)
 
     def on_missed(
         self,
@@ -259,7 +249,7 @@ class HintedHandoff:
 
     def _hand_over(self, node: NodeId, owners: Sequence[NodeId], keys: list[bytes]) -> None:
         """Hand the hints for `node` to other owners. Drop the hints if no owner can keep them."""
-        keepers = tuple(each for each in owners if each in self._keepers and each != node)
+        keepers = tuple(each for each in owners if each in self._paces and each != node)
         if keepers:
             self._output.handed_over.append((keepers, node, keys))
         else:

@@ -75,7 +75,7 @@ class Moment:
 
     Attributes:
         wall_ms: wall clock when the frame was written, but never less than in an earlier frame. In
-            each boot it advances only once a replica is complete, as release 0.6.0 expects.
+            each boot it advances only once a replica is complete; see `peer_journals`.
         clock: the highest clock reading that the node had issued or seen.
         ring: the node's ring, in the format of `RingSpec.as_wire`; empty if none or unchanged.
         is_last: whether the journal contains everything that the node has acknowledged, or will

@@ -25,7 +25,7 @@ ONLY_REPLICA: Final = "it holds the only copy of keys, which would be lost"
 SAVED_REPLICA: Final = "it holds the only copy of keys, which are unavailable until it is back"
 TWO_REPLICAS: Final = "keys have two copies, and are unavailable at QUORUM until it is back"
 LASTING: Final = (ONLY_REPLICA, SAVED_REPLICA, TWO_REPLICAS)
-"""Reasons that waiting cannot resolve. They are listed first, as `drain` in 0.2.0 expects."""
+"""Reasons that waiting cannot resolve. They are listed first."""
 
 
 def obstacles(

@@ -66,13 +66,12 @@ class DigestReply:
             at the responder; empty if all vote.
         hinted: at level 0, partitions whose comparison must not count for purging. It lists all of
             them while the responder's journal lags, or it is undersized and refuses records.
-            Releases up to 0.5.0 also list partitions with pending hints.
         refused: a `FailureCode` if the request was refused, otherwise 0.
         interval_ms: at level 0, the maximum delay before the responder starts a comparison after
             its replicas change; 0 means no guarantee.
         purges_early: at level 0, whether the responder purges tombstones early if all owners do.
         flushes: how many numbered flushes its journal has saved in this boot, or 2**64 - 1 without
-            a journal. None up to release 0.6.0.
+            a journal.
     """
 
     exchange_id: int

@@ -56,8 +56,7 @@ class FailureCode(enum.IntEnum):
     FULL = 12
     """The node is out of memory; nothing was attempted."""
     LEVEL_CONFLICT = 13
-    """Nodes of earlier releases refuse to write a LINEARIZABLE key at a lower level. An owner
-    without a LINEARIZABLE record for the key may have applied the write."""
+    """Reserved. Nodes no longer send it."""
     WRONG_VALUE = 14
     """The key's value is not an integer, or the sum is too large. Nothing changed."""
     UNAUTHORIZED = 15
@@ -110,12 +109,11 @@ class AtomicKind(enum.IntEnum):
     INCREMENT = 4
     """Add to the key's integer value, treating an absent key as 0."""
     COMMAND = 5
-    """Run Redis commands on the key; see `core.commands`. Older releases refuse this."""
+    """Run Redis commands on the key; see `core.commands`."""
     UPDATE = 6
-    """Like REPLACE, but keep the expiry. Releases up to 0.2.0 refuse this."""
+    """Like REPLACE, but keep the expiry."""
     CLAIM = 7
-    """Claim the key if it is absent; see `core.storage.claims`. Releases up to 0.3.0 refuse
-    this."""
+    """Claim the key if it is absent; see `core.storage.claims`."""
 
     @property
     def verb(self) -> str:
@@ -131,8 +129,7 @@ STAMP_FOLLOWS: Final = b"\0"
 encoding."""
 
 NO_LOCK: Final = bytes(17)
-"""Condition for an ADD whose value must not be treated as a lock (`storage.protection`). Nodes up
-to 0.4.0 ignore it."""
+"""Condition for an ADD whose value must not be treated as a lock (`storage.protection`)."""
 
 PROTECT: Final = bytes(16) + b"\1"
 """Condition for an ADD whose value is protected even if it is long, such as an imported hash of
@@ -202,7 +199,7 @@ class Write:
     """
     wall_deadline_ms: int = 0
     """The client's estimate of the deadline on the receiver's wall clock; 0 if unknown. It is set
-    when the request is sent. Releases up to 0.8.0 neither send nor read it."""
+    when the request is sent."""
 
 
 @attrs.define
@@ -233,7 +230,7 @@ class Read:
     """The request's span; empty if the request is not traced."""
     known: list[bytes] = attrs.field(factory=list)
     """For each key, the stamp of the client's cached value, which the reply may then omit
-    (`record.without_known`). The list may be empty. Releases up to 0.3.0 send every value."""
+    (`record.without_known`). The list may be empty."""
 
 
 @attrs.define
@@ -318,8 +315,7 @@ class Settled:
 class Inquiry:
     """Asks which of these requests the node is not processing.
 
-    The answer is an `InquiryReply`, sent only if there are any. Releases up to 0.5.0 do not support
-    this message.
+    The answer is an `InquiryReply`, sent only if there are any.
     """
 
     request_id: int
@@ -361,8 +357,8 @@ class DirectRead:
     is_at_one: bool = False
     """Whether this is the only owner being asked. Used only for statistics."""
     readers: list[bytes] = attrs.field(factory=list)
-    """For each key, the id of the owner that should send the value. Other owners omit large values,
-    unless they run release 0.6.0 or earlier."""
+    """For each key, the id of the owner that should send the value. Other owners omit large
+    values."""
 
 
 @attrs.define
@@ -381,8 +377,7 @@ class DirectMissed:
 class Poll:
     """A shared near cache asks which keys have changed after a position in the node's change log.
 
-    The answer is a `PollReply`, or a refusal if `ring` is not the node's ring digest. Releases up
-    to 0.6.0 do not support this message.
+    The answer is a `PollReply`, or a refusal if `ring` is not the node's ring digest.
     """
 
     request_id: int
@@ -403,8 +398,7 @@ class CallReport:
     """A client's view of one call; see `telemetry.calls.Call`. There is no answer.
 
     `ago_s` and the step times are seconds before the report was sent. `left_out` counts earlier
-    failed calls that went unreported because there were too many. Releases up to 0.4.0 neither send
-    nor read `reason` and `left_out`.
+    failed calls that went unreported because there were too many.
     """
 
     chain: int
@@ -483,10 +477,6 @@ class ReadReply:
     """The outcome of a `Read`: one record per key, or None if no queried owner has one.
 
     Tombstones and expired records (as GONE) are returned too, because a session needs their stamps.
-
-    `whole_since_ms` exists for clients up to 0.4.0. If it is positive and earlier than the stamp
-    they have seen, they conclude that all owners lack the key. It is 1 at level ALL, and otherwise
-    0 and omitted from the wire.
     """
 
     request_id: int
@@ -495,6 +485,7 @@ class ReadReply:
     asked: int
     answered: int
     whole_since_ms: int = 0
+    """Reserved."""
     contended: list[int] = attrs.field(factory=list)
     """Indices of keys that another coordinator has written recently; see `WriteReply`."""
 
@@ -572,10 +563,10 @@ class Refused:
     message: str
     retry_after_ms: int = 0
     detail: int = 0
-    """A `FailureDetail`, or 0. Nodes up to release 0.2.0 send none."""
+    """A `FailureDetail`, or 0."""
     message_count: int = 0
     """In a connection's last message, the number of messages that the node has sent since the
-    handshake, including this one. It is 0 otherwise, and from nodes up to release 0.5.0."""
+    handshake, including this one. It is 0 otherwise."""
 
 
 ClientReply: TypeAlias = (
@@ -605,16 +596,14 @@ class ReplicaWrite:
     """The span for each of `chains` (see `telemetry.spans`), or empty bytes for an untraced
     request. The list is empty if no request is traced."""
     left_out: list[tuple[str, int]] = attrs.field(factory=list)
-    """Owners that the coordinator skipped as unreachable, each with the number of milliseconds for
-    which readers must account for that; see `core.owners.release_0_2`."""
+    """Reserved; always empty."""
     may_reread: bool = False
-    """For WRITE_BACK, whether the read restarts if the records are refused. Only owners of release
-    0.2.0 use it."""
+    """Reserved."""
     is_strict: bool = False
-    """Whether the sender restamps only after definite refusals. Release 0.2.0 never sets it."""
+    """Reserved. Nodes send True, because False makes a node of release 0.9.0 delay reads."""
     is_recount: bool = False
     """Whether the records are guesses that a register has replaced. The receiver then answers as
-    if that register were an ordinary record. Releases up to 0.3.0 answer with its ballot."""
+    if that register were an ordinary record."""
 
 
 @attrs.define
@@ -635,7 +624,7 @@ class ReplicaWriteReply:
     """Node boots that the receiver may not know yet. They invalidate answers from older boots."""
     forgotten: bytes = b""
     """Accompanies `higher`: the replica cannot tell whether it once held refused records with
-    stamps up to this one. Release 0.2.0 does not track this, and leaves it empty."""
+    stamps up to this one."""
 
 
 @attrs.define
@@ -687,9 +676,9 @@ class ReplicaReadReply:
     warming: int = 0
     """`NonVoting` flags for the tables in which this reply does not count."""
     left_out: list[tuple[str, int]] = attrs.field(factory=list)
-    """Owners that were skipped by recent writes to this replica; see `ReplicaWrite`."""
+    """Reserved; always empty."""
     room_bytes: int = 0
-    """For `stamps_only`, the memory available for client writes; 0 up to release 0.3.0."""
+    """For `stamps_only`, the memory available for client writes."""
 
     def fits(self, asked: int) -> bool:
         """Return whether this is a well-formed reply to a request for `asked` keys."""

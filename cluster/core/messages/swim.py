@@ -68,11 +68,11 @@ class Ack:
     counter: int
     news: list[SwimUpdate]
     wall_ms: int = 0
-    """The sender's system clock at the time of sending; 0 if its release does not send it."""
+    """The sender's system clock at the time of sending."""
     is_degraded: bool = False
-    """Whether the sender is degraded. Releases up to 0.7.0 do not send it."""
+    """Whether the sender is degraded."""
     other_peers: int = 0
-    """How many peers other than the receiver answer the sender; 0 from releases up to 0.7.0."""
+    """How many peers other than the receiver answer the sender."""
 
 
 @attrs.frozen

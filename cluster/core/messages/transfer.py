@@ -31,7 +31,7 @@ class TransferRead:
         bytes_max: maximum size of the reply's keys and records. A single record may be larger.
         removals: the `removals` of the page that ended with `after`.
         sums: the requester's `sums_of` for the first few partitions; empty where unknown.
-        may_withhold: whether the requester understands `TransferReply.withheld`.
+        may_withhold: reserved. Nodes send True, which release 0.9.0 requires.
     """
 
     request_id: int
@@ -59,10 +59,9 @@ class TransferReply:
         boots: the node boots that the source knows.
         refused: a `FailureCode`, or 0. If it is set, the other fields are meaningless.
         removals: a token that shows whether the source can resume at `after`; 0 without `after`.
-        promises: for each partition that starts in this page, its highest promised ballot (for
-            owners that do not support `promised`), and any partition-wide promise (see `acceptor`).
-        watermarks: for each completed partition with evictions: its number, whether its records
-            were skipped because the replicas match, and `Watermarks.of_partition`.
+        promises: the floors of the partitions that start in this page; see `acceptor`.
+        watermarks: for each completed partition with evictions: its number, a reserved False, and
+            `Watermarks.of_partition`.
         uses: each key's popularity at the source, one byte each; empty if it is not tracked.
         promised: for partitions that start in this page, keys with a promised ballot above their
             record, and those ballots. They are sent first, because an open promise may be fulfilled
@@ -76,7 +75,7 @@ class TransferReply:
         copies: the source's `ReplicaState` for each partition in the page; empty without a journal.
         disk: the source's journal state as a one-item list; empty without a journal.
         client_load: unless `is_idle`, the percentage of the full pause that the source's clients
-            need. Releases up to 0.6.0 omit it, which means the full pause.
+            need.
     """
 
     request_id: int
@@ -158,8 +157,7 @@ class WarmBits:
         epoch: the epoch of the ring change, or 0 if there is none. It is explicit because the
             message may be sent after adopting a later ring, for which nothing has been pulled yet.
         disk: the sender's journal state as a one-item list; empty without a journal.
-        memory_bytes: the sender's `--memory-max`, or else the highest value that fits its machine;
-            0 up to release 0.5.0.
+        memory_bytes: the sender's `--memory-max`, or else the highest value that fits its machine.
         floors: for each node, the boot and flush that purges have relied on. Sent to peers that
             have confirmed nothing yet, and during a ring change.
         needs_void: whether the sender needs the void members back, because the remaining owners

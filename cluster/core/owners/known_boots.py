@@ -10,24 +10,14 @@ from cluster.core.types import NO_BOOT, BootId, NodeId, is_fence
 BootRows: TypeAlias = tuple[tuple[Any, ...], ...]
 
 _NOT_COMPARED: Final = -1
-"""Placeholder that follows each boot in a row. In its place, releases up to 0.6.0 store the time of
-the last comparison, or 0 if they know only that the node's journal lists the boot."""
+"""Placeholder that follows each boot in a row. In its place, journals up to 0.9.0 may have the time
+of the last comparison, or 0 if only the boot is known to be in the node's journal."""
 
 
 def saved_rows(boots: Sequence[Any], journals: JournalRows) -> BootRows:
-    """Combine boots and journal positions into rows that survive a rollback to 0.6.0.
-
-    That release drops unknown fields when it compacts, but keeps the rows of unknown nodes. So
-    positions are saved under names such as "n3/floors", which no node can have. Comparisons and
-    floor boots are also saved under the real names, so that 0.6.0 can apply its own rule.
-    """
-    tables = dict(zip(TABLES, journals, strict=True))
-    return (
-        *((f"{node}/{name}", *rest) for name, rows in tables.items() for node, *rest in rows),
-        *boots,
-        *((node, boot, 0) for node, boot, _ in tables["floors"]),
-        *tables["compared"],
-    )
+    """Combine boots and journal positions into rows. Positions have names such as "n3/floors"."""
+    tables = zip(TABLES, journals, strict=True)
+    return *((f"{node}/{name}", *rest) for name, rows in tables for node, *rest in rows), *boots
 
 
 class KnownBoots:
@@ -68,7 +58,7 @@ class KnownBoots:
         return max(self._latest.get(node, NO_BOOT), self.journals.floor_of(node).boot)
 
     def as_rows(self) -> BootRows:
-        """Return the boots and fences in the format that all releases read."""
+        """Return the boots and fences as rows."""
         if self._rows is None:
             pairs = (*self._latest.items(), *self.fences.items())
             self._rows = tuple((node, boot, _NOT_COMPARED) for node, boot in pairs if boot)

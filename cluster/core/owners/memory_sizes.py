@@ -15,7 +15,6 @@ A node's *size* is its `--memory-max`, or else the highest value that fits its m
   cannot be undone. Meanwhile, replicas that did not fit at loading have no vote and stay whole on
   disk, so a restart with a higher limit can load them.
 * A peer whose limit was raised counts as larger once it has recovered its replicas.
-* A peer that runs 0.5.0 or earlier never counts as larger.
 """
 
 from collections.abc import Iterable
@@ -55,7 +54,7 @@ class MemorySizes:
         self.look_at = inf
 
     def hear(self, node: NodeId, size_bytes: int, *, is_recovering: bool) -> bool:
-        """Record a peer's size (0 if its release reports none), and return whether it changed.
+        """Record a peer's size, and return whether it changed.
 
         A peer that restarted with more memory counts as larger only once it has recovered its
         replicas, because the cluster still needs this node until then.
@@ -91,7 +90,7 @@ class MemorySizes:
         undersized = [
             node
             for node, size_bytes in self._peers.items()
-            if 0 < LARGER_FACTOR * size_bytes < self.own_bytes
+            if LARGER_FACTOR * size_bytes < self.own_bytes
             and _is_outvoted(view, node, self._far_larger(view, node))
         ]
         replicas = view.table.replicas() if undersized else {}

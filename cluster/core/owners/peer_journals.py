@@ -19,10 +19,10 @@ purges, and records the floor (7, 42). If n3 restarts with a journal at
 
 A boot that begins without a journal is a floor, too: emptying the directories is a way to delete.
 
-Releases up to 0.6.0 neither number flushes nor record purges. A comparison in which one of them
-took part counts as a purge, and is checked by its time on the clock of the journal's own node.
-After a rollback such a release may continue any journal, so the last comparison with each node is
-always recorded. It stands in for the floor if the journal has no flush number.
+Journals written by releases up to 0.6.0 neither number flushes nor record purges. A comparison that
+one of them lists (`legacy`) counts as a purge, and is checked by its time on the clock of the
+journal's own node. The last comparison with each node (`compared`) stands in for the floor if that
+node's journal has no flush number.
 """
 
 import enum
@@ -89,22 +89,18 @@ class JournalClaim:
         ends_ms: the boots that used the journal, each with the time of its last frame.
         position: the last flush's position. The flush is 0 if a release up to 0.6.0 wrote it.
         is_whole: whether the node relies on its saved votes and replica states.
-        is_legacy: whether the node runs a release up to 0.6.0.
     """
 
     ends_ms: Mapping[BootId, int]
     position: JournalPosition
     is_whole: bool = True
-    is_legacy: bool = False
 
     @classmethod
     def from_wire(
         cls, ends_ms: Mapping[BootId, int], told: Sequence[tuple[int, int, bool]]
     ) -> "JournalClaim":
         """Parse `Hello.journal_position`, or the same field of a relayed message."""
-        if not told:
-            return cls(ends_ms, JournalPosition(max(ends_ms, default=NO_BOOT), 0), is_legacy=True)
-        boot, flushes, is_whole = told[0]
+        boot, flushes, is_whole = told[0] if told else (max(ends_ms, default=NO_BOOT), 0, True)
         return cls(ends_ms, JournalPosition(boot, flushes), is_whole)
 
     def has_reached(self, wanted: JournalPosition) -> bool:
@@ -148,7 +144,7 @@ class PeerJournals:
         self._raise(self._floors, node, position)
 
     def note_comparison(
-        self, node: NodeId, boot: BootId, their_ms: int, *, is_legacy: bool
+        self, node: NodeId, boot: BootId, their_ms: int, *, is_legacy: bool = False
     ) -> None:
         """Record a comparison at `their_ms` on the node's own clock, unless it is already known."""
         if is_legacy and (boot, their_ms) != self._compared.get(node):
@@ -190,7 +186,7 @@ class PeerJournals:
         is_listed = not reached.flushes and claim.lists(reached.boot)
         if reached.boot >= boot or is_listed or claim.has_reached(reached) or not claim.is_whole:
             return JournalVerdict.CURRENT
-        return JournalVerdict.OUTDATED if claim.is_legacy else JournalVerdict.ROLLED_BACK
+        return JournalVerdict.ROLLED_BACK
 
     def as_rows(self) -> JournalRows:
         """Return all positions. The same object is returned until a position changes."""

@@ -230,14 +230,10 @@ class Pulls:
 
     # ------------------------------------------------------------------ sources
 
-    def peer_up(self, node: NodeId, boot: BootId, now: float, *, can_relay: bool = False) -> None:
-        """Note that a node is reachable. `can_relay` says whether its release supports relaying."""
+    def peer_up(self, node: NodeId, boot: BootId, now: float) -> None:
+        """Note that a node is reachable."""
         self.learn_boot(node, boot)
-        source = self._source(node)
-        source.can_relay = can_relay
-        source.on_up(now)
-        if not can_relay:
-            self._give_up_relay(node)
+        self._source(node).on_up(now)
 
     def peer_progressed(self, node: NodeId, now: float) -> None:
         """Postpone resends to or through a peer while a large message is making progress."""
@@ -248,9 +244,6 @@ class Pulls:
     def peer_down(self, node: NodeId) -> None:
         """Mark a node as unreachable, along with the sources for which it is the relay."""
         self._source(node).on_down()
-        self._give_up_relay(node)
-
-    def _give_up_relay(self, node: NodeId) -> None:
         for source in self._sources.values():
             if source.relay == node:
                 source.on_down()
@@ -449,7 +442,7 @@ class Pulls:
             source.fail(now)
             return None
         source.accept(reply)
-        if reply.disk and source.is_linked and source.can_relay:
+        if reply.disk and source.is_linked:
             self._learn_relays(node, reply.disk[0], now)
         return reply
 
@@ -498,7 +491,7 @@ class Pulls:
         if not self._is_move(merging.request):
             return now
         took_s = now - merging.asked_at
-        source_load = 0 if page.is_idle else min(page.client_load or HEAVY_LOAD, HEAVY_LOAD)
+        source_load = 0 if page.is_idle else min(page.client_load, HEAVY_LOAD)
         next_at = self._pace.next_at(now, took_s, size, max(load, source_load))
         if next_at > now:
             self.counters.throttled += 1

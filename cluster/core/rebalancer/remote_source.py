@@ -79,7 +79,6 @@ class RemoteSource:
     Attributes:
         boot: the source's latest known boot.
         relay: the peer that forwards requests; None if the source is connected directly or down.
-        can_relay: whether the source's release can forward requests to other sources.
         queue: the partitions that the source still has to send.
         state: the state of the current request. Only a reachable source is `AwaitingPage`.
         timer: when to send the next request, or to resend the open one.
@@ -92,7 +91,6 @@ class RemoteSource:
         self._page_bytes: Final = page_bytes
         self.boot: BootId = 0
         self.relay: NodeId | None = None
-        self.can_relay = False
         self.queue = SourceQueue()
         self.state: NoRequest | AwaitingPage | MergingPage = NoRequest()
         self.timer: Final = ResendTimer()

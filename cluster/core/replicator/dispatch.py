@@ -60,7 +60,6 @@ class Dispatcher:
             clock,
             routes,
             replicas,
-            coordinator.old_peers,
             self.voting,
             tombstone_ttl_ms=tombstone_ttl_ms,
         )

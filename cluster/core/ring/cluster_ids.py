@@ -37,10 +37,7 @@ def merged(cluster_ids: Iterable[BootId], others: Iterable[BootId]) -> ClusterId
 
 
 def are_strangers(cluster_ids: Sequence[BootId], others: Sequence[BootId]) -> bool:
-    """Return whether two sides provably belong to different clusters. Empty ids prove nothing.
-
-    Nodes up to release 0.3.0 send no cluster ids.
-    """
+    """Return whether two sides provably belong to different clusters. Empty ids prove nothing."""
     return bool(cluster_ids) and bool(others) and set(cluster_ids).isdisjoint(others)
 
 

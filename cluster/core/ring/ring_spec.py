@@ -8,7 +8,7 @@ once all replicas have been moved. `decisions` defines the four transitions betw
 
 A member is *void* while the cluster runs without its replicas; see `absence`. The tables then list
 a placeholder in its place. On the wire, the placeholder looks like an ordinary replacement member,
-so that earlier releases compute the same owners and the same digest.
+which is also how the digest and saved rings list it.
 """
 
 import re
@@ -35,7 +35,7 @@ ZONE_CHARS_MAX: Final = 64
 
 UNKNOWN_ADDRESS: Final = "unknown.invalid:1"
 """Stands in for a member's address that a node does not know, as after the node has moved. It is
-never dialled. Earlier releases accept it as well-formed, and it never resolves (RFC 6761)."""
+never dialled. It is well-formed, and never resolves (RFC 6761)."""
 
 VOID_PREFIX: Final = "void:"
 """Prepended to a void member's id to form the id of its placeholder."""
@@ -108,8 +108,7 @@ class RingMember:
 
     pause_from_ms: int = attrs.field(default=0, kw_only=True, eq=False)
     """The wall clock when the member last returned from being void, or became void again soon
-    afterwards; 0 if never. This only delays its next return, so it is not part of the digest, and
-    earlier releases may drop it."""
+    afterwards; 0 if never. This only delays its next return, so it is not part of the digest."""
 
     def __attrs_post_init__(self) -> None:
         check_node_id(self.id)
@@ -162,7 +161,7 @@ class RingMember:
         is_placeholder = type(name) is str and name.startswith(VOID_PREFIX)
         if not (is_placeholder and address == UNKNOWN_ADDRESS and more):
             return cls(name, address, weight, zone, *more[:1], pause_from_ms=pause_from_ms)
-        # Nodes of earlier releases drop the sixth field when they forward the ring.
+        # Rings saved by earlier releases may lack the sixth field.
         placement_id, address = (*more, UNKNOWN_ADDRESS)[:2]
         name = name.removeprefix(VOID_PREFIX)
         return cls(

@@ -11,7 +11,7 @@ has all its replicas, and has saved them if it has a disk. It cancels the change
 has been unreachable for `AWAY_S`. A change that makes a member void is also cancelled if any other
 target member is unreachable for that long or its disk is stuck. This is because, during such a
 change, writes need all remaining owners of their key, even if the absent member has returned. The
-same applies when a 0.5.0 node uses a change to reinstate a void member.
+same applies when a change reinstates a void member, as one in a ring saved by 0.5.0 may.
 
 A removal is cancelled if it stalls while a member is recovering. That member has restarted during
 the change, and waits for writes that only the dead node may have. The loss of those writes was not

@@ -61,21 +61,6 @@ ANY_EPOCH: Final = 0
 """In a cancel request, this epoch matches whichever change is in progress."""
 
 
-@attrs.frozen(kw_only=True)
-class RingPeer:
-    """A reachable peer.
-
-    Attributes:
-        boot: the peer's boot id.
-        changes_ring: whether its release supports ring changes.
-        knows_void: whether its release can purge and recover without the replicas of void members.
-    """
-
-    boot: BootId
-    changes_ring: bool = True
-    knows_void: bool = True
-
-
 @attrs.frozen
 class PeerVote:
     """A peer's question about the next ring, or its answer."""
@@ -130,7 +115,8 @@ class RingAgreement:
         self._now: Final = now
         self._emit: Final = emit
         self._adopt: Final = adopt
-        self._peers: Final[dict[NodeId, RingPeer]] = {}
+        self._peers: Final[dict[NodeId, BootId]] = {}
+        """The boot of each reachable peer."""
         self._disk_failure = ""
         """The error from the journal's last save; empty if it succeeded."""
         self._unanswered: dict[NodeId, PeerVote] = {}
@@ -167,11 +153,11 @@ class RingAgreement:
 
     # ------------------------------------------------------------------ peers
 
-    def on_peer_up(self, node: NodeId, peer: RingPeer, news: RingNews | None) -> None:
+    def on_peer_up(self, node: NodeId, boot: BootId, news: RingNews | None) -> None:
         """Send a new peer any open question, and the current ring if consensus decided it."""
-        self._peers[node] = peer
-        self.change_driver.up(node, peer.boot)
-        self.consensus.note_boot(node, peer.boot)
+        self._peers[node] = boot
+        self.change_driver.up(node, boot)
+        self.consensus.note_boot(node, boot)
         ring = self.consensus.ring
         if ring is not None and _was_decided(ring) and news is not None:
             self._send(ring, [node], news)
@@ -191,8 +177,7 @@ class RingAgreement:
         message: RingNews | RingQuery | Question | Answer,
     ) -> None:
         for node in nodes:
-            peer = self._peers.get(node)
-            if peer is not None and peer.changes_ring:
+            if node in self._peers:
                 self._emit(SendToPeer(node, ring, message))
 
     # ------------------------------------------------------------------ votes
@@ -242,7 +227,6 @@ class RingAgreement:
     def _advance(self) -> None:
         """Adopt the next ring if it is decided; otherwise send any new question."""
         consensus = self.consensus
-        self._count_old_releases()
         self.save_vote()
         decided = consensus.decided
         if decided is not None and self._may_adopt_decided():
@@ -252,15 +236,6 @@ class RingAgreement:
             self._asked = consensus.question
             self._ask()
         self._schedule_tick()
-
-    def _count_old_releases(self) -> None:
-        """While reading votes, count an empty vote for each peer that is too old to be asked.
-
-        Such a peer does not support ring changes, so it cannot have accepted another ring.
-        """
-        for node, peer in self._peers.items():
-            if not peer.changes_ring and not self.consensus.has_read:
-                self.consensus.note_old_release(node, peer.boot)
 
     def _may_adopt_decided(self) -> bool:
         """Return whether all reachable members have accepted the ring, or `READY_S` has passed.
@@ -388,7 +363,6 @@ class RingAgreement:
                 f"the plan is for epoch {epoch}, but the ring has epoch {ring.epoch}: plan again"
             )
         self._check_disk()
-        self._check_releases(ring, target)
         self._check_majority(ring)
         self._propose(begin(ring, target, removed=removed, loss=loss))
 
@@ -441,21 +415,6 @@ class RingAgreement:
         if not is_majority(ring, reached):
             share = f"{len(reached)} of {len(ring.members)} members"
             raise ChangeRefusedError(f"{share} can be reached, which is not a majority")
-
-    def _check_releases(self, ring: RingSpec, target: Sequence[RingMember]) -> None:
-        """Refuse a change that a reachable node's release does not support."""
-        nodes = sorted(self._peers.keys() & {each.id for each in (*ring.members, *target)})
-        too_old = ", ".join(node for node in nodes if not self._peers[node].changes_ring)
-        if too_old:
-            raise ChangeRefusedError(
-                f"{too_old}: running a release that does not support ring changes"
-            )
-        # A release that does not support void members would keep waiting for their replicas.
-        too_old = ", ".join(node for node in nodes if not self._peers[node].knows_void)
-        if too_old and any(each.is_void for each in target):
-            raise ChangeRefusedError(
-                f"{too_old}: running a release that waits for every owner; upgrade it"
-            )
 
     def _answer_if_decided(self, ring: RingSpec) -> None:
         """Answer the pending change request if `ring` has reached the proposed ring's epoch."""

@@ -449,13 +449,6 @@ class RingConsensus:
             self.proposal.accepted[sender] = answer.boot
         self._advance()
 
-    def note_old_release(self, node: NodeId, boot: BootId) -> None:
-        """Count an empty vote for a member whose release does not support ring changes."""
-        if self.ring is not None and not self.ring.founded:
-            self.note_boot(node, boot)
-            self.reported_votes[node] = ReportedVote(boot, votes=True, vote=Vote())
-            self._advance()
-
     # ------------------------------------------------------------------ making progress
 
     def _advance(self) -> None:

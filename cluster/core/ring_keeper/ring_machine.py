@@ -29,7 +29,7 @@ from cluster.core.ring_keeper.effects import (
     SendToPeer,
 )
 from cluster.core.ring_keeper.founding import StartPlan
-from cluster.core.ring_keeper.ring_agreement import PeerVote, RingAgreement, RingPeer
+from cluster.core.ring_keeper.ring_agreement import PeerVote, RingAgreement
 from cluster.core.ring_keeper.ring_consensus import RingConsensus
 from cluster.core.ring_keeper.ring_tracker import RingOutput, RingTracker
 from cluster.core.types import BootId, CoreError, NodeId
@@ -135,9 +135,9 @@ class RingMachine:
 
     # ------------------------------------------------------------------ peers
 
-    def on_peer_up(self, node: NodeId, peer: RingPeer) -> None:
+    def on_peer_up(self, node: NodeId, boot: BootId) -> None:
         """Note a peer that has become reachable."""
-        self.agreement.on_peer_up(node, peer, self.news())
+        self.agreement.on_peer_up(node, boot, self.news())
 
     def on_peer_down(self, node: NodeId) -> None:
         """Forget what was known about a peer that is no longer reachable."""

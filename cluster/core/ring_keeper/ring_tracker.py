@@ -171,13 +171,6 @@ class RingTracker:
         """Number of nodes met so far, including this one."""
         return len(self._met)
 
-    @property
-    def awaited_count(self) -> int:
-        """How many more members this node must meet to bootstrap a ring; 0 if it awaits none."""
-        if self.view is not None:
-            return 0
-        return max(0, self._bootstrap_expect - len(self._met))
-
     def note_own_address(self, address: str) -> None:
         """Set the address at which peers reach this node. Call this before there is a ring."""
         self._met[self._own.id] = self._own = attrs.evolve(self._own, address=address)

@@ -11,7 +11,7 @@ The claim is needed because an absent key has no stamp to compare: deleting it m
 and the record of an intervening write may be evicted or purged.
 
 A claim is a register's expiry marker with an expiry in the future. The key therefore stays absent
-for readers of every release, and an abandoned claim is purged like any other marker.
+for all readers, and an abandoned claim is purged like any other marker.
 
 **The expiry identifies a claim.** Its stamp cannot, since any reader may rewrite a register under a
 new ballot. The expiry is a fixed time after the first stamp, and no two claims of a key are stamped

@@ -10,7 +10,7 @@ Django creates each session with `add`, so a crawler could use up the memory for
 that last for weeks. They are the one exception, and are evicted whatever their mark (`must_keep`).
 
 The mark is part of the value's own stamp (`clock.lock_stamp`), which the record carries in addition
-to its ballot (`record.KEPT`). Nodes of every release therefore store it, forward it, and preserve
+to its ballot (`record.KEPT`). All nodes therefore store it, forward it, and preserve
 it when they rewrite the register. Releases up to 0.4.0 marked nothing, and those up to 0.9.0 marked
 no counters, so an unmarked register is judged by its value. A new value that would be misjudged
 gets the opposite mark (`clock.no_lock_stamp`).

@@ -86,7 +86,7 @@ LONG_AGO_MS: Final = 1
 """The earliest expiry."""
 
 FIXED_EXPIRY: Final = 1 << 52
-"""To set an absolute expiry, pass this plus that time as `ttl_ms`. Release 0.2.0 refuses it."""
+"""To set an absolute expiry, pass this plus that time as `ttl_ms`."""
 
 LOCK_SUFFIX: Final = b":lock"
 LOADING_SUFFIX: Final = b":load"

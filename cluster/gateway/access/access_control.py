@@ -85,7 +85,6 @@ class Principal:
     Attributes:
         claim: the credentials that it presented.
         remote: its address, `host:port`.
-        is_old: whether it runs a release that predates identities.
         session_secret: proves that it may resume its session; empty if it has none.
     """
 
@@ -95,12 +94,9 @@ class Principal:
         claim: Claim,
         remote: str,
         wall_ms: Callable[[], int],
-        *,
-        is_old: bool = False,
     ) -> None:
         self.claim: Final = claim
         self.remote: Final = remote
-        self.is_old: Final = is_old
         self.session_secret = b""
         self._authority: Final = authority
         self._wall_ms: Final = wall_ms
@@ -274,8 +270,7 @@ class AccessControl:
         wants_token = self._identities.verifier is not None
         try:
             if not hello.nonce:
-                claim = self._claim_of_old(hello, names)
-                return self._principal(claim, remote, is_old=True), _unsealed
+                return self._principal(self._claim_without_proof(hello, names), remote), _unsealed
             challenge = Challenge(self._environment.entropy(NONCE_BYTES), wants_token)
             proof = await ask(challenge)
             transcript = transcript_of(hello, challenge)
@@ -315,16 +310,14 @@ class AccessControl:
         except (DeniedError, Unauthorized) as error:
             raise self._refused(str(error), remote, has_tried=bool(token)) from None
 
-    def _principal(self, claim: Claim, remote: str, *, is_old: bool = False) -> Principal:
+    def _principal(self, claim: Claim, remote: str) -> Principal:
         """Create a principal. Raises `Unauthorized` if its claim is not valid."""
-        principal = Principal(
-            self.authority, claim, remote, self._environment.wall_ms, is_old=is_old
-        )
+        principal = Principal(self.authority, claim, remote, self._environment.wall_ms)
         principal.identity  # noqa: B018 - raises if the claim is not valid
         return principal
 
-    def _claim_of_old(self, hello: Hello, names: tuple[str, ...]) -> Claim:
-        """Return the claim of a dialler whose release cannot prove its identity."""
+    def _claim_without_proof(self, hello: Hello, names: tuple[str, ...]) -> Claim:
+        """Return the claim of a dialler that sent no nonce, such as a node without a secret."""
         rules = self.authority.rules
         assert rules is not None, "asked only where there are identities"
         if hello.role == ROLE_PEER:

@@ -102,7 +102,6 @@ TOPICS: Final[Mapping[str, Permission]] = {
     "hot_keys": _needs(READ, keys=Keys.SOME),
     "large_keys": _needs(READ, keys=Keys.SOME),
     "queues": _needs(READ, keys=Keys.SOME),
-    "publish": _needs(ADMIN),
     "channels": _needs(ADMIN),
     "config": _needs(ADMIN),
     "actors": _needs(ADMIN),

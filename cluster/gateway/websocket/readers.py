@@ -16,7 +16,7 @@ import trio
 
 from actors import Context, Ref
 from cluster.core.identity.identity import ALL_SCOPES
-from cluster.core.membership.tickets import NO_TICKET, LastTickets
+from cluster.core.membership.tickets import LastTickets
 from cluster.core.messages.channels import Published, PublishedReply
 from cluster.core.messages.digests import (
     Compared,
@@ -399,8 +399,6 @@ class ClientReader:
 
     def _take_ticket(self, ticket: int) -> None:
         """Store a frame's ticket. Raise `ConnectionLost` if another connection has the session."""
-        if ticket == NO_TICKET:  # a client up to release 0.3.0
-            return
         if not self._context.tickets.replace(self._session_id, self._ticket, ticket):
             raise ConnectionLost("another connection has continued this session")
         self._ticket = ticket
@@ -467,8 +465,7 @@ class ClientReader:
                 principal.check(scopes, getattr(request, "keys", ()))
             except Forbidden as error:
                 self._context.access_control.forbidden(principal, type(request).__name__.lower())
-                code = FailureCode.INVALID if principal.is_old else FailureCode.FORBIDDEN
-                self._refuse([request], code, str(error), 0)
+                self._refuse([request], FailureCode.FORBIDDEN, str(error), 0)
             else:
                 permitted.append(request)
         return permitted

@@ -5,9 +5,9 @@ eavesdrop on a connection without TLS knows that id too.
 
 The same client may reconnect with another identity because its token was replaced. It may resume
 the session because it has the session secret, which it sent encrypted when the session began.
-Clients that use a certificate or an older release have no such secret. They may resume a session in
-two cases: if they may read and write at least as much as its former identity, so that they learn
-nothing new, or if the former identity is no longer valid.
+Clients that use a certificate have no such secret. They may resume a session in two cases: if they
+may read and write at least as much as its former identity, so that they learn nothing new,
+or if the former identity is no longer valid.
 """
 
 from typing import Final

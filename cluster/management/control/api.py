@@ -478,7 +478,7 @@ class ControlApi(ControlAccess):
             **self._live.topics,
             **self._overview.topics,
             **self._sequence.topics,
-            **dict.fromkeys(("publish", "channels"), self._on_channels),
+            "channels": self._on_channels,
         }
         if self._faults is not None:
             fault_topic = FaultsTopic(self._node.node_id, self._faults, self._system, self.learn)
@@ -486,7 +486,7 @@ class ControlApi(ControlAccess):
         return topics
 
     async def _on_channels(self, given: Arguments, timeout_s: float) -> Any:
-        """Ask the Redis port, which has the listeners. Without one, messages are only counted."""
+        """Ask the Redis port, which has the listeners. Without one, there are only numbers."""
         if self._node.refs.resp is None:
             return self.channels.answer(given)
         return await ask(redis_port_ref(self._node), AnswerTopic(given, timeout_s), timeout_s)

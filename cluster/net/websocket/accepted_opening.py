@@ -103,7 +103,7 @@ WITH_TLS: Final = Refusal(
 WITHOUT_TLS: Final = Refusal(
     "it does not use TLS, but this port requires it: clients need tls (--tls-ca), other nodes "
     "--tls-cert",
-    "503 Service Unavailable",  # all client releases display the body of a 503
+    "503 Service Unavailable",  # clients display the body of a 503
     "This port requires TLS: use `tls` in a Python client, --tls-ca in a command, --tls-cert on a "
     "node, or https.",
 )

@@ -1,9 +1,7 @@
 """The names that channels have within and between nodes.
 
 Shard channels (SPUBLISH, SSUBSCRIBE) have a namespace of their own, and patterns do not match them.
-In all else they are ordinary channels, whose **full name** begins with `SHARD_MARK`. Nodes up to
-release 0.4.0 would pass their messages to the listeners of patterns. So these nodes are sent none,
-and commands on shard channels are refused while one of them is reachable.
+In all else they are ordinary channels, whose **full name** begins with `SHARD_MARK`.
 """
 
 from typing import Final

@@ -17,7 +17,7 @@ from actors import Behaviour, Context, Ref, Reply
 from actors.calls import KeyEffect
 from cluster.core.messages.operations import FailureCode, Refused, Settled
 from cluster.core.messages.ordered import OrderedPart
-from cluster.core.reserved_keys import DATABASES, database_label
+from cluster.core.reserved_keys import database_label
 from cluster.core.telemetry.calls import SLOW_S
 from cluster.core.telemetry.recent import LONG_SCRIPT_S
 from cluster.core.telemetry.spans import TRACE_ID_BYTES, EndedSpan
@@ -179,14 +179,6 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._run_script: Final = run_script
         self._list_keys: Final = list_keys
         self._reachable: Final[dict[str, None]] = {}
-        """The reachable nodes that know ordered databases."""
-        self._without_ordered: Final[dict[str, None]] = {}
-        """Reachable nodes that would take the data of the databases for ordinary keys."""
-        self._without_groups: Final = set[str]()
-        """Reachable nodes of 0.2.0. They may lead at any moment, so no consumer group is made."""
-        self._outdated: Final = set[str]()
-        """Nodes up to 0.4.0, which know neither long keys nor shard channels. A member stays here
-        while it is away, since it may return and lead."""
         self._counts: Final = OrderedCounts()
         self._session_id = 0
         """0 until the databases are used for the first time."""
@@ -222,7 +214,6 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             rng=rng,
             clock=environment.now,
             reachable=self._reachable,
-            outdated=self._outdated,
             members=self._members,
             owners_of=self._owners_of,
             wary_until=self._wary_until,
@@ -302,7 +293,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         return self._core.used if self._session_id else {}
 
     def _may_lead(self) -> bool:
-        return self._has_port and not self._is_draining and not self._without_ordered
+        return self._has_port and not self._is_draining
 
     async def started(self, ctx: _Context) -> None:
         """Ask for the peers that can be reached, and for the ring."""
@@ -340,7 +331,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
 
     def _members(self) -> list[str]:
         ring = (each.id for each in self._ring.view.members) if self._ring.view else ()
-        return sorted({*ring, *self._reachable} - self._without_groups - {self._node.node_id})
+        return sorted({*ring, *self._reachable} - {self._node.node_id})
 
     async def stopping(self, ctx: _Context) -> None:
         """Let the replicator forget this session."""
@@ -407,7 +398,6 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
                 self._degraded_until = ctx.now() + message.valid_s
             case RingChanged():
                 self._ring.use(message.view)
-                self._forget_outdated_strangers()
             case _Check():
                 self._on_check(ctx, message)
             case PortStops():
@@ -423,7 +413,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         for each in sent.messages:
             if isinstance(each, ConfirmPop):
                 self._confirmations(each.database).moves_on(each.ticket)
-            elif error := self._refusal_by_peers(each) or self._own_refusal() or self._enter(each):
+            elif error := self._own_refusal() or self._enter(each):
                 self._ended.append(EndedTransaction(each.chain, error))
             else:
                 self._submit(each, partial(self._end_for_port, each))
@@ -461,10 +451,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
 
     def _on_run(self, ctx: _Context, run: RunTransaction) -> None:
         reply = ctx.answer_later(run)
-        if error := self._refusal_by_peers(run):
-            reply.fail(error)
-        else:
-            self._run_for_asker(run, reply, reply.send)
+        self._run_for_asker(run, reply, reply.send)
 
     def _run_for_asker(
         self, run: RunTransaction, reply: Reply[Any], then: Callable[[TransactionOutcome], object]
@@ -481,15 +468,6 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             reply.fail(refusal)
         else:
             self._submit(run, end, reply)
-
-    def _refusal_by_peers(self, run: RunTransaction) -> ClusterError | None:
-        """Return the error for a transaction that a node of an earlier release rules out."""
-        names = (words[0].lower() for words in run.transaction.commands)
-        if self._without_ordered or (self._without_groups and b"xgroup" in names):
-            node = min(self._without_ordered or self._without_groups)
-            why = f"{node} runs an earlier release, upgrade all nodes first"
-            return Unavailable(f"ordered database {run.database}: {why}: nothing was done")
-        return None
 
     def _own_refusal(self) -> ClusterError | None:
         """Return why this node takes no transactions; None if it does."""
@@ -582,10 +560,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             except StoreFailedError as error:
                 reply.fail(Timeout(f"the setting may or may not be stored: {error}"))
 
-        if error := self._refusal_by_peers(RunTransaction(DATABASES[0], Transaction([]))):
-            reply.fail(error)
-        else:
-            self._core.common.start(answer())
+        self._core.common.start(answer())
 
     def _read(self, reply: Reply[R], flow: Flow[R]) -> None:
         """Start a flow, and answer with its result or its failure."""
@@ -617,27 +592,11 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         # A node that returns may have forgotten which tasks its clients could not record.
         if up.node_id not in self._reachable:
             self._wary_until[up.node_id] = ctx.now()
-        if up.tag_max:  # 0 up to release 0.2.0
-            self._without_groups.discard(up.node_id)
-        else:
-            self._without_groups.add(up.node_id)
-        if up.knows_void:  # false up to release 0.4.0
-            self._outdated.discard(up.node_id)
-        else:
-            self._outdated.add(up.node_id)
-        if up.has_ordered:
-            self._without_ordered.pop(up.node_id, None)
-            self._reachable[up.node_id] = None
-        else:
-            self._on_down(ctx, up.node_id)  # it may have led a database before it was downgraded
-            self._without_ordered[up.node_id] = None
+        self._reachable[up.node_id] = None
 
     def _on_down(self, ctx: _Context, node: str, *, has_left: bool = False) -> None:
         """Forget a peer, distrust pops for `WARY_S`, and plan a check of the leaders."""
         self._reachable.pop(node, None)
-        self._without_ordered.pop(node, None)
-        self._without_groups.discard(node)
-        self._forget_outdated_strangers()
         now = self._node.environment.now()
         for each in [key for key, until in self._wary_until.items() if until < now]:
             del self._wary_until[each]
@@ -645,10 +604,6 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         if self._session_id:
             self._core.on_down(node)
         self._check_soon(ctx)
-
-    def _forget_outdated_strangers(self) -> None:
-        members = [each.id for each in self._ring.view.members] if self._ring.view else []
-        self._outdated.intersection_update([*members, *self._reachable, *self._without_ordered])
 
     def settled(self, ctx: _Context) -> None:
         """Do all that can be done, and send the output."""

@@ -16,7 +16,7 @@ from cluster.core.storage.record import EXPIRY_BYTES
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.errors import ClusterError, Effect
 from cluster.gateway.access.access_control import AccessControl
-from cluster.redis.core.channel_names import client_name
+from cluster.redis.core.channel_names import client_name, full_name
 from cluster.redis.core.commands.answers import (
     OK,
     RESP2,
@@ -456,14 +456,14 @@ async def _flush_scripts(services: Services, client: RespClient, words: Sequence
 @HANDLERS.executes("publish")
 async def _publish(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
     """PUBLISH channel message."""
-    channel = services.publisher.name_of(arguments[0], is_sharded=False)
+    channel = full_name(arguments[0], is_sharded=False)
     return await services.publisher.publish(channel, arguments[1])
 
 
 @HANDLERS.executes("spublish")
 async def _spublish(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
     """SPUBLISH channel message."""
-    channel = services.publisher.name_of(arguments[0], is_sharded=True)
+    channel = full_name(arguments[0], is_sharded=True)
     return await services.publisher.publish(channel, arguments[1])
 
 
@@ -472,9 +472,7 @@ async def _pubsub(services: Services, client: RespClient, arguments: Sequence[by
     """PUBSUB CHANNELS | NUMSUB | NUMPAT | SHARDCHANNELS | SHARDNUMSUB, for the whole cluster."""
     subcommand, *names = arguments
     survey = services.publisher.survey
-    name_of = partial(
-        services.publisher.name_of, is_sharded=subcommand.upper().startswith(b"SHARD")
-    )
+    name_of = partial(full_name, is_sharded=subcommand.upper().startswith(b"SHARD"))
     if subcommand.upper() in (b"CHANNELS", b"SHARDCHANNELS") and len(names) <= 1:
         found = await survey(name_of(names[0] if names else b"*"))
         prefixes = client.identity.key_prefixes or b""

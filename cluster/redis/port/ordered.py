@@ -103,7 +103,7 @@ PIPELINE_BYTES_MAX: Final = 128 * 1024
 """Commands that have arrived together go to the leader once they are so many, or so large."""
 KOMBU_MARK: Final = b"\x06\x16"
 """Stands between the name of a queue and its priority in the keys that kombu waits for, by
-default. A leader of 0.2.0 does not recognize tasks, so it has to be told."""
+default."""
 OUTCOME_WAIT_S: Final = 600.0
 """The longest wait for the true answer to a write. Then its client gets an error."""
 FAILOVER_S: Final = 30.0

@@ -6,7 +6,6 @@ The rules are those of `redis.channels`, which receives the messages.
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import partial
 from itertools import accumulate, islice, takewhile
 from math import inf
 from operator import add
@@ -17,10 +16,9 @@ import trio
 
 from actors import Ref
 from cluster.core.messages.channels import Published
-from cluster.core.messages.operations import FailureDetail
 from cluster.core.progress import STALL_S, ResendTimer
 from cluster.core.values import quorum
-from cluster.errors import ClusterError, Effect, InvalidValue, Timeout, Unavailable
+from cluster.errors import ClusterError, Timeout, Unavailable
 from cluster.redis.channels import (
     PUBLISH_S,
     Channels,
@@ -28,10 +26,8 @@ from cluster.redis.channels import (
     from_base64,
     to_base64,
 )
-from cluster.redis.core.channel_names import full_name, is_shard
-from cluster.redis.core.commands.cell import check_upgraded
 from cluster.redis.keyspace_events import KeyspaceEvents
-from cluster.redis.port.command_log import RUNNING, add_steps
+from cluster.redis.port.command_log import add_steps
 from cluster.redis.port.records.store import RecordStore
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import (
@@ -54,7 +50,7 @@ TICK_S: Final = 0.05
 RESEND_S: Final = 0.2
 """How often deadlines are looked at, and after how long a batch without a reply is sent again."""
 BATCH_BYTES: Final = 40 * 1024
-"""Most bytes of a batch, unless a single message has more: in base64 it fits any frame limit."""
+"""Most bytes of a batch, unless a single message has more: it fits any frame limit."""
 MESSAGE_BYTES: Final = 256
 """Each message counts as so many more, which limits their number."""
 SLOW_LINK_FACTOR: Final = 10
@@ -108,11 +104,6 @@ def _size_of(pair: Sequence[bytes]) -> int:
     return MESSAGE_BYTES + sum(map(len, pair))
 
 
-def _lacks_shards(up: PeerUp) -> bool:
-    """Whether a node runs release 0.4.0 or an earlier one. These lack void members, too."""
-    return not up.knows_void
-
-
 class Publisher:
     """Passes messages on to the clients of all nodes.
 
@@ -124,8 +115,6 @@ class Publisher:
     Attributes:
         events: passes keyspace events on to the same clients.
     """
-
-    _nursery: trio.Nursery
 
     def __init__(self, node: NodeContext, channels: Channels, store: RecordStore) -> None:
         self._node: Final = node
@@ -152,11 +141,11 @@ class Publisher:
 
     async def run(self, port: Ref[MembersChanged]) -> None:
         """Watch deadlines and listeners until cancelled; `port` passes its mail on to `take`."""
-        async with trio.open_nursery() as self._nursery:
+        async with trio.open_nursery() as nursery:
             self._node.member_changes.add(port)
             self._node.refs.peers.tell_control(RepublishMembers(port))
-            self._nursery.start_soon(self._watch)
-            self._nursery.start_soon(self.events.run)
+            nursery.start_soon(self._watch)
+            nursery.start_soon(self.events.run)
             while True:
                 await self._has_work.wait()
                 await trio.sleep(TICK_S)
@@ -179,16 +168,6 @@ class Publisher:
             self.channels.take(mail)
         elif mail.message.boot == self._node.boot:
             self._on_answer(mail.sender, mail.message.first, mail.message.heard)
-
-    def check_upgraded(self, feature: str) -> None:
-        """Raise `CommandError` while this node reaches one of release 0.4.0 or an earlier one."""
-        check_upgraded(feature, [node for node, up in self._up.items() if _lacks_shards(up)])
-
-    def name_of(self, name: bytes, *, is_sharded: bool) -> bytes:
-        """Return the full name of a client's channel; raises `CommandError` if it is refused."""
-        if is_sharded:
-            self.check_upgraded("shard channels")
-        return full_name(name, is_sharded=is_sharded)
 
     async def publish(self, channel: bytes, message: bytes) -> int:
         """Publish a message; returns or raises its outcome."""
@@ -253,7 +232,7 @@ class Publisher:
             self._send(node, peer)
 
     def _send(self, node: str, peer: _Peer, *, is_resend: bool = False) -> None:
-        """Send or resend the batch of a peer: by its link, or by a control topic if it is old."""
+        """Send or resend the batch of a peer."""
         now, size_bytes = trio.current_time(), peer.sent[0].size_bytes
         is_large = size_bytes > BATCH_BYTES  # its first receipt may take a while
         peer.timer = ResendTimer(now + (STALL_S if is_large else RESEND_S))
@@ -262,40 +241,13 @@ class Publisher:
         if (up := self._up.get(node)) is None:
             return
         rows = [row for own in peer.sent for row in own.rows]
-        if _lacks_shards(up) and any(is_shard(name) for _, _, name, _ in rows):
-            return  # it has come up since `name_of`; it misses them, like a node that is away
         batch = Published(*map(list, zip(*rows, strict=True)))
-        if up.tag_max:
-            up.link.hand_over(Outgoing(FrameHeader(0, 0, 0), [batch]))
-        else:
-            peer.timer.due_at = inf
-            self._nursery.start_soon(self._send_by_topic, node, batch)
-
-    async def _send_by_topic(self, node: str, batch: Published) -> None:
-        RUNNING.set(None)  # it works for all callers
-        try:
-            self._on_answer(node, batch.numbers[0], await self._ask_to_publish(node, batch))
-        except ClusterError as error:  # that node finds out itself what it has missed
-            if error.effect is Effect.NONE:  # else the request may still be on its way
-                self._on_answer(node, batch.numbers[0], ())
-
-    async def _ask_to_publish(self, node: str, batch: Published) -> Any:
-        """Publish by the control topic, singly if the node takes no batch; returns `heard`."""
-        ask = partial(self._store.ask, "publish", node)
-        rows = [(f"{n},{ms}", to_base64(to), to_base64(data)) for n, ms, to, data in batch.rows()]
-        try:
-            return (await ask(origin=self._origin, messages=";".join(map(",".join, rows))))["heard"]
-        except InvalidValue as error:
-            if error.detail == FailureDetail.UNKNOWN_TOPIC:  # its release has no listeners
-                return [0] * len(rows)
-            if error.detail != FailureDetail.UNKNOWN_ARGUMENT:
-                raise
-        return [(await ask(channel=to, message=data))["heard"] for _, to, data in rows]
+        up.link.hand_over(Outgoing(FrameHeader(0, 0, 0), [batch]))
 
     def _on_answer(self, node: str, first: int, heard: Sequence[int]) -> None:
         """Handle a node's answer to the batch whose first message has the number `first`.
 
-        `heard` counts the subscribers of each message. It is empty if the node took none.
+        `heard` counts the subscribers of each message.
         """
         peer = self._peers.get(node)
         if peer is None or not peer.sent:
@@ -310,7 +262,7 @@ class Publisher:
             more = [next(counts, 0) for _ in publishing.rows]
             if publishing in self._under_way:
                 publishing.heard = [*map(add, publishing.heard, more)]
-                if heard and node in publishing.owners:
+                if node in publishing.owners:
                     publishing.missing -= 1
                 if len(publishing.waiting) == 1:
                     self._end(publishing)
@@ -364,11 +316,10 @@ class Publisher:
             words["pattern_b64"] = to_base64(pattern)
 
         async def collect(node: str) -> None:
-            with suppress(InvalidValue):  # a node of release 0.1.0 does not tell
-                answer = await self._store.ask("channels", node, **words)
-                counts = answer["listeners"].items()
-                found.listeners.update({from_base64(name): count for name, count in counts})
-                found.patterns.update(map(from_base64, answer["patterns"]))
+            answer = await self._store.ask("channels", node, **words)
+            counts = answer["listeners"].items()
+            found.listeners.update({from_base64(name): count for name, count in counts})
+            found.patterns.update(map(from_base64, answer["patterns"]))
 
         if not await self._reaches_majority(collect, PUBLISH_S):
             raise Unavailable("too few nodes reported their subscriptions")
@@ -432,12 +383,11 @@ class Publisher:
         numbers: dict[str, int] = {}
 
         async def ask_for_numbers(node: str) -> None:
-            with suppress(InvalidValue):  # a node of release 0.1.0 has none
-                answer = await self._store.ask("channels", node)
-                for origin, number in answer["numbers"].items():
-                    numbers[origin] = max(number, numbers.get(origin, 0))
-                if trio.current_time() - answer["age_s"] > since:
-                    raise Unavailable(f"{node} has restarted")
+            answer = await self._store.ask("channels", node)
+            for origin, number in answer["numbers"].items():
+                numbers[origin] = max(number, numbers.get(origin, 0))
+            if trio.current_time() - answer["age_s"] > since:
+                raise Unavailable(f"{node} has restarted")
 
         return numbers if await self._reaches_majority(ask_for_numbers, 0.0) else None
 

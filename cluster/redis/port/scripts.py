@@ -18,6 +18,7 @@ import attrs
 from cluster.core.storage.record import BYTES, value_of
 from cluster.errors import ClusterError, Effect
 from cluster.net.throttled_log import ThrottledLog
+from cluster.redis.core.channel_names import full_name
 from cluster.redis.core.commands.answers import Answer, ErrorCause, Problem
 from cluster.redis.core.commands.calls import (
     Call,
@@ -226,7 +227,7 @@ class ScriptRun:
 
     def _note(self, command: RedisCommand, channel: bytes, message: bytes) -> Answer:
         """Note a message, to be published later. Raises `CommandError` for a refused channel."""
-        name = self._script.publisher.name_of(channel, is_sharded=Trait.SHARDED in command.traits)
+        name = full_name(channel, is_sharded=Trait.SHARDED in command.traits)
         size_bytes = len(channel) + len(message)
         value_max = self._cell.value_max
         if max(len(channel), len(message)) > value_max or size_bytes > self._left_bytes:

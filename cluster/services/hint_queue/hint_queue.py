@@ -108,7 +108,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
                 self._on_delivered(ctx, message)
             case PeerUp():
                 self._peers.add(message)
-                self._hints.peer_up(message.node_id, ctx.now(), keeps_hints=message.keeps_hints)
+                self._hints.peer_up(message.node_id, ctx.now())
             case PeerProgress():
                 self._hints.peer_progressed(message.node_id, ctx.now())
             case PeerDown() | PeersReset():

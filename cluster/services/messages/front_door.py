@@ -27,16 +27,6 @@ class PeerConnection:
     boot: int
     address: str
     up: bool
-    changes_ring: bool = True
-    """Whether the peer's release supports ring changes."""
-    keeps_hints: bool = True
-    """Whether the peer keeps hints for coordinators that own no replica."""
-    has_ordered: bool = True
-    """Whether the peer supports ordered databases."""
-    tag_max: int = 0
-    """The highest message tag that the peer understands; see `Hello`."""
-    knows_void: bool = True
-    """Whether the peer purges and recovers without the replicas of void members."""
     runs_detector: bool = False
 
 

@@ -12,7 +12,6 @@ from cluster.core.messages.ordered import OrderedPart
 from cluster.net.dial_causes import DialCause
 from cluster.services.messages.link import Outgoing
 from cluster.wire.client_messages import FrameHeader
-from cluster.wire.handshake import RELAYED_REPLY_TAG
 
 STATE_ALIVE: Final = "alive"
 
@@ -24,21 +23,6 @@ class PeerUp:
     node_id: str
     boot: int
     link: Ref[Outgoing]
-    changes_ring: bool = True
-    """Whether the peer's release supports ring changes."""
-    keeps_hints: bool = True
-    """Whether the peer keeps hints for coordinators that own no replica."""
-    has_ordered: bool = True
-    """Whether the peer supports ordered databases."""
-    tag_max: int = 0
-    """The highest message tag that the peer understands; see `Hello`."""
-    knows_void: bool = True
-    """Whether the peer purges and recovers without the replicas of void members."""
-
-    @property
-    def knows_relayed_pulls(self) -> bool:
-        """Whether the peer's release supports `RelayedRead` and `RelayedReply`."""
-        return self.tag_max >= RELAYED_REPLY_TAG
 
 
 @attrs.frozen

@@ -153,8 +153,6 @@ class Peers(Behaviour[PeersMessage]):
         """The addresses behind the names of seeds; they may be known before this node listens."""
         self._dial_failures: Final = DialFailures(node.log)
         self._linked: dict[str, tuple[LinkTo, Ref[ToLink] | None]] = {}
-        self._accepted: dict[str, PeerConnection] = {}
-        """By peer: its last connection to this node, which says what its release supports."""
 
     async def started(self, ctx: _Context) -> None:
         """Publish that no peer is reachable yet, and ask for the current ring and connections."""
@@ -272,7 +270,6 @@ class Peers(Behaviour[PeersMessage]):
         if not message.up:
             await self._do(ctx, members.session_ended(message.node_id, message.boot))
             return
-        self._accepted[message.node_id] = message
         output = members.accepted(
             message.node_id, message.boot, message.address, runs_detector=message.runs_detector
         )
@@ -322,7 +319,6 @@ class Peers(Behaviour[PeersMessage]):
         gone, output = members.forget_gone(owners, ctx.now())
         for node in gone:
             self._linked.pop(node, None)
-            self._accepted.pop(node, None)
             text = (
                 f"{node} was unreachable for a long time and owned nothing, so it was removed "
                 "from the members"
@@ -410,7 +406,7 @@ class Peers(Behaviour[PeersMessage]):
             why = "its link is down, or it does not answer"
             self._node.peer_changes.publish(PeerDown(node, boot, why, has_left))
         for node, boot, address in output.up:
-            self._up[node] = _peer_up(self._accepted[node], boot, self._links[address])
+            self._up[node] = PeerUp(node, boot, self._links[address])
             self._node.log("info", f"{node} can be reached", peer=node)
             if self._ring.view is not None:  # else this node starts, and meets all others
                 record_decision(self._node.trace, ctx, Decision.REACHES, [node])
@@ -489,16 +485,3 @@ class Peers(Behaviour[PeersMessage]):
             )
             for status in self._members.statuses()
         )
-
-
-def _peer_up(accepted: PeerConnection, boot: int, link: Ref[Outgoing]) -> PeerUp:
-    return PeerUp(
-        accepted.node_id,
-        boot,
-        link,
-        changes_ring=accepted.changes_ring,
-        keeps_hints=accepted.keeps_hints,
-        has_ordered=accepted.has_ordered,
-        tag_max=accepted.tag_max,
-        knows_void=accepted.knows_void,
-    )

@@ -148,8 +148,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
                 self._on_judged(ctx, message)
             case PeerUp():
                 self._peers.add(message)
-                can_relay = message.knows_relayed_pulls
-                self._pulls.peer_up(message.node_id, message.boot, ctx.now(), can_relay=can_relay)
+                self._pulls.peer_up(message.node_id, message.boot, ctx.now())
             case PeerProgress():
                 self._pulls.peer_progressed(message.node_id, ctx.now())
             case PeerDown() | PeersReset():

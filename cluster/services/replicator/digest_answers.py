@@ -301,10 +301,7 @@ class DigestAnswers:
         self._note_new_markers()
         journals = self._routes.known_boots.journals
         if result.partitions:
-            is_legacy = result.flushes is None
-            journals.note_comparison(
-                result.node_id, result.boot, result.told_ms, is_legacy=is_legacy
-            )
+            journals.note_comparison(result.node_id, result.boot, result.told_ms)
         if result.flushes and result.flushes != UNNUMBERED:
             journals.note_reached(result.node_id, JournalPosition(result.boot, result.flushes))
         if shared := self._responder.shared(result.node_id):

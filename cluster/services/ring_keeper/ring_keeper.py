@@ -30,7 +30,7 @@ from cluster.core.ring_keeper.effects import (
     SendToPeer,
 )
 from cluster.core.ring_keeper.founding import NO_FOUNDERS
-from cluster.core.ring_keeper.ring_agreement import PeerVote, RingPeer
+from cluster.core.ring_keeper.ring_agreement import PeerVote
 from cluster.core.ring_keeper.ring_machine import RingMachine
 from cluster.core.types import CoreError
 from cluster.services.background_work import run_in_slices
@@ -284,8 +284,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
 
     def _on_peer_up(self, up: PeerUp) -> None:
         self._peers.add(up)
-        peer = RingPeer(boot=up.boot, changes_ring=up.changes_ring, knows_void=up.knows_void)
-        self._core.on_peer_up(up.node_id, peer)
+        self._core.on_peer_up(up.node_id, up.boot)
 
     def _on_progress(self, said: TargetProgress) -> None:
         self._agreement.on_progress(

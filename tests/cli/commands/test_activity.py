@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.messages.operations import FailureCode
+from cluster.core.messages.operations import FailureCode, FailureDetail
 from cluster.errors import Forbidden, InvalidValue, Timeout, error_for
 from tests.cli.commands.test_survey import three_nodes
 from tests.cli.kit.simulated_shell import SimulatedShell
@@ -84,7 +84,7 @@ async def test_a_node_that_has_searched_only_some_keys_is_asked_again():
             if left[node] >= 0:
                 raise error_for(
                     FailureCode.TIMEOUT, "large_keys: 63 % of the keys are searched: ask again"
-                )
+                ).with_detail(FailureDetail.UNFINISHED)
             return {"node": node, "keys": [{"key": node, "bytes": limit}]}
 
         return answer

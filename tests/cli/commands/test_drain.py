@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from cluster.core.membership.restart import LASTING, TWO_REPLICAS
-from cluster.core.messages.operations import FailureCode
+from cluster.core.messages.operations import FailureCode, FailureDetail
 from cluster.errors import ConnectionLost, Unavailable, error_for
 from cluster.net.dial_causes import NoAnswer, NotListening
 from tests.cli.kit.fake_shell import World
@@ -32,7 +32,8 @@ class Node:
         self.forced.append(force)
         if self.refusals and not force:
             self.refusals -= 1
-            raise error_for(FailureCode.UNAVAILABLE, f"n1 is needed: {self.reason}")
+            detail = FailureDetail.LASTING if self.reason in LASTING else FailureDetail.OTHER
+            raise error_for(FailureCode.UNAVAILABLE, f"n1 is needed: {self.reason}", detail=detail)
         return {"node": "n1", "ending": True}
 
     def status(self):

@@ -9,7 +9,6 @@ from actors.testing import run_virtual, virtual
 from cluster.client.control.key_listing import KeyListing, place_of
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.client.methods.listing import InTurn
-from cluster.core.reserved_keys import PREFIX
 from cluster.core.types import partition_of, partition_shift
 from cluster.errors import Forbidden, InvalidValue, Unavailable
 
@@ -35,8 +34,8 @@ class Nodes:
     each recovering node, a hexadecimal mask of the partitions in which it votes.
     """
 
-    def __init__(self, held, fails=None, later=None, has_epochs=True):
-        self.held, self.fails, self.has_epochs = held, fails or {}, has_epochs
+    def __init__(self, held, fails=None, later=None):
+        self.held, self.fails = held, fails or {}
         self.first = ring(1, "abc")
         self.ring = later or self.first
         self.voting = {}
@@ -51,9 +50,8 @@ class Nodes:
         page = [place for place in places if place > place_of(cursor)][:limit]
         after = f"{page[-1][1]:x}.{page[-1][2].hex()}" if len(page) == limit else None
         body = {"keys": [key for *_, key in page], "cursor": after}
-        if self.has_epochs:
-            body |= {"epoch": self.ring["epoch"], "recovering": node in self.voting}
-            body["voting"] = self.voting.get(node, "ff")
+        body |= {"epoch": self.ring["epoch"], "recovering": node in self.voting}
+        body["voting"] = self.voting.get(node, "ff")
         return body
 
     async def listed(self, poll, limit=4):
@@ -86,11 +84,10 @@ def test_each_key_of_a_majority_is_listed_once_whichever_owner_is_silent(
 
 
 @POLLS
-@pytest.mark.parametrize("has_epochs", [True, False], ids=["this release", "0.1.0"])
 @virtual()
-async def test_a_page_is_listed_again_by_the_owners_of_a_newer_ring(poll, has_epochs):
+async def test_a_page_is_listed_again_by_the_owners_of_a_newer_ring(poll):
     fails = {"c": Unavailable("down")}
-    nodes = Nodes(dict.fromkeys("cde", KEYS), fails, ring(3, "cde"), has_epochs)
+    nodes = Nodes(dict.fromkeys("cde", KEYS), fails, ring(3, "cde"))
     assert await nodes.listed(poll()) == dict.fromkeys(KEYS, 2)
 
 
@@ -137,14 +134,6 @@ async def test_the_ring_is_asked_for_once_while_it_stays(poll):
 def test_a_text_that_no_node_would_take_is_no_cursor(cursor):
     with pytest.raises(InvalidValue):
         place_of(cursor)
-
-
-@POLLS
-@virtual()
-async def test_reserved_keys_that_an_earlier_release_lists_are_left_out(poll):
-    held = KEYS | {PREFIX + key for key in KEYS}
-    nodes = Nodes(dict.fromkeys("abc", held), has_epochs=False)
-    assert (await nodes.listed(poll())).keys() == KEYS
 
 
 @virtual()

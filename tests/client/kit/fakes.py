@@ -99,8 +99,6 @@ class FakeNode:
     frame_max: int = FRAME_MAX
     remember: bool = True
     reject: str = ""
-    request_tag_max: int = REQUEST_TAG_MAX
-    """The highest tag of requests that it knows; an older release knows fewer."""
     reports: list[CallReport] = attrs.field(factory=list)
     inquiries: list[Inquiry] = attrs.field(factory=list)
     health_flags: int = 0
@@ -114,7 +112,7 @@ class FakeNode:
         ring = None if self.ring is None else list(self.ring.as_wire())
         return Welcome(
             PROTOCOL_VERSION, "default", self.node_id, self.boot, 256, self.value_max,
-            self.frame_max, ring, request_tag_max=self.request_tag_max, roots=list(self.roots),
+            self.frame_max, ring, request_tag_max=REQUEST_TAG_MAX, roots=list(self.roots),
             health_flags=self.health_flags,
         )  # fmt: skip
 

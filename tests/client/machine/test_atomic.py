@@ -41,10 +41,10 @@ def test_all_that_is_done_to_a_key_meets_at_its_first_owner():
     router, links = router_of(view, NAMES)
     for link in links:
         link.gathering = True
-    for number in range(50):
-        key = b"key%d" % number
-        assert router.one(key, Level.LINEARIZABLE).node_id == view.owners_of(key)[0]
     keys = [b"key%d" % number for number in range(50)]
+    router.coordinators.share(keys)  # as atomic operations do
+    for key in keys:
+        assert router.one(key, Level.LINEARIZABLE).node_id == view.owners_of(key)[0]
     plan = router.plan(keys, range(50), [], 10**6, (), Level.LINEARIZABLE)
     assert sorted(index for batch in plan for index in batch.indices) == list(range(50))
     for batch in plan:
@@ -56,6 +56,7 @@ def test_without_the_first_owner_the_next_one_is_asked():
     key = key_of(view, "n2")
     _, second, _ = view.owners_of(key)
     router, links = router_of(view, NAMES, healthy=[name for name in NAMES if name != "n2"])
+    router.coordinators.share([key])
     assert router.one(key, Level.LINEARIZABLE).node_id == second
     boot = next(link.boot for link in links if link.node_id == second)
     (batch,) = router.plan([key], [0], [], 10**6, (boot,), Level.LINEARIZABLE)

@@ -11,7 +11,6 @@ from cluster.client.machine.coordinators import (
     CONTENDED_MAX,
     JUDGED,
     KEYS_REMEMBERED,
-    TELLS_FROM_TAG,
     TOGETHER_FIRST_S,
     TOGETHER_MAX_S,
     TRACE_S,
@@ -33,7 +32,6 @@ KEYS = [b"key%d" % number for number in range(300)]
 def links_of(names, **options):
     _, links = router_of(ring_of(*names), names)
     for link in links:
-        link.request_tag_max = TELLS_FROM_TAG
         for name, value in options.items():
             setattr(link, name, value)
     return links
@@ -204,13 +202,6 @@ def test_a_takeover_soon_after_the_clients_own_failover_is_not_contention():
     client.meet([b"a"], 7.0 + TRACE_S)
     assert client.asks(b"a") == client.first(b"a")
     assert TRACE_S * 1_000 == SUCCESSOR_MAX_MS
-
-
-def test_while_there_is_an_old_node_all_ask_first_owners():
-    client = Client(1)
-    client.links[1].request_tag_max = TELLS_FROM_TAG - 1
-    client.set_links(1.0)
-    assert all(client.asks(key) == client.first(key) for key in KEYS)
 
 
 @pytest.mark.slow

@@ -47,9 +47,8 @@ class Heard:
         return {each for each in range(RING.virtual_nodes) if bits >> each & 1}
 
 
-def link_to(name, tag=16):
-    """Return a link to a node that knows the requests up to this tag."""
-    return ClientLink(f"{name}:1", None, node_id=name, request_tag_max=tag)
+def link_to(name):
+    return ClientLink(f"{name}:1", None, node_id=name)
 
 
 @pytest.fixture
@@ -72,8 +71,7 @@ def test_a_partition_is_followed_on_the_first_node_asked_for_its_keys(heard):
     assert heard.feed.asks(second, [delete], RING)
 
 
-def test_an_older_node_is_asked_for_nothing(heard):
-    assert heard.asks(link_to("n1", tag=7), *KEYS) is None
+def test_nothing_is_followed_without_a_ring(heard):
     assert heard.asks(link_to("n1"), *KEYS, ring=None) is None
 
 

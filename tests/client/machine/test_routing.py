@@ -180,11 +180,12 @@ def test_while_owners_change_those_that_stay_are_asked_first(level):
     names = [f"n{number}" for number in range(5)]
     ring = RingView.of(begin(ring_of(*names[:4]), ring_of(*names[1:]).members))
     router, _ = router_of(ring, names)
-    for key in (b"key%d" % number for number in range(200)):
+    keys = [b"key%d" % number for number in range(200)]
+    router.coordinators.share(keys)  # other keys follow the client's own order
+    for key in keys:
         row = ring.owners_of(key)
         staying = [each for each in row if each in ring.target_table.rows[ring.partition_of(key)]]
         assert router.one(key, level).node_id == (staying or row)[0]
-    keys = [b"key%d" % number for number in range(200)]
     asked = {each.link.node_id for _ in names for each in router.plan(keys, range(200), [], 1)}
     assert "n4" not in asked, "it may lack what it is yet to own"
     router.set_ring(RingView.of(finish(ring)))

@@ -7,21 +7,13 @@ from cluster.client import Consistency, Stamp
 from cluster.core.messages.operations import (
     Atomic,
     AtomicKind,
-    Failure,
-    FailureCode,
     Read,
-    Refused,
-    Write,
-    WriteReply,
 )
-from cluster.core.storage.clock import is_ballot
-from cluster.core.types import Level
 from cluster.errors import (
     BatchError,
     Contended,
     InvalidKey,
     InvalidValue,
-    LevelConflict,
     Timeout,
     ValueTooLarge,
     WrongValue,
@@ -190,43 +182,6 @@ async def test_bad_arguments_are_refused_before_anything_is_sent(town):
             with pytest.raises(wrong):
                 await call()
         assert town.requests(Atomic) == []
-
-
-@everywhere()
-async def test_a_conflict_of_levels_is_written_at_the_higher_one(town):
-    def script(message):
-        """Refuse a write below LINEARIZABLE: its only key, or the second key of a batch."""
-        if message.level == Level.LINEARIZABLE or type(message) is Read:
-            return NotImplemented
-        if len(message.keys) == 1:
-            return Refused(message.request_id, FailureCode.LEVEL_CONFLICT, "'k' is LINEARIZABLE")
-        failures = [Failure(1, FailureCode.LEVEL_CONFLICT, "'k1' is LINEARIZABLE")]
-        return WriteReply(message.request_id, b"s" * 16, [], failures, 3, 2)
-
-    for node in town.nodes:
-        node.script = script
-    async with town.connect() as cache:
-        await cache.set("k", 1, ttl=5)
-        assert await cache.get("k") == 1
-        assert await cache.touch("k", 60)
-        await cache.delete("k")
-        assert await cache.get("k") is None
-        stamps = await cache.set_many({f"k{number}": number for number in range(3)})
-        assert [is_ballot(bytes(stamp)) for stamp in stamps.values()] == [False, True, False]
-        again = max(town.requests(Write), key=lambda request: request.request_id)
-        assert (again.level, again.keys) == (Level.LINEARIZABLE, [b"k1"])
-
-
-@everywhere()
-async def test_a_conflict_with_the_highest_level_is_told(town):
-    def script(message):
-        return Refused(message.request_id, FailureCode.LEVEL_CONFLICT, "'k' is LINEARIZABLE")
-
-    for node in town.nodes:
-        node.script = script
-    async with town.connect() as cache:
-        with pytest.raises(LevelConflict, match="'k' is LINEARIZABLE"):
-            await cache.set("k", 1)
 
 
 @everywhere()

@@ -179,7 +179,7 @@ class Telling:
             options.get("on_missed", self.missed),
             self.store.partitions,
         )
-        self.link = ClientLink("n1:1", None, node_id="n1", request_tag_max=16)
+        self.link = ClientLink("n1:1", None, node_id="n1")
         self.now = 0
         self.newest = {}
         self.asked = []

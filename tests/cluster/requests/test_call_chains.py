@@ -247,17 +247,6 @@ async def test_a_call_of_several_requests_is_one_span_of_the_program(monkeypatch
 
 @pytest.mark.slow
 @virtual()
-async def test_nodes_of_earlier_releases_get_no_report(monkeypatch):
-    monkeypatch.setattr("cluster.wire.handshake.REQUEST_TAG_MAX", 16)
-    async with memory_cluster(**QUIET) as cluster, cluster.client() as cache:
-        await cache.set("a", 1)
-        assert records(cluster, chain=cache.last_chain)
-        await trio.sleep(2)
-        assert not records(cluster, kind="call")
-
-
-@pytest.mark.slow
-@virtual()
 async def test_a_call_that_failed_in_a_partition_is_reported_afterwards():
     async with memory_cluster(**QUIET) as cluster, cluster.client() as cache:
         await cache.set("a", 1)

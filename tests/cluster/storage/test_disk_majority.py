@@ -10,7 +10,6 @@ from actors.testing import virtual
 from cluster.core.replicator.recovery.announcer import Announcer
 from cluster.core.replicator.recovery.disk_recovery import DiskRecovery
 from cluster.errors import ClusterError, ConfigError, Unavailable
-from cluster.wire import handshake
 from tests.chaos.planted import disk_bugs
 from tests.cluster.kit.memory_cluster import ALL, QUORUM, memory_cluster
 from tests.cluster.kit.ring_changes import ring_of
@@ -433,16 +432,3 @@ async def test_both_ends_of_a_broken_link_pull_through_the_third_node_after_a_po
             assert await read(cluster, name) == NEW
         assert (await cluster.ask("n2", "stats"))["replicator"]["transfer_relayed"] > 0
         assert not any(disk.aside for disk in cluster.disks.values())
-
-
-@pytest.mark.slow
-@virtual(horizon_s=200)
-async def test_nodes_of_an_earlier_release_get_no_relayed_pulls(monkeypatch):
-    monkeypatch.setattr(handshake, "PEER_TAG_MAX", handshake.POPULAR_KEYS_TAG)
-    async with with_disks() as cluster:
-        await power_cut_beside_a_broken_link(cluster)
-        await start(cluster, *NAMES)
-        await trio.sleep(BACK_S)
-        with pytest.raises(ClusterError, match="recovering: n1, n3"):
-            await read(cluster, "n2")
-        assert (await cluster.ask("n2", "stats"))["replicator"]["transfer_relayed"] == 0

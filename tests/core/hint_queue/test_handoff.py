@@ -115,7 +115,6 @@ def test_a_non_owner_hands_hints_over_to_a_reachable_owner():
     world.miss("n3", key)
     assert world.output().counts.dropped == {"no_owner": 1}, "none of them can be reached"
     world.hints.peer_up(keepers[0], world.now)
-    world.hints.peer_up(keepers[1], world.now, keeps_hints=False)  # an older release
     world.hints.peer_up("n3", world.now)
     world.miss("n3", key)
     output = world.output()

@@ -35,8 +35,9 @@ def test_only_comparisons_that_were_added_during_a_rollback_count_as_purges():
     boots, restored = KnownBoots(), KnownBoots()
     boots.journals.merge([("n3", 7, 60)], [("n3", 7, 42)], compared=[("n3", 7, 90_000)])
     rows = saved_rows(boots.as_rows(), boots.journals.as_rows())
-    assert ("n3", 7, 90_000) in rows, "for the rule of 0.6.0"
     restored.restore(rows)
+    assert restored.journals.as_rows() == boots.journals.as_rows()
+    restored.restore([("n3", 7, 0), ("n3", 7, 90_000)])  # as releases up to 0.9.0 repeat them
     assert restored.journals.as_rows() == boots.journals.as_rows()
     restored.restore([("n3", 7, 95_000)])
     assert restored.journals.as_rows()[1:3] == ((("n3", 7, 42),), (("n3", 7, 95_000),))

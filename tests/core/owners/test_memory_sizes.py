@@ -30,7 +30,6 @@ def beside(*peers):
         ((200, 200), False),
         ((201, UNLIMITED_BYTES), True),
         ((900, 100), False),
-        pytest.param((900, 0), False, id="an earlier release"),
         ((900, None), True),
         ((100, None), False),
         ((900, 900, 900, 900), True),

@@ -69,7 +69,7 @@ def test_a_new_ring_replaces_all_routes():
     before = routes.route(0)
     routes.set_view(view_of(5))
     assert routes.route(0) is not before
-    assert routes.route(0).owners == view_of(5).table.group_owners(0)
+    assert routes.route(0).owners == view_of(5).table.group_sets[0]
 
 
 def test_routes_are_kept_until_something_changes():

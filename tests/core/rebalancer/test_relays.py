@@ -17,10 +17,10 @@ REACHES_ALL = DiskReport()
 MISSES_N3 = DiskReport(absent=[("n3", BOOT, 0)])
 
 
-def linked_to_n2(*, recovers=(PARTITION,), moves=(), owners=3, can_relay=True):
+def linked_to_n2(*, recovers=(PARTITION,), moves=(), owners=3):
     pulls = Pulls("n1", itertools.count(1).__next__, has_journal=True)
     pulls.set_wanted(view_of(owners, owners), recovers, moves)
-    pulls.peer_up("n2", BOOT, now=0, can_relay=can_relay)
+    pulls.peer_up("n2", BOOT, now=0)
     return pulls
 
 
@@ -89,23 +89,12 @@ def test_an_open_request_ends_when_all_replicas_vote(relayed):
     assert relayed.wake_at is None
 
 
-def test_a_node_of_an_earlier_release_is_no_relay():
-    pulls = linked_to_n2(can_relay=False)
-    pull_from(pulls, "n2", REACHES_ALL, now=0)
-    assert pulls.relay_of("n3") is None
-
-
-def test_a_relay_is_given_up_when_it_comes_back_with_an_earlier_release(relayed):
-    relayed.peer_up("n2", BOOT + 2, now=0, can_relay=False)
-    assert relayed.relay_of("n3") is None
-
-
 def test_another_relay_takes_over_the_open_request_if_no_page_comes():
     pulls = linked_to_n2(owners=4)
     pull_from(pulls, "n2", REACHES_ALL, now=0)
     request = dict(pulls.requests(now=0))["n3"]
     pulls.requests(now=10)
-    pulls.peer_up("n4", BOOT, now=20, can_relay=True)
+    pulls.peer_up("n4", BOOT, now=20)
     pull_from(pulls, "n4", REACHES_ALL, now=20)
     assert pulls.relay_of("n3") == "n4"
     assert dict(pulls.requests(now=30))["n3"] == request

@@ -84,7 +84,7 @@ def test_a_view_says_who_owns_a_key():
         partition = partition_of(key, ring.shift)
         assert ring.partition_of(key) == partition < 256
         assert ring.owners_of(key) == table.rows[partition]
-        assert set(table.group_owners(ring.group_of(partition))) == set(ring.owners_of(key))
+        assert set(table.group_sets[ring.group_of(partition)]) == set(ring.owners_of(key))
 
 
 @pytest.mark.parametrize(("count", "factor", "size"), [(1, 3, 1), (2, 3, 2), (3, 3, 2), (4, 5, 3)])
@@ -215,19 +215,13 @@ def test_every_founder_founds_the_same_ring():
     trackers = {member.id: state(member) for member in (A, B, C)}
     for tracker in trackers.values():
         assert tracker.start() == RingOutput()
-        assert (tracker.view, tracker.epoch, tracker.digest, tracker.awaited_count) == (
-            None,
-            NO_EPOCH,
-            NO_DIGEST,
-            2,
-        )
+        assert (tracker.view, tracker.epoch, tracker.digest) == (None, NO_EPOCH, NO_DIGEST)
     for own, others in ((A, [B, C]), (B, [C, A]), (C, [A, B])):
         assert trackers[own.id].introduced(others[0], NO_EPOCH, NO_DIGEST).changed is None
         assert trackers[own.id].introduced(others[0], NO_EPOCH, NO_DIGEST).changed is None
-        assert (trackers[own.id].awaited_count, trackers[own.id].met) == (1, 2)
+        assert trackers[own.id].met == 2
         output = trackers[own.id].introduced(others[1], NO_EPOCH, NO_DIGEST)
         assert output == RingOutput(changed=view(A, B, C), tell=True)
-        assert trackers[own.id].awaited_count == 0
 
 
 def test_a_node_that_expects_itself_alone_founds_at_once():

@@ -112,13 +112,6 @@ def test_a_founder_that_learns_of_its_restart_is_unconfirmed_in_the_next_ring():
     assert not a.confirmed
 
 
-def test_a_member_of_a_release_without_votes_has_none():
-    c = node("c", 2, founder=False)
-    c.note_old_release("a", 1)
-    c.note_old_release("b", 1)
-    assert c.confirmed
-
-
 def decide_twice():
     """Let d, which is no member, count a vote of an earlier boot of b.
 

@@ -13,7 +13,7 @@ from cluster.core.ring.decisions import begin, cancel
 from cluster.core.ring.messages import RingAccepted, RingPromise
 from cluster.core.ring_keeper.effects import PublishRing, RingNews
 from cluster.core.ring_keeper.founding import StartPlan
-from cluster.core.ring_keeper.ring_agreement import READY_S, ChangeRefusedError, PeerVote, RingPeer
+from cluster.core.ring_keeper.ring_agreement import READY_S, ChangeRefusedError, PeerVote
 from cluster.core.ring_keeper.ring_consensus import NO_BALLOT, RingConsensus, is_majority
 from cluster.core.ring_keeper.ring_machine import RingMachine
 from tests.core.ring_keeper.register_model import founded, member
@@ -42,7 +42,7 @@ class Founder:
         self.core.start(member("a").address)
         self.core.on_news("a", RingNews(self.ring, [("a", BOOT)]))
         for peer in sorted(peers):
-            self.core.on_peer_up(peer, RingPeer(boot=BOOT))
+            self.core.on_peer_up(peer, BOOT)
         self.core.take_effects()
 
     def propose(self):

@@ -253,12 +253,12 @@ async def test_nodes_without_a_secret_are_let_in_for_the_time_of_a_change_and_th
 
 
 @virtual()
-async def test_an_old_client_that_is_let_in_is_refused_in_words_that_it_knows():
+async def test_a_client_without_a_nonce_has_only_the_anonymous_permissions():
     more = '[anonymous]\nscopes = ["read"]'
     async with front_door(known(more=more)) as world, client(world) as old:
         await old.send(write(1))
         [refused] = await old.receive()
-        assert refused.code is FailureCode.INVALID
+        assert refused.code is FailureCode.FORBIDDEN
 
 
 @virtual()

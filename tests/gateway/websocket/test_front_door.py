@@ -37,7 +37,6 @@ from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingAsked, RingChanged, RingHeard
 from cluster.wire.client_messages import FrameHeader, ProtocolFailure, RingRequest, RingState
 from cluster.wire.control import ControlRequest
-from cluster.wire.handshake import PEER_TAG_MAX
 from cluster.wire.messages import MembersUpdate
 from tests.gateway.kit.door_world import (
     CLIENTS_MAX,
@@ -257,7 +256,7 @@ async def test_for_a_full_replicator_the_peer_is_answered_by_our_own_link():
 @virtual()
 async def test_connections_of_peers_are_told_until_the_last_of_a_boot_has_ended():
     async with front_door() as world:
-        up = PeerConnection("n2", 5, "peer:1", up=True, tag_max=PEER_TAG_MAX)
+        up = PeerConnection("n2", 5, "peer:1", up=True)
         async with peer(world):
             async with peer(world, host="peer-2"):
                 await trio.sleep(0.1)
@@ -281,7 +280,7 @@ async def test_republish_repeats_the_bound_address_and_the_peer_connections():
         assert world.peers.messages == [
             Bound("n1:7946"),
             RootsChanged("n1:7946", (5,)),
-            PeerConnection("n2", 5, "peer:1", up=True, tag_max=PEER_TAG_MAX),
+            PeerConnection("n2", 5, "peer:1", up=True),
         ]
 
 

@@ -1,21 +1,15 @@
-"""Shard channels have a namespace of their own, also beside nodes of an earlier release."""
+"""Shard channels have a namespace of their own."""
 
-import attrs
 import pytest
-import trio
 
 from actors.testing import virtual
 from cluster.redis.core.channel_names import SHARD_MARK
-from cluster.wire.handshake import LocalNode
 from tests.gateway.kit.identities import rules
-from tests.redis.port.reports.test_refusals import taken_counts
 from tests.redis.port.talk import redis_cluster, talker
 from tests.redis.port.test_every_way import LIMITED
 from tests.redis.test_channels import heard
 
 IN_SCRIPT = "EVAL return(redis.call('spublish','news','d')) 0"
-SET_LONG_KEY = f"SET {'k' * 1025} v"
-"""Its key is too long for a node of an earlier release."""
 
 
 @pytest.mark.slow
@@ -66,47 +60,3 @@ async def test_key_prefixes_restrict_shard_channels():
         await listener("SSUBSCRIBE own:news")
         assert await say("SPUBLISH own:news a") == 1
         assert await heard(listener) == [[b"smessage", b"own:news", b"a"]]
-
-
-@pytest.fixture
-def n2_is_outdated(monkeypatch):
-    hello = LocalNode.hello
-
-    def as_of_0_4(self, *arguments, **more):
-        own = hello(self, *arguments, **more)
-        return attrs.evolve(own, knows_void=own.id != "n2")
-
-    monkeypatch.setattr(LocalNode, "hello", as_of_0_4)
-
-
-@pytest.mark.slow
-@pytest.mark.usefixtures("n2_is_outdated")
-@virtual()
-async def test_they_are_refused_beside_an_earlier_release():
-    async with redis_cluster(2) as cluster:
-        say = await talker(cluster)
-        for line in "SSUBSCRIBE news", "SPUBLISH news a", "PUBSUB SHARDNUMSUB", IN_SCRIPT:
-            assert "need an upgrade of all nodes: n2" in await say(line)
-            assert taken_counts(cluster), "the refusal is counted"
-        assert await say("PUBLISH news a") == 0
-        await say("SELECT 16")
-        for line in IN_SCRIPT, SET_LONG_KEY:
-            assert "need an upgrade of all nodes: n2" in await say(line)
-            assert taken_counts(cluster), "the refusal is counted"
-
-
-@pytest.mark.slow
-@pytest.mark.usefixtures("n2_is_outdated")
-@virtual()
-async def test_long_keys_stay_refused_until_an_earlier_release_has_left_the_ring():
-    async with redis_cluster(3) as cluster:
-        say = await talker(cluster)
-        await say("SELECT 16")
-        assert await say("SET k v") == "OK"
-        cluster.kill("n2")
-        await trio.sleep(10)
-        assert "need an upgrade of all nodes: n2" in await say(SET_LONG_KEY)
-        assert await say(IN_SCRIPT) == 0
-        await cluster.ask("n1", "change", remove=["n2"], force=True)
-        await trio.sleep(10)
-        assert await say(SET_LONG_KEY) == "OK"

@@ -88,10 +88,3 @@ def test_a_silent_node_is_asked_again_even_while_other_messages_arrive(world):
     world.harness.advance(DECIDE_S)
     assert "it may still be decided" in reply.value.refused
     assert world.status().view.epoch == 1
-
-
-def test_a_peer_of_an_earlier_release_is_sent_nothing_new(world):
-    world.deliver(PeerUp("n3", 9, world.ref("link-3"), changes_ring=False))
-    reply, told = ask(world)
-    assert sent(told) == []
-    assert reply.value.refused == "n3: running a release that does not support ring changes"

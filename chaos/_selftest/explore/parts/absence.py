@@ -133,7 +133,7 @@ class Absence(WorldPart):
             yield "ring", absent, "return"
             yield from self._call(rng, [absent, *others])
             yield "pull", absent
-        else:  # as nodes of 0.5.0 do
+        else:  # by a change, which a saved ring may contain
             yield "ring", driver, "void" + second[1] * is_second_away
             yield from self._end_change(rng)
         if not rng.randrange(3):

@@ -17,10 +17,7 @@ from cluster.client.machine.direct.rounds import (
     Way,
 )
 from cluster.client.machine.links import ClientLink
-from cluster.client.machine.operation import (
-    DIRECT_TAG,
-    ReadOperation,
-)
+from cluster.client.machine.operation import ReadOperation
 from cluster.client.machine.routing import Router
 from cluster.core.distance import nearest
 from cluster.core.key_limits import DIRECT_BATCH_KEYS_MAX, DIRECT_SHARED_KEYS_MAX
@@ -46,7 +43,7 @@ class OwnerChoice:
     def __init__(self, router: Router) -> None:
         self._router: Final = router
         self._usable: dict[NodeId, ClientLink] = {}
-        """Healthy nodes whose release supports the direct path."""
+        """The healthy nodes."""
         self._ways: dict[int, Way] = {}
         """The cached way of each partition group; empty if the group needs a coordinator."""
         self._plans: dict[tuple[Way, Level], _RoundPlan] = {}
@@ -56,11 +53,7 @@ class OwnerChoice:
         """Replace the usable nodes, and clear everything that was derived from them."""
         self._ways.clear()
         self._plans.clear()
-        self._usable = {
-            link.node_id: link
-            for link in links
-            if link.is_healthy and link.request_tag_max >= DIRECT_TAG
-        }
+        self._usable = {link.node_id: link for link in links if link.is_healthy}
 
     def forget_ways(self) -> None:
         """Clear the cached ways after a ring change."""

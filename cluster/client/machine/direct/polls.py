@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from cluster.client.machine.in_flight.operations import OperationsInFlight
 from cluster.client.machine.links import ClientLink, Links
-from cluster.client.machine.operation import POLL_TAG, PollOperation
+from cluster.client.machine.operation import PollOperation
 from cluster.core.messages.operations import Poll, PollReply, Refused
 from cluster.core.types import ITEM_BYTES
 from cluster.core.values import quorum
@@ -51,9 +51,7 @@ class Polls:
         asked = []
         for node, poll in operation.polls.items():
             link = self._links.up.get(node)
-            if link is None or link.request_tag_max < POLL_TAG:
-                continue
-            if link.silent or link.distance_s >= operation.wait_s:
+            if link is None or link.silent or link.distance_s >= operation.wait_s:
                 continue
             poll.request_id, poll.deadline = request_id, operation.deadline
             poll.keys, poll.used = self._fitting(poll.keys), self._fitting(poll.used)

@@ -525,7 +525,7 @@ class DirectReads(DirectRound):
         to_hand_over: set[int] = set()
         reply = answers[self._readers[0].decode()]
         for each in answers.values():
-            if each.records != reply.records or each.promised or each.left_out:
+            if each.records != reply.records or each.promised:
                 to_hand_over.update(_in_doubt(each, reply))
         return self._findings(reply.records, to_hand_over, clock.wall_ms(now))
 
@@ -548,7 +548,7 @@ class DirectReads(DirectRound):
     def _count(self, mixed: MixedRead, clock: ClusterClock, now: float) -> AnswerFindings:
         for node, reply in self.answers.items():
             if node not in mixed.covered:
-                mixed.answer(node, reply.records, reply.promised, reply.left_out)
+                mixed.answer(node, reply.records, reply.promised)
         found = mixed.found
         doubted = {
             at
@@ -608,9 +608,7 @@ def _in_doubt(answer: ReplicaReadReply, other: ReplicaReadReply) -> list[int]:
     """
     pairs = enumerate(zip(answer.records, other.records, strict=True))
     return answer.promised + [
-        at
-        for at, (one, two) in pairs
-        if answer.left_out or (one and rec.head_of(one)) != (two and rec.head_of(two))
+        at for at, (one, two) in pairs if (one and rec.head_of(one)) != (two and rec.head_of(two))
     ]
 
 

@@ -18,7 +18,6 @@ from cluster.client.machine.in_flight.refusals import (
     RefusedKey,
     left_out,
     refusal_of,
-    without_key,
 )
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import (
@@ -36,7 +35,6 @@ from cluster.core.messages.operations import (
     AtomicReply,
     Delete,
     Expire,
-    Failure,
     FailureCode,
     FailureDetail,
     Read,
@@ -362,12 +360,9 @@ def _failures(
     for failure in reply.failures:
         if not 0 <= failure.index < keys:
             raise _unfit(part, reply)
-        failures[failure.index] = _refusal(part, failure)
+        index = part.index_of(failure.index)
+        failures[failure.index] = RefusedKey(index, failure.code, failure.message)
     return failures
-
-
-def _refusal(part: NodePart, failure: Failure) -> RefusedKey:
-    return RefusedKey(part.index_of(failure.index), failure.code, without_key(failure.message))
 
 
 def _unfit(part: NodePart, reply: Any) -> ProtocolError:

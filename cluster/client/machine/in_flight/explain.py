@@ -143,16 +143,6 @@ def too_silent(
     return Unavailable(f"{_shown(operation, indices)}: {why}; nothing was done")
 
 
-def all_outdated(
-    operation: BatchOperation, indices: Sequence[int], nodes: Sequence[str]
-) -> ClusterError:
-    """Return the error for an operation that every connected node is too old to support."""
-    what, names = _shown(operation, indices), ", ".join(nodes)
-    if indices[0] in operation.tried:
-        return may_be_done(operation, indices, f"{names} could not continue: an older release")
-    return Unavailable(f"{what}: {names} run an older release, which cannot do that: upgrade them")
-
-
 def too_many(in_flight: int) -> Overloaded:
     """Return the error for exceeding the client's limit on operations in flight."""
     return Overloaded(

@@ -31,9 +31,6 @@ from cluster.client.machine.links import ClientLink, Links
 from cluster.client.machine.operation import ControlOperation, NodePart
 from cluster.core.messages.operations import INQUIRY_IDS_MAX, Inquiry, InquiryReply
 
-INQUIRY_TAG: Final = 19
-"""The tag of `Inquiry`, which nodes up to release 0.5.0 do not know."""
-
 CHECK_EVERY_S: Final = 0.05
 """Interval between checks while any request is unanswered."""
 
@@ -143,8 +140,8 @@ class Inquiries:
                 self._resends.resend_lost(lost)
 
     def _waiting(self) -> dict[int, NodePart]:
-        """Map the id of each unanswered request that supports inquiries to one of its parts."""
-        parts = filter(_can_inquire, self._requests.on_wire())
+        """Map the id of each unanswered request, except control requests, to one of its parts."""
+        parts = (x for x in self._requests.on_wire() if type(x.operation) is not ControlOperation)
         return {part.bundle_id or part.request_id: part for part in parts}
 
     def _is_last_chance(self, part: NodePart, now: float) -> bool:
@@ -180,9 +177,3 @@ class Inquiries:
         if not link.to_inquire and not are_nodes_busy and self.budget.take(now):
             link.to_inquire = request_ids[:INQUIRY_IDS_MAX]
             self._requests.send_now(link)
-
-
-def _can_inquire(part: NodePart) -> bool:
-    """Whether the node supports inquiries about this part. It never tracks control requests."""
-    is_control = type(part.operation) is ControlOperation
-    return part.link.request_tag_max >= INQUIRY_TAG and not is_control

@@ -21,7 +21,6 @@ from typing import Final
 from cluster.client.machine.health import ResponseTimes
 from cluster.client.machine.in_flight.budget import RetryBudget
 from cluster.client.machine.in_flight.explain import (
-    all_outdated,
     no_answer,
     no_budget,
     nowhere_to_ask,
@@ -123,7 +122,7 @@ class OperationsInFlight:
             return
         if len(keys) == 1 and type(operation) is not ControlOperation:
             link = self._router.one(keys[0], operation.level)
-            if link is not None and operation.tag <= link.request_tag_max:
+            if link is not None:
                 self.requests.add(operation, None, link, ())
                 return
         self.placement.place(operation, range(len(keys)))
@@ -179,7 +178,7 @@ class OperationsInFlight:
                     continue
                 operation.silent_node = link.node_id
             # If all remaining nodes have already refused these keys, allow asking them again.
-            has_untried = self.placement.has_untried_node(operation, part.tried)
+            has_untried = self.placement.has_untried_node(part.tried)
             self.placement.replace(part, part.tried if has_untried else ())
         second_link = self._links.up.get(link.node_id)
         if second_link is not None:
@@ -350,11 +349,8 @@ class OperationsInFlight:
             if outcome is OPEN:
                 by_was_tried.setdefault(index in operation.tried, []).append(index)
         for indices in by_was_tried.values():
-            if outdated := self.placement.nodes_if_all_outdated(operation):
-                error = all_outdated(operation, indices, outdated)
-            else:
-                missing = self.fail_fast.missing_nodes()
-                error = nowhere_to_ask(operation, indices, why, self._links.failures(), missing)
+            missing = self.fail_fast.missing_nodes()
+            error = nowhere_to_ask(operation, indices, why, self._links.failures(), missing)
             operation.set_same_outcome(indices, error)
 
     # ---------------------------------------------------------------- for the core

@@ -1,7 +1,7 @@
 """Turns an operation's keys into requests to nodes, and queues them while no node is available.
 
-The router chooses the node. This module excludes nodes that were already tried for the same keys or
-whose release does not support the request. Its callers decide whether keys may be sent or resent.
+The router chooses the node. This module excludes nodes that were already tried for the same keys.
+Its callers decide whether keys may be sent or resent.
 
 After a stale answer at level ONE, keys go to the other nodes in turn, since what the session has
 seen may exist on just one of them. Late nodes are skipped, and when no node is left, the keys are
@@ -13,7 +13,7 @@ Every `tried` argument holds the boot ids of the nodes that were already asked f
 from collections.abc import Sequence
 from typing import Final
 
-from cluster.client.machine.in_flight.explain import all_away, all_outdated, known_absent
+from cluster.client.machine.in_flight.explain import all_away, known_absent
 from cluster.client.machine.in_flight.open_operations import OpenOperations
 from cluster.client.machine.in_flight.requests import SWEEP_SLACK, Piece, Requests
 from cluster.client.machine.links import ClientLink, Links
@@ -81,16 +81,12 @@ class KeyPlacement:
         late: tuple[int, ...] = (),
     ) -> bool:
         """Send keys to nodes that are neither tried nor late. Return False if there are none."""
-        excluded = tried + late
-        if tag := operation.tag:
-            up = self._links.up.values()
-            excluded += tuple(link.boot for link in up if link.request_tag_max < tag)
         batches = self._router.plan(
             operation.keys,
             indices,
             sizes_of(operation, self.request_bytes_max),
             self.request_bytes_max,
-            excluded,
+            tried + late,
             operation.level,
         )
         for batch in batches:
@@ -156,11 +152,10 @@ class KeyPlacement:
     ) -> ClusterError | None:
         """Return an error if waiting for a node is pointless, and None otherwise.
 
-        It is pointless in three cases:
+        It is pointless in two cases:
 
         * This client has failed to connect at every address (`all_away`).
         * It runs inside a node that cannot reach any member that could answer (`absent`).
-        * All members are connected, but their releases do not support the operation.
         """
         if self._links.all_away:
             return all_away(operation, indices, self._links.failures())
@@ -168,8 +163,6 @@ class KeyPlacement:
         candidates = list(self._links.members) if named is None else [named]
         if candidates and self.absent.issuperset(candidates):
             return known_absent(operation, indices, candidates)
-        if self._links.is_complete and (outdated := self.nodes_if_all_outdated(operation)):
-            return all_outdated(operation, indices, outdated)
         return None
 
     # ---------------------------------------------------------------- nodes
@@ -180,23 +173,16 @@ class KeyPlacement:
         """Whether the keys can still go to another node or be read at QUORUM."""
         if operation.is_searching(indices):
             return True
-        return len(tried) < TRIED_MAX and self.has_untried_node(operation, tried)
+        return len(tried) < TRIED_MAX and self.has_untried_node(tried)
 
-    def has_untried_node(self, operation: BatchOperation, tried: tuple[int, ...]) -> bool:
-        """Whether any usable, untried node supports the operation."""
-        untried = (link for link in self._usable_links() if link.boot not in tried)
-        return any(link.request_tag_max >= operation.tag for link in untried)
+    def has_untried_node(self, tried: tuple[int, ...]) -> bool:
+        """Whether any usable node was not tried."""
+        return any(link.boot not in tried for link in self._usable_links())
 
     def outranks_untried(self, link: ClientLink, tried: Sequence[int]) -> bool:
         """Whether this node ranks better than every usable node that was not tried."""
         untried = (other for other in self._usable_links() if other.boot not in tried)
         return link.node_id not in self.absent and all(link.rank < other.rank for other in untried)
-
-    def nodes_if_all_outdated(self, operation: BatchOperation) -> list[str]:
-        """Return the usable nodes if none of them supports the operation, and otherwise []."""
-        if self.has_untried_node(operation, ()):
-            return []
-        return [link.node_id for link in self._usable_links()]
 
     def _usable_links(self) -> list[ClientLink]:
         return [link for link in self._links.up.values() if link.node_id not in self.absent]

@@ -5,14 +5,13 @@ it was certainly not executed.
 """
 
 import enum
-import re
 from typing import Final
 
 import attrs
 
 from cluster.client.machine.operation import BatchOperation, ControlOperation
 from cluster.core.messages.operations import FailureCode, FailureDetail, Refused
-from cluster.core.types import MS_PER_S, Level
+from cluster.core.types import MS_PER_S
 from cluster.errors import ClusterError, Unavailable, error_for
 
 ONE_IS_BAD: Final = frozenset(
@@ -36,14 +35,6 @@ BEFORE_A_LOOK: Final = frozenset(
 
 FOR_GOOD: Final = frozenset((FailureCode.DRAINING, FailureCode.FORBIDDEN))
 """The subset of `BEFORE_A_LOOK` for which retrying at the same node is pointless."""
-
-
-_NAMED_KEY: Final = re.compile(
-    r" of b['\"].*(?= at (?:ONE|QUORUM|ALL|LINEARIZABLE)(?::| needs) |: nothing was done, as )"
-)
-"""Matches the key in texts like "get of b'user:1' at QUORUM: ...". The key may itself contain the
-text that follows it.
-"""
 
 
 @attrs.frozen
@@ -89,8 +80,6 @@ class NextStep(enum.Enum):
     """
     ASK_SINGLY = enum.auto()
     """Request each key on its own, so that a bad key fails alone."""
-    RAISE_LEVEL = enum.auto()
-    """Ask again at level LINEARIZABLE."""
     MOVE = enum.auto()
     """Ask another node at once, if one is left. After a stale answer, finally read at QUORUM."""
     PUT_OFF = enum.auto()
@@ -121,9 +110,6 @@ def next_steps(
         return (NextStep.ASK_SINGLY,)
     retries: tuple[NextStep, ...]
     match refusal.code:
-        case FailureCode.LEVEL_CONFLICT if operation.level is not Level.LINEARIZABLE:
-            # Only nodes of the first release refuse this. Later ones raise the level themselves.
-            return (NextStep.RAISE_LEVEL,)
         case FailureCode.OVERLOADED if operation.is_searching((refusal.index,)):
             retries = (NextStep.MOVE, NextStep.PUT_OFF)  # A majority may not need this node.
         case FailureCode.OVERLOADED:  # An immediate retry would add to the load.
@@ -153,12 +139,8 @@ def left_out(refusal: RefusedKey) -> RefusedKey:
 
 def refusal_of(index: int, reply: Refused) -> RefusedKey:
     """Convert the refusal of a whole request into a refusal of one key."""
-    message = without_key(reply.message)
     pause_s = reply.retry_after_ms / MS_PER_S
     is_fine = reply.code in ONE_IS_BAD
-    return RefusedKey(index, reply.code, message, pause_s, may_be_fine=is_fine, detail=reply.detail)
-
-
-def without_key(text: str) -> str:
-    """Remove the key from a node's text: older releases include it. See `explain`."""
-    return _NAMED_KEY.sub("", text)
+    return RefusedKey(
+        index, reply.code, reply.message, pause_s, may_be_fine=is_fine, detail=reply.detail
+    )

@@ -27,7 +27,7 @@ from cluster.client.machine.in_flight.requests import Delayed, DelayedRetries, P
 from cluster.client.machine.links import Links
 from cluster.client.machine.operation import OPEN, BatchOperation, ControlOperation, NodePart
 from cluster.core.messages.operations import FailureCode, Refused
-from cluster.core.types import MS_PER_S, Level
+from cluster.core.types import MS_PER_S
 
 PAUSE_RATIOS: Final = (2.0, 4.0)
 ASKED_MAX_S: Final = 1.0
@@ -115,9 +115,6 @@ class KeyRetries:
                 operation.alone = True
                 for index in indices:
                     self._placement.place(operation, [index])
-            case NextStep.RAISE_LEVEL:
-                operation.level = Level.LINEARIZABLE
-                self._placement.place(operation, indices)
             case NextStep.MOVE:
                 return indices if self._try_other_node(part, indices) else ()
             case NextStep.PUT_OFF:

@@ -6,7 +6,7 @@ under a separate key.
 
 The lease doubles the cost of a miss, so if the loader's last run was quick, the lease is taken only
 once this run turns out to be slow. Other loaders take the lease first, because they may block the
-event loop, and because clients of 0.7.0 and earlier wait only for leases.
+event loop.
 
 Example: A claims `price:7`, and B finds that claim. B polls the key and the lease. If A stores the
 value, B returns it. If A fails and deletes its claim, B claims the key. If the lease appears, or A

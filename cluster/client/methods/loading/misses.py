@@ -16,7 +16,7 @@ from cluster.core.messages.operations import NO_LOCK, AtomicKind
 from cluster.core.storage.claims import token_of
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import absent, has_value, stamp_of
-from cluster.errors import ClusterError, InvalidValue
+from cluster.errors import ClusterError
 
 if TYPE_CHECKING:
     from cluster.client.methods.calls import Calls
@@ -91,10 +91,7 @@ async def begin_miss(calls: "Calls", key: Key, timeout_s: float | None = None) -
     """Read a key, and claim it if it is absent."""
     for _ in range(CLAIM_ATTEMPTS):
         asked_at = calls._driver.now()
-        try:
-            stamp, record = await calls._decide(key, AtomicKind.CLAIM, timeout=timeout_s)
-        except InvalidValue:  # from a node of release 0.3.0 or earlier
-            return Miss(calls, key, await calls._read_value(key, timeout_s))
+        stamp, record = await calls._decide(key, AtomicKind.CLAIM, timeout=timeout_s)
         if record is not None:
             now = calls._driver.now()
             return Miss(calls, key, record, bool(stamp), now, now - asked_at)

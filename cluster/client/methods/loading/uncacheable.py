@@ -5,8 +5,8 @@ best to wait for one more loader. After an uncacheable result, the next one woul
 a loader therefore leaves a note before it releases its lease, and waiters that find it load at
 once.
 
-A note's key includes the lease holder, so the note does not apply to later loaders, and earlier
-releases never read it. Notes only save time: if one is lost, waiters keep waiting.
+A note's key includes the lease holder, so the note does not apply to later loaders. Notes only
+save time: if one is lost, waiters keep waiting.
 """
 
 import enum

@@ -41,8 +41,6 @@ UPKEEP: Final = "upkeep"
 OK: Final = "ok"
 LEVEL_NAMES: Final = ("", *(level.name for level in Level))
 
-EVER_SINCE_MS: Final = 1
-"""A `whole_since_ms` that makes clients up to 0.4.0 trust a miss; see `ReadReply`."""
 
 NO_SESSION: Final = 0
 """The session id of the node's internal requests."""
@@ -206,9 +204,8 @@ class PendingRequest:
             return Refused(self.request_id, first.code, first.message)
         if self.op == GET:
             seen = [record and rec.as_seen(record, wall_ms) for record in self.records]
-            since_ms = EVER_SINCE_MS if self.level == Level.ALL else 0
             return ReadReply(
-                self.request_id, seen, failures, self.asked, self.answered, since_ms, self.contended
+                self.request_id, seen, failures, self.asked, self.answered, contended=self.contended
             )
         if self.op in (TOUCH, EXPIRE):
             stamps = [self._version_found(at, wall_ms) for at in range(len(self.keys))]

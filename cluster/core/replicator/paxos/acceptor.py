@@ -24,9 +24,8 @@ prepare for that ballot, with that record.
 
 **Lost promises.** An owner that has lost its memory adopts the promises of the owners from which it
 recovers its replicas (`promised_in`, `recover`). As with acknowledgements, whether that is enough
-depends on quorums and boots; see `voting_replicas`. Owners on the first release report only the
-highest promise in each partition. It is kept as the partition's **floor**, a promise of that ballot
-for every key in the partition. A floor refuses more than necessary, but is always safe.
+depends on quorums and boots; see `voting_replicas`. A partition can also have a **floor**, a
+promise of one ballot for every key in it. A floor refuses more than necessary, but is always safe.
 
 The proposer's half is in `proposal` and `proposer`. `atomic` derives a new record from an old one.
 """
@@ -256,8 +255,8 @@ class Acceptor:
 
         Args:
             promised: (key, ballot) pairs.
-            floors: the highest promise in each partition. A floor is ignored if its ballot also
-                appears in `promised`.
+            floors: (partition, ballot) pairs. One is ignored if its ballot also appears in
+                `promised`, because release 0.9.0 repeats each partition's highest promise here.
         """
         known = set[Stamp]()
         for key, ballot in promised:

@@ -87,8 +87,6 @@ class PageGiver:
             return self._source.refuse(request, FailureCode.WARMING)
         if disk.replicas.loaded:
             held_back = list(takewhile(disk.is_held_back, asked))
-            if held_back and not request.may_withhold:
-                return self._source.refuse(request, FailureCode.WARMING)
             if held_back:
                 return self._source.withhold(request, len(held_back))
             given = list(takewhile(lambda each: not disk.is_held_back(each), asked))

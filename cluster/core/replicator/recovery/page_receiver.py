@@ -113,9 +113,8 @@ class PageReceiver:
             partition = partition_of(key, shift)
             sent.setdefault(partition, set()).add(key)
             self._last_partition[sender] = (partition, sent[partition])
-        for partition, is_same, readings in page.watermarks:  # only 0.2.0 sets `is_same`
-            at_owner = table.partition(partition).keys() if is_same else sent.get(partition, ())
-            table.take_watermarks(partition, readings, at_owner)
+        for partition, _, readings in page.watermarks:
+            table.take_watermarks(partition, readings, sent.get(partition, ()))
 
     def roots(self, partitions: Sequence[int]) -> list[tuple[int, int]]:
         """Return the root digests of local replicas, for as many partitions as fit in a slice."""

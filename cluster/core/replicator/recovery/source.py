@@ -254,11 +254,8 @@ class _Page:
 
     def promise(self, partition: int, promised: Sequence[tuple[bytes, Stamp]]) -> None:
         """Add the promises of a partition; see `acceptor.Acceptor.promised_in`."""
-        by_key = [each for each in promised if each[0]]
-        self.promised += by_key
+        self.promised += [(key, ballot) for key, ballot in promised if key]
         self.floors += [(partition, ballot) for key, ballot in promised if not key]
-        if by_key:
-            self.floors.append((partition, max(ballot for _, ballot in by_key)))
 
     def fill(self, items: Iterator[tuple[bytes, bytes]], last: bytes) -> tuple[bool, bytes]:
         """Add records until the page is full.

@@ -15,7 +15,6 @@ import attrs
 
 from cluster.core.messages.operations import Origin
 from cluster.core.owners.joint_quorum import JointQuorum
-from cluster.core.owners.release_0_2 import LeftOut
 from cluster.core.owners.tally import QuorumAnswer
 from cluster.core.replicator.common.request import PendingRequest, RequestPart
 from cluster.core.replicator.common.sizes import size_of
@@ -23,7 +22,6 @@ from cluster.core.replicator.replication.quorum import ACK, WriteRound
 from cluster.core.replicator.replication.verdict import WriteKind
 from cluster.core.types import NodeId, Stamp
 
-WriteRoundT = TypeVar("WriteRoundT", bound=WriteRound)
 FollowUpT_contra = TypeVar("FollowUpT_contra", contravariant=True)
 
 
@@ -117,9 +115,9 @@ class PushRecords:
     parts: Sequence[RequestPart] = ()
     joint: JointQuorum | None = None
 
-    def as_round(self, round_id: int, round_class: type[WriteRoundT]) -> WriteRoundT:
+    def as_round(self, round_id: int) -> WriteRound:
         """Create the round that sends these records."""
-        round_ = round_class(
+        round_ = WriteRound(
             round_id,
             self.owners,
             self.need,
@@ -137,14 +135,6 @@ class PushRecords:
         for answer in self.acked:
             round_.answers.add(answer._replace(content=ACK))
         return round_
-
-
-@attrs.define
-class PushLeavingOut:
-    """Write records back, delaying the votes of some owners; see `requests.left_out`."""
-
-    push: PushRecords
-    left_out: LeftOut
 
 
 @attrs.define
@@ -200,7 +190,6 @@ ReplicationFollowUp: TypeAlias = (
     | Restamp
     | WriteAgain
     | PushRecords
-    | PushLeavingOut
     | RepairLater
     | GoOnAsRegister
     | AdoptLateWrite

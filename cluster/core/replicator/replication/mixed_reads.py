@@ -17,7 +17,6 @@ from math import inf
 import attrs
 
 from cluster.core.messages.operations import FailureCode, ReplicaRead, ReplicaReadReply
-from cluster.core.owners.release_0_2 import OldPeers
 from cluster.core.replicator.common.output import NodeReply, Output
 from cluster.core.replicator.common.request import RequestPart
 from cluster.core.replicator.replication.follow_ups import ReadApart, WriteFinal
@@ -85,7 +84,6 @@ class MixedReads(RequestHandler[MixedReadRound]):
     """Handles the mixed read rounds of one node."""
 
     _output: Output
-    _old_peers: OldPeers
     _hedging: Hedging
     """Shared with unmixed reads."""
     _turn: int = attrs.field(default=0, init=False)
@@ -145,7 +143,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         promised = (
             self._replicas.promises.with_open_promise(keys) if self._replicas.promises.open else ()
         )
-        read.answer(own, replicas, promised, self._old_peers.left_out(keys, self._time.now))
+        read.answer(own, replicas, promised)
         round_.boots[own] = self._settings.boot
 
     def _order(self, round_: MixedReadRound) -> Sequence[NodeId]:
@@ -184,7 +182,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         records = [round_.replicas[position] for position in rest[: reply.covered]]
         for index, record in zip(reply.indices, reply.records, strict=True):
             records[index] = record
-        read.answer(sender, records, reply.promised, reply.left_out)
+        read.answer(sender, records, reply.promised)
         if read.is_complete:
             if round_.hedges and round_.waits:  # completed before every node had answered
                 self._counters.read_hedges_won += 1

@@ -36,7 +36,6 @@ from cluster.core.messages.operations import (
     ReplicaWrite,
 )
 from cluster.core.owners.joint_quorum import JointQuorum
-from cluster.core.owners.release_0_2 import LeftOut
 from cluster.core.owners.tally import QuorumAnswer, QuorumTally, counts
 from cluster.core.rare_branches import Rare, reach
 from cluster.core.replicator.replication.shares import Owners, Shares
@@ -462,8 +461,6 @@ class ReadRound(RequestRound):
     """The newest record of each key, once enough owners have answered."""
     with_watermarks: Sequence[bytes | None] = ()
     """Like `found`, but including the eviction markers that watermarks imply."""
-    left_out: LeftOut = attrs.field(factory=LeftOut)
-    """Empty unless the cluster has a coordinator on release 0.2.0; see `release_0_2`."""
     unsaved: QuorumAnswer[_Replicas] | None = attrs.field(default=None, init=False)
     """The local answer, if it had to wait for the disk."""
 
@@ -520,10 +517,8 @@ class ReadRound(RequestRound):
         )
         self.replicas = []
 
-    def answer(self, node: NodeId, reply: ReplicaReadReply, wall_ms: int) -> bool:
+    def answer(self, node: NodeId, reply: ReplicaReadReply) -> bool:
         """Record a reply for the next keys. Return False if the owner has more to answer."""
-        if reply.left_out:
-            self.left_out.note(reply.left_out, wall_ms)
         differing = dict(zip(reply.indices, reply.records, strict=True)) if reply.indices else {}
         told = _Replicas(reply.covered, differing, reply.promised)
         non_voting = reply.warming
@@ -567,7 +562,7 @@ class ReadRound(RequestRound):
         for answer in self.answers.values():
             if answer.content.differing or answer.content.promised:
                 return False
-        return bool(self.replicas) and not self.left_out
+        return bool(self.replicas)
 
     def resolve(self) -> ReadOutcome:
         """Compare the answers: find the newest record of each key and the owners that lack it."""
@@ -579,7 +574,7 @@ class ReadRound(RequestRound):
         outcome = ReadOutcome(
             records=list(self.replicas) or [None] * total, write_back={}, repair={}, unsettled=[]
         )
-        if not (self.replicas or promised or self.joint or self.left_out):
+        if not (self.replicas or promised or self.joint):
             # Without a local replica, the owners have sent all their records. Usually they agree.
             first, *others = answers.values()
             if all(each == first for each in others) and are_plain(first.values()):
@@ -587,8 +582,7 @@ class ReadRound(RequestRound):
                 return outcome
         # Only keys listed in an answer can differ. For the rest, every owner has the local record.
         doubted = set[int]().union(*answers.values(), *promised.values())
-        # If a 0.2.0 coordinator has skipped owners, even matching replicas may not be a quorum.
-        for position in range(total) if self.left_out else sorted(doubted):
+        for position in sorted(doubted):
             voteless = {node for node, positions in promised.items() if position in positions}
             own = self.replicas[position] if self.replicas else None
             replicas = {node: differing.get(position, own) for node, differing in answers.items()}
@@ -627,9 +621,8 @@ class ReadRound(RequestRound):
             return  # nothing is written back for an absent key, or at ONE
         if is_watermark(newest) and any(map(has_value, replicas.values())):  # an owner evicted it
             outcome.evicted[position] = newest
-        counted = self.left_out.counted(holders, newest) if self.left_out else holders
-        if not self._is_at_quorum(counted):
-            outcome.write_back.setdefault(counted, []).append(position)
+        if not self._is_at_quorum(holders):
+            outcome.write_back.setdefault(holders, []).append(position)
         elif len(holders) < len(replicas):
             behind = tuple(node for node in replicas if node not in holders)
             outcome.repair.setdefault(behind, []).append(position)

@@ -23,7 +23,6 @@ import attrs
 
 from cluster.core.messages.operations import FailureCode, ReplicaReadReply
 from cluster.core.owners.peer_latency import Turns
-from cluster.core.owners.release_0_2 import OldPeers
 from cluster.core.owners.routes import Route
 from cluster.core.owners.tally import counts
 from cluster.core.replicator.common.output import NodeReply, Output
@@ -32,7 +31,6 @@ from cluster.core.replicator.common.sizes import pieces
 from cluster.core.replicator.replication.admission import fail_as_unavailable, why_unavailable
 from cluster.core.replicator.replication.follow_ups import (
     GoOnAsRegister,
-    PushLeavingOut,
     RepairLater,
     WriteFinal,
 )
@@ -57,7 +55,6 @@ class ReadCoordinator(RequestHandler[ReadRound]):
     """Handles the read rounds of one node."""
 
     _output: Output
-    _old_peers: OldPeers
     _hedging: Hedging
     _mixed: MixedReads
     _turns: Turns = attrs.field(factory=Turns, init=False)
@@ -202,8 +199,6 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             self._replicas.promises.with_open_promise(keys) if self._replicas.promises.open else ()
         )
         round_.answer_own(own, self._settings.boot, non_voting, promised)
-        if left_out := self._old_peers.left_out(keys, self._time.now):
-            round_.left_out.note(left_out, self._time.wall_ms)
         # A read at ONE may return a write that is lost later, so it need not wait.
         needs_saved = round_.need >= round_.write_quorum and not round_.stamps_only
         if needs_saved and self._waits_for_disk(round_, keys):
@@ -273,7 +268,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             took_s = self._time.now - round_.asked[sender]
             self._rounds.peer_latency.answered(sender, took_s)
             self._hedging.answered(took_s)
-        if not round_.answer(sender, reply, self._time.wall_ms):
+        if not round_.answer(sender, reply):
             self._ask(round_, sender)  # request the keys that did not fit into this reply
         elif round_.complete:
             self._rounds.close(round_)
@@ -321,9 +316,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         self._report_stale(round_, outcome)
         for push in write_backs(round_, outcome, self._settings.round_bytes_max):
             self._counters.write_backs += len(push.keys)
-            left_out = round_.left_out
-            # `left_out` is needed only for clusters that include nodes on release 0.2.0.
-            self._agenda.append(PushLeavingOut(push, left_out) if left_out else push)
+            self._agenda.append(push)
         for behind, positions in outcome.repair.items():
             for position in positions:
                 record = outcome.records[position]

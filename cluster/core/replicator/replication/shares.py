@@ -108,7 +108,6 @@ class MixedRead:
         """The total number of missing answers, across all keys."""
         self._doubted: Final[set[int]] = set()
         """The keys whose replicas differ, or have an open promise."""
-        self._left_out: Final[set[NodeId]] = set()
 
     @property
     def is_complete(self) -> bool:
@@ -150,11 +149,7 @@ class MixedRead:
         return self.asked.get(node, [])[self.covered.get(node, 0) :]
 
     def answer(
-        self,
-        node: NodeId,
-        records: Sequence[bytes | None],
-        promised: Iterable[int] = (),
-        left_out: Iterable[tuple[NodeId, int]] = (),
+        self, node: NodeId, records: Sequence[bytes | None], promised: Iterable[int] = ()
     ) -> None:
         """Count a node's records for the first keys in `rest(node)`.
 
@@ -163,8 +158,6 @@ class MixedRead:
             records: its records, with None or an eviction marker for absent keys.
             promised: the indices of the records with an open Paxos promise. They count as answers,
                 but their keys must be reread.
-            left_out: the owners that a write by release 0.2.0 has skipped. Their answers also
-                count, but all their keys must be reread.
         """
         positions = self.rest(node)
         found = self.found
@@ -172,7 +165,6 @@ class MixedRead:
         need = self._need
         self.covered[node] = self.covered.get(node, 0) + len(records)
         self._doubted.update(positions[index] for index in promised)
-        self._left_out.update(other for other, _ in left_out)
         for position, record in zip(positions, records, strict=False):
             count = votes[position]
             if count == need:
@@ -197,7 +189,4 @@ class MixedRead:
 
     def unsettled(self) -> set[int]:
         """Return the keys that have too few answers or must be reread."""
-        unsettled = self._doubted | self.unanswered()
-        for node in self._left_out.intersection(self.covered):
-            unsettled.update(self.asked[node])
-        return unsettled
+        return self._doubted | self.unanswered()

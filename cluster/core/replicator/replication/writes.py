@@ -34,7 +34,6 @@ from cluster.core.messages.operations import (
     ReplicaWriteReply,
 )
 from cluster.core.owners.quickest import QuickestOwners
-from cluster.core.owners.release_0_2 import OldPeers
 from cluster.core.owners.routes import Route
 from cluster.core.owners.tally import QuorumAnswer, counts
 from cluster.core.rare_branches import Rare, reach
@@ -98,7 +97,6 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     """Handles the write rounds of one node."""
 
     _output: Output
-    _old_peers: OldPeers
     _room: RoomElsewhere[ReplicationFollowUp]
     _stragglers: Stragglers
     _quickest: QuickestOwners = attrs.field(factory=lambda: QuickestOwners(HELD_S), init=False)
@@ -291,7 +289,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
     def push(self, push: PushRecords) -> int:
         """Start a round that sends existing records, and return its id."""
-        round_ = push.as_round(self._rounds.new_id(), WriteRound)
+        round_ = push.as_round(self._rounds.new_id())
         self.start(round_)
         return round_.round_id
 
@@ -435,9 +433,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             higher = round_.blocked(sender, reply.higher)
             if higher is None:
                 return False
-            # Release 0.2.0 does not report `forgotten`, so estimate it.
-            forgotten = reply.forgotten or self._old_peers.forgotten(reply.boot, self._time.wall_ms)
-            refused = Refusals(higher, forgotten)
+            refused = Refusals(higher, reply.forgotten)
         non_voting = reply.warming
         if non_voting and round_.kind is WriteKind.COPY and len(round_.owners) == 1:
             non_voting = FULL_VOTE  # a push to a single owner only has to arrive

@@ -4,7 +4,6 @@ from collections.abc import Callable
 from typing import Any, Final, TypedDict
 
 from cluster.core.owners.known_boots import KnownBoots
-from cluster.core.owners.release_0_2 import OldPeers
 from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
@@ -33,7 +32,6 @@ from cluster.core.replicator.replication.stragglers import Stragglers
 from cluster.core.replicator.replication.writes import WriteCoordinator
 from cluster.core.replicator.requests.backlog import Backlog
 from cluster.core.replicator.requests.expiries import Expiries
-from cluster.core.replicator.requests.left_out import LeftOutRound, LeftOutWrites
 from cluster.core.replicator.requests.push import Pusher
 from cluster.core.replicator.requests.undecided_guesses import UndecidedGuesses
 from cluster.core.replicator.upkeep.abandoned_promises import PromiseCleaner
@@ -73,7 +71,6 @@ class CoordinatorParts:
         routes = self.routes = Routes(settings.node_id, known_boots)
         counters = self.counters = Counters()
         output = self.output = Output(time, routes, counters)
-        old_peers = self.old_peers = OldPeers(settings.node_id, table)
         agenda = self.agenda = list[FollowUp]()
         rounds = self.rounds = Rounds(settings, time, routes, output, counters, new_id)
         queues = self.key_queues = KeyQueues()
@@ -101,18 +98,11 @@ class CoordinatorParts:
         room: RoomElsewhere[FollowUp] = RoomElsewhere(**shared, output=output)
         self.stragglers: Final = Stragglers(routes, output, counters, rounds)
         writes = self.writes = WriteCoordinator(
-            **shared, output=output, old_peers=old_peers, room=room, stragglers=self.stragglers
-        )
-        self.left_out_writes: Final = LeftOutWrites(
-            **shared, output=output, old_peers=old_peers, room=room, stragglers=self.stragglers
+            **shared, output=output, room=room, stragglers=self.stragglers
         )
         hedging = Hedging(settings.hedge_max_s, enabled=settings.hedging)
-        mixed = self.mixed_reads = MixedReads(
-            **shared, output=output, old_peers=old_peers, hedging=hedging
-        )
-        reads = self.reads = ReadCoordinator(
-            **shared, output=output, old_peers=old_peers, hedging=hedging, mixed=mixed
-        )
+        mixed = self.mixed_reads = MixedReads(**shared, output=output, hedging=hedging)
+        reads = self.reads = ReadCoordinator(**shared, output=output, hedging=hedging, mixed=mixed)
 
         # Records that are sent in the background.
         is_open = rounds.__contains__
@@ -155,7 +145,6 @@ class CoordinatorParts:
 
         self.handlers: Final[dict[type[Round], RoundHandler[Any]]] = {
             WriteRound: writes,
-            LeftOutRound: self.left_out_writes,
             ReadRound: reads,
             MixedReadRound: mixed,
             RoomRound: room,

@@ -83,7 +83,6 @@ from cluster.core.replicator.replication.follow_ups import (
     CheckGuesses,
     GoOnAsRegister,
     PartDone,
-    PushLeavingOut,
     PushRecords,
     ReadAgain,
     ReadApart,
@@ -157,7 +156,6 @@ class Coordinator:
         self.routes: Final = parts.routes
         self.replicas: Final = parts.replicas
         self.output: Final = parts.output
-        self.old_peers: Final = parts.old_peers
         self.acceptor: Final = parts.acceptor
         self.pusher: Final = parts.pusher
         self.boot_gossip: Final = BootGossip(
@@ -611,8 +609,6 @@ class Coordinator:
                 parts.writes.submit_some(request, records, kind, origin, may_mix=may_mix)
             case PushRecords():
                 parts.writes.push(follow_up)
-            case PushLeavingOut(push, left_out):
-                parts.writes.start(parts.left_out_writes.new_round(push, left_out))
             case TellEarly(round_, part):
                 parts.writes.tell_early(round_, part)
             case CheckGuesses(round_):
@@ -703,8 +699,6 @@ class Coordinator:
         self.routes.set_view(view)
         if known is None or known.digest == view.digest:
             return
-        if view.table_number != known.table_number:  # keys may have other owners now
-            self.old_peers.note_change(self.clock.read(self.time.wall_ms))
         self.output.send_held()
         # Drop the messages built for the old ring, which would be sent with the new ring's header.
         self.output.effects.sends.clear()
@@ -754,7 +748,6 @@ class Coordinator:
     def learn_boot(self, node: NodeId, boot: BootId) -> None:
         """Record a node's boot, which invalidates the answers of its earlier boots."""
         if self.routes.learn_boot(node, boot):
-            self.old_peers.note_change(self.clock.last)
             self._rounds.void(node, boot)
 
     def own_replicas_opened(self) -> None:

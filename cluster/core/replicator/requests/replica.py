@@ -25,7 +25,6 @@ from cluster.core.messages.operations import (
     ReplicaWrite,
     ReplicaWriteReply,
 )
-from cluster.core.owners.release_0_2 import OldPeers
 from cluster.core.owners.routes import Routes
 from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.replicator.common.batch_time import BatchTime
@@ -118,7 +117,6 @@ class Replica:
         clock: HybridClock,
         routes: Routes,
         replicas: OwnReplicas,
-        old_peers: OldPeers,
         voting: VotingReplicas | None = None,
         *,
         tombstone_ttl_ms: int = TOMBSTONE_TTL_MS_DEFAULT,
@@ -128,7 +126,6 @@ class Replica:
         self._clock: Final = clock
         self._routes: Final = routes
         self._replicas: Final = replicas
-        self._old_peers: Final = old_peers
         self._voting: Final = voting
         self._boot: Final = self._settings.boot
         self.age_max_ms: Final = tombstone_ttl_ms // 2
@@ -171,15 +168,11 @@ class Replica:
         refused = refused or self.no_room(keys, records, message.origin)
         if refused:
             return ReplicaWriteReply(message.round_id, self._boot, higher=[], refused=refused)
-        if message.left_out:  # only if the cluster has a coordinator on release 0.2.0
-            self._old_peers.note_write(message, self._time.now)
         reply = self._merge(
             message.round_id, keys, records, message.origin, is_recount=message.is_recount
         )
         if len(keys) < len(message.keys):  # hints were skipped, so restore the original positions
             reply.higher = [(fresh[at], newer) for at, newer in reply.higher]
-        if reply.warming or message.origin != Origin.CLIENT:  # matters only for release 0.2.0
-            self._old_peers.note_ack(message, reply, self._time.now)
         return reply
 
     def _fresh_hints(
@@ -189,8 +182,7 @@ class Replica:
 
         The other hints are skipped but acknowledged with the batch, and the owners that have their
         records will supply them. An owner replays the record that it currently holds, which was
-        compared with the other replicas before any purge. Older releases also replay records
-        written by a coordinator without a replica, however old they are.
+        compared with the other replicas before any purge.
         """
         view = self._routes.view
         assert view is not None, "nobody has the same ring as a node without one"
@@ -341,14 +333,11 @@ class Replica:
             self._highest(keys) if stamps_only else self._differing(keys, versions)
         )
         promises = self._replicas.promises
-        # The reader must know which replicas are unreliable: those with an open Paxos promise, and
-        # those on owners that a 0.2.0 coordinator has left out of a write.
+        # The reader must know which replicas do not vote because of an open Paxos promise.
         promised = promises.with_open_promise(keys[:covered]) if promises.open else []
-        left_out = self._old_peers.left_out(keys, self._time.now)
         return ReplicaReadReply(
             round_id, self._boot, covered, indices, records, after=after, promised=promised,
-            warming=non_voting, left_out=left_out,
-            room_bytes=self._room_bytes() if stamps_only else 0,
+            warming=non_voting, room_bytes=self._room_bytes() if stamps_only else 0,
         )  # fmt: skip
 
     def _room_bytes(self) -> int:

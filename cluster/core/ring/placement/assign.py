@@ -72,10 +72,6 @@ class Table:
         """Number of partitions."""
         return len(self.rows)
 
-    def group_owners(self, group: int) -> tuple[NodeId, ...]:
-        """Return the owners of a group's partitions, sorted by id."""
-        return self.group_sets[group]
-
     def replicas(self) -> dict[NodeId, int]:
         """Return the number of replicas per owner, sorted by id."""
         return _count(chain.from_iterable(self.rows))

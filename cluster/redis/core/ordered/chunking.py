@@ -2,8 +2,8 @@
 
 A message is a packed list whose first item is numbers: its tag, and then its own. A batch goes on
 with three lists of tickets. All other items are transactions or outcomes, each a packed list that
-begins with numbers, too. Messages that 0.2.0 lacks follow an empty `WakePops`, so it ignores them.
-Those that 0.4.0 lacks follow two.
+begins with numbers, too. Messages with tags from `_RELAYED` on follow an empty `WakePops`, and
+those from `_EVENTS` on follow two. These prefixes are reserved, and carry no information.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -131,7 +131,7 @@ def _items_of(message: OrderedMessage) -> list[list[bytes]]:
     tag = _TAGS[type(message)]
     fields = attrs.astuple(message, recurse=False)
     numbers = packed_numbers((tag, *(fields[0] if isinstance(message, _LISTS) else fields)))
-    if tag > _EVENTS:  # tags rise from release to release; see the module
+    if tag > _EVENTS:
         return [[_IGNORED], [_IGNORED], [numbers]]
     return [[numbers]] if tag < _RELAYED else [[_IGNORED], [numbers]]
 
@@ -154,12 +154,9 @@ def _message_in(items: list[memoryview], *, is_relayed: bool = False) -> Ordered
             batch.term = numbers[-1]
         return batch
     if tag == _COMMITTED:
-        number, last, *more = numbers
-        # Earlier releases send fewer numbers.
-        term, is_unsaved = more[:2] or (0, 0)
-        keeps_scripts = any(more[2:3])
+        number, last, term, is_unsaved, keeps_scripts = numbers[:5]
         outcomes = [*map(outcome_in, items)]
-        return BatchCommitted(number, outcomes, last, term, bool(is_unsaved), keeps_scripts)
+        return BatchCommitted(number, outcomes, last, term, bool(is_unsaved), bool(keeps_scripts))
     if tag == _RELAYED and not is_relayed:
         inner = _message_in(items[2:], is_relayed=True)
         return Relayed(str(items[0], "utf-8"), str(items[1], "utf-8"), inner)
@@ -196,7 +193,7 @@ def _transaction_pieces(each: Transaction) -> list[bytes]:
 
 def _transaction_in(data: memoryview) -> Transaction:
     numbers, watched, key_prefixes, *commands = unpacked(data)
-    kind, protocol, ticket, redelivers, keep_ms, term, count, *more = unpacked_numbers(numbers)
+    kind, protocol, ticket, redelivers, keep_ms, term, count, tasks, *_ = unpacked_numbers(numbers)
     pairs = unpacked(bytes(watched))
     return Transaction(
         [unpacked(bytes(each)) for each in commands],
@@ -208,7 +205,7 @@ def _transaction_in(data: memoryview) -> Transaction:
         bool(redelivers),
         keep_ms,
         term * PLACES_OF_A_LEADER + count,
-        any(more[:1]),  # `redelivers_tasks`, if the sender's release has it
+        bool(tasks),
     )
 
 
@@ -222,7 +219,7 @@ def outcome_pieces(outcome: TransactionOutcome) -> list[bytes]:
 
 
 def _causes_in(answers: Sequence[bytes]) -> Iterator[int]:
-    """Yield the position and the cause of each error. Releases up to 0.5.0 ignore these."""
+    """Yield the position and the cause of each error."""
     for position, answer in enumerate(answers):
         if isinstance(answer, WrittenError):
             yield from (position, answer.cause)

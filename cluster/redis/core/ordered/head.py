@@ -6,9 +6,8 @@ The list has the root, two numbers (`keep_until_ms`, `forgotten`), the packed id
 numbers, and the tail. A node takes over by overwriting only the first 64 bytes. A register that has
 nothing else is an empty database.
 
-Seven bytes about keyspace events follow the two numbers: their setting (2) and mark (5). Releases
-0.3.0 and 0.4.0 ignore so few bytes there, and drop them. So a head shows that one of them has led.
-Release 0.2.0 cannot read a head that has them.
+Seven bytes about keyspace events follow the two numbers: their setting (2) and mark (5). Heads
+written by releases up to 0.4.0 lack them.
 """
 
 from typing import Final

@@ -20,7 +20,7 @@ from cluster.redis.core.script_cache import ScriptCache
 
 _WITH_DIGEST: Final = {b"eval": b"evalsha", b"eval_ro": b"evalsha_ro"}
 _WITH_SOURCE: Final = {short: full for full, short in _WITH_DIGEST.items()}
-"""The two forms of a command. Both are ordinary words, so relays of 0.4.0 pass them on."""
+"""The two forms of a command."""
 
 
 class SentScripts:

@@ -19,8 +19,7 @@ TICKETS_OF_A_CONNECTION: Final = 1 << 24
 PLACE_BYTES: Final = 16
 """The place of a pop is the reading in the stamp of its leader's takeover, and then a count."""
 LOAD_EVENT_SETTING: Final = [[b"config"]]
-"""The commands of a transaction that makes the leader load the setting of keyspace events. Leaders
-of 0.4.0 answer with an error."""
+"""The commands of a transaction that makes the leader load the setting of keyspace events."""
 
 
 class TransactionKind(enum.IntEnum):
@@ -40,8 +39,7 @@ class TransactionKind(enum.IntEnum):
     """The same when its time is over: it does not wait again."""
     KEEP_PAGES = 7
     """There is no command: the pages of a backup stay for `keep_ms`; 0 ends it. `watched` has its
-    name and its root. If that is empty, it begins, and the answer is its head. Leaders of 0.2.0
-    keep all pages, and give no answer."""
+    name and its root. If that is empty, it begins, and the answer is its head."""
 
 
 POPS: Final = frozenset((TransactionKind.POP, TransactionKind.POP_AGAIN, TransactionKind.POP_LAST))
@@ -127,7 +125,7 @@ class TaskRecords(enum.IntEnum):
 
     UNKNOWN = 0
     UNLIKELY = 1
-    """Only leaders of 0.3.0 say so. It counts as `UNKNOWN`."""
+    """Found only in stored outcomes. It counts as `UNKNOWN`."""
     LIKELY = 2
     REQUIRED = 3
 
@@ -169,7 +167,7 @@ class TransactionBatch:
         renewed: those of pops of which that is not known yet.
         traces: the contexts of the spans of its transactions, as far as they have any.
         is_alone: whether no earlier batch of the node can still take effect. Otherwise this one is
-            committed even if it only reads, which sees to that. 0.2.0 never says so.
+            committed even if it only reads, which sees to that.
         term: of the only leader that may execute it; 0: any may. Such a batch is **bound**. If it
             changes nothing, it needs no commit: no later leader will execute a late copy of it.
     """
@@ -192,11 +190,11 @@ class BatchCommitted:
         number: of the batch.
         outcomes: of its transactions.
         last: the number that the next batch has to exceed.
-        term: names this leader from its takeover to its end. Leaders of 0.3.0 say 0.
+        term: names this leader from its takeover to its end.
         is_unsaved: whether a later leader may not know the batch. Then this answer holds only if
             every copy of the batch was bound.
         keeps_scripts: whether batches that are bound to this term may have digests for the scripts
-            of this one. Leaders of 0.4.0 never say so, and their relays drop it.
+            of this one.
     """
 
     number: int

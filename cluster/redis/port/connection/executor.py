@@ -16,6 +16,7 @@ import trio
 
 from cluster.core.telemetry.large_writes import LARGE_WRITE_BYTES
 from cluster.errors import ClusterError, Unauthorized
+from cluster.redis.core.channel_names import full_name
 from cluster.redis.core.commands.answers import OK, Answer, Problem, bytes_in
 from cluster.redis.core.commands.cell import CommandError
 from cluster.redis.core.commands.syntax import help_of
@@ -443,7 +444,7 @@ class RespConnection:
             await self._execute_before(words)
         is_sharded = Trait.SHARDED in command.traits
         try:
-            channel = self._services.publisher.name_of(words[1], is_sharded=is_sharded)
+            channel = full_name(words[1], is_sharded=is_sharded)
         except CommandError as error:
             self._refuse(command.name, words, error.problem)
         else:

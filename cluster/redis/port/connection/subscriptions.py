@@ -135,10 +135,9 @@ class ClientSubscriptions:
         if not names:
             self._confirm(word, None, is_sharded=is_sharded)
         change = self._leave if leaves else self._listen
-        name_of = full_name if leaves else self._publisher.name_of
         for number, name in enumerate(names, 1):
             try:
-                change(name_of(name, is_sharded=is_sharded), is_pattern=is_pattern)
+                change(full_name(name, is_sharded=is_sharded), is_pattern=is_pattern)
             except CommandError as error:
                 await self._send_waiting()
                 return error.problem

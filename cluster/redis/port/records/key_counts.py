@@ -1,8 +1,7 @@
 """Asks the owners how many keys each partition has.
 
 An owner may have missed writes and deletes. So a number holds only if a majority of the voting
-replicas has the same keys, by the same ring. Nodes up to release 0.3.0 cannot count, and have no
-say.
+replicas has the same keys, by the same ring.
 """
 
 from base64 import b64encode

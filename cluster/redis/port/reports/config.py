@@ -62,8 +62,6 @@ class ConfigCommand:
         principal = self.client.principal
         if principal is None or not principal.may((Scope.WRITE,), (b"",)):
             raise CommandError(_FORBIDDEN)
-        if is_on(setting):  # subscribers would be cut off for as long as such a node leads
-            self.publisher.check_upgraded("keyspace events")
         await self.publisher.events.change_setting(setting)
         return OK
 

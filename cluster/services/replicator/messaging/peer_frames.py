@@ -151,12 +151,11 @@ class PeerFrames:
             self._node.refs.rebalancer.tell(TransferHeard(message.source, message.reply))
 
     def _relay(self, receiver: str, message: RelayedMessage) -> None:
-        """Forward a message if its receiver is up and supports relayed pulls.
+        """Forward a message if its receiver is up.
 
         Otherwise the message is dropped, and the pulling node retries.
         """
-        peer = self._links.peers.up.get(receiver)
-        if peer is not None and peer.knows_relayed_pulls:
+        if receiver in self._links.peers.up:
             self._dispatcher.recovery.counters.transfer_relayed += 1
             self._links.answer(receiver, message)
 

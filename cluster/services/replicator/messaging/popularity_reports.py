@@ -17,7 +17,6 @@ from cluster.services.node_context import NodeContext
 from cluster.services.replicator.destinations import PeerLinks
 from cluster.services.replicator.internal_messages import PopularityReportDue
 from cluster.services.timer import Timer
-from cluster.wire.handshake import POPULAR_KEYS_TAG
 
 REPORT_S: Final = 0.25
 """Interval between reports while keys are in use."""
@@ -66,7 +65,5 @@ class PopularityReports:
         self._reported.value += len(risen)
         header = self._links.header()
         for node, report in reports_for(self._routes.view, risen).items():
-            peer = self._links.peers.up.get(node)
-            # Peers on older releases do not understand `PopularKeys`.
-            if peer is not None and peer.tag_max >= POPULAR_KEYS_TAG:
+            if node in self._links.peers.up:
                 self._links.peers.send(node, Outgoing(header, [report]))

@@ -14,7 +14,7 @@ from cluster.client.machine.direct.owners import OwnerChoice
 from cluster.client.machine.direct.unsent import UnsentRounds
 from cluster.client.machine.in_flight.requests import Requests
 from cluster.client.machine.links import ClientLink
-from cluster.client.machine.operation import DIRECT_TAG, ReadOperation, WriteOperation
+from cluster.client.machine.operation import ReadOperation, WriteOperation
 from cluster.client.machine.output import Actions
 from cluster.client.machine.routing import Router
 from cluster.core.backoff import RetryDelays
@@ -28,10 +28,7 @@ def owners_with(connected):
     router = Router()
     router.set_ring(ring_of(*NODES))
     pauses = RetryDelays(0.1, 1.0, random.Random(1))
-    links = [
-        ClientLink(node, pauses, node_id=node, request_tag_max=DIRECT_TAG, bundle_bytes_max=1000)
-        for node in connected
-    ]
+    links = [ClientLink(node, pauses, node_id=node, bundle_bytes_max=1000) for node in connected]
     owners = OwnerChoice(router)
     owners.set_links(links)
     return owners

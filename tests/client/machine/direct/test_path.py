@@ -5,7 +5,6 @@ c1 writes 1 to key x at QUORUM (A is ALL). `hold a b` holds back frames from a t
 b`, and `wait` takes milliseconds.
 """
 
-import attrs
 import pytest
 
 from chaos._selftest.explore.replay import make_world
@@ -311,20 +310,6 @@ def test_one_overloaded_owner_fails_no_call_even_without_budget(name):
     caller.world.nodes[name].refusal = FailureCode.OVERLOADED
     while not caller.direct.handed_over:  # reads ask two of the three
         assert caller.get(KEY).outcomes == [None]
-
-
-@pytest.mark.parametrize("old", ["n1", "n2", "n3"])
-def test_an_owner_that_sends_a_known_value_agrees_with_those_that_do_not(old):
-    def as_release_0_3(frame):
-        if frame.receiver.name == old:
-            frame.messages[:] = [attrs.evolve(each, known=[]) for each in frame.messages]
-
-    caller = Caller()
-    caller.set(KEY)
-    whole = caller.get(KEY).outcomes
-    caller.world.network.on_post.append(as_release_0_3)
-    again = caller.get(KEY, level=Level.ALL)
-    assert (again.known, again.outcomes, caller.direct.handed_over) == (whole[0], whole, 0)
 
 
 @pytest.mark.slow

@@ -3,7 +3,6 @@
 import pytest
 
 from cluster.client.machine.in_flight.explain import no_node
-from cluster.client.machine.in_flight.refusals import without_key
 from cluster.core.messages.operations import FailureCode, Read, Refused, Write
 from cluster.core.types import Level
 from cluster.errors import Timeout, Unavailable, ValueTooLarge
@@ -11,22 +10,6 @@ from tests.client.kit.fakes import FakeNode, address_of, ring_of
 from tests.client.kit.world import World, cluster
 
 SECRET = b"session:0123456789abcdef"
-
-
-@pytest.mark.parametrize(
-    "key", [SECRET, b"it's", b'"', b"of b'x' at ONE", b": nothing was done", b"k" * 90]
-)
-@pytest.mark.parametrize(
-    ("text", "expected"),
-    [
-        ("get of {} at QUORUM: 1 of 2 answered", "get at QUORUM: 1 of 2 answered"),
-        ("set of {} at ALL needs 3: nothing was done", "set at ALL needs 3: nothing was done"),
-        ("set of {}: nothing was done, as n1 is full", "set: nothing was done, as n1 is full"),
-        ("n1 has 9 requests pending", "n1 has 9 requests pending"),
-    ],
-)  # fmt: skip
-def test_keys_that_nodes_of_older_releases_name_are_left_out(key, text, expected):
-    assert without_key(text.format(f"{key!r:.80}")) == expected
 
 
 def errors_of(world):

@@ -7,7 +7,6 @@ from cluster.client.machine.health import SILENT_AFTER_S
 from cluster.client.machine.in_flight.inquiries import (
     INQUIRIES_PER_S,
     INQUIRIES_SAVED_MAX,
-    INQUIRY_TAG,
 )
 from cluster.core.messages.operations import AtomicKind, FailureCode, InquiryReply, Refused
 from cluster.errors import Timeout
@@ -150,11 +149,3 @@ def test_losses_beyond_any_budget_are_made_up_for():
         world.advance(0.2 if losses else SILENT_AFTER_S + 0.2)
         assert type(write.outcomes[0]) is bytes
     assert world.core.statistics().retries_refused == 0
-
-
-def test_a_node_of_an_earlier_release_gets_no_inquiry():
-    world, node, key = start(in_turn(None), has_lost=True, request_tag_max=INQUIRY_TAG - 1)
-    write = world.set(key)
-    world.advance(2.0)
-    assert isinstance(write.error, Timeout)
-    assert node.inquiries == []

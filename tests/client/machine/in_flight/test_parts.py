@@ -58,12 +58,12 @@ def test_steps_come_in_the_order_in_which_they_are_tried_and_end_with_a_sure_one
     for code, make, is_dialling in product([None, *FailureCode], [read, delete], [False, True]):
         steps = steps_after(code, make(), is_dialling=is_dialling)
         assert list(steps) == [step for step in NextStep if step in steps]
-        assert steps[-1] in (NextStep.FAIL, NextStep.RAISE_LEVEL)
+        assert steps[-1] is NextStep.FAIL
 
 
 def test_a_write_is_retried_only_if_it_was_certainly_not_executed():
     retried = {code.name for code in FailureCode if steps_after(code, delete()) != (NextStep.FAIL,)}
-    assert retried == {"DRAINING", "LEVEL_CONFLICT", "NOT_OWNER", "OVERLOADED", "UNAVAILABLE"}
+    assert retried == {"DRAINING", "NOT_OWNER", "OVERLOADED", "UNAVAILABLE"}
 
 
 def test_an_operation_beyond_the_limit_fails_once_and_takes_no_room():

@@ -43,12 +43,12 @@ class Halting(RegisterCluster):
         return [integer_of_body(body_of(each.records[0])) for each in done]
 
 
-def promises_are_forgotten(fields=("promises", "promised")):
+def promises_are_forgotten():
     """Let nodes recover their replicas without the promises."""
     original = PageReceiver.merge
 
     def merge(self, sender, page):
-        return original(self, sender, attrs.evolve(page, **{field: [] for field in fields}))
+        return original(self, sender, attrs.evolve(page, promises=[], promised=[]))
 
     return patch.object(PageReceiver, "merge", merge)
 
@@ -76,10 +76,6 @@ def sums_around_a_restart():
 @pytest.mark.slow
 def test_it_takes_over_what_others_promised():
     assert sums_around_a_restart() == [1, 2, 3]
-    with promises_are_forgotten(["promised"]):
-        assert sums_around_a_restart() == [1, 2, 3], (
-            "nodes of the first release tell the highest ones alone"
-        )
     with promises_are_forgotten():
         assert sums_around_a_restart() == [1, 2, 2], "an increment is lost"
 
@@ -108,7 +104,7 @@ def written():
 @pytest.mark.slow
 def test_a_recovered_promise_keeps_an_ordinary_write_from_being_lost():
     assert written() == b"\x01new"
-    with promises_are_forgotten(["promised"]):  # only the highest is reported
+    with promises_are_forgotten():
         assert written() == body_of_integer(1), "a write that was answered is lost"
 
 

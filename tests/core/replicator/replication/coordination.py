@@ -68,9 +68,7 @@ def replica_of(
 ) -> Replica:
     """Return a replica over the replicas of a coordinator."""
     c = coordinator
-    return Replica(
-        c.settings, c.time, c.clock, c.routes, c.replicas, c.old_peers, voting, **options
-    )
+    return Replica(c.settings, c.time, c.clock, c.routes, c.replicas, voting, **options)
 
 
 def paxos_replica_of(coordinator: Coordinator, replica: Replica) -> PaxosReplica:

@@ -42,7 +42,7 @@ def answer(round_, node, *reply, **options):
 
     It sends `records` for the keys at `indices`, and agrees about the others.
     """
-    return round_.answer(node, ReplicaReadReply(1, *reply, **options), 0)
+    return round_.answer(node, ReplicaReadReply(1, *reply, **options))
 
 
 class TestWrites:

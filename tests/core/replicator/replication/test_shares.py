@@ -74,11 +74,6 @@ def test_a_replica_under_a_promise_settles_nothing():
     assert answered([NEW, None], [NEW, None], promised=[1]).unsettled() == {1}
 
 
-def test_an_owner_that_a_write_has_left_out_settles_nothing():
-    assert answered([NEW, NEW], [NEW, NEW], left_out=[("n3", 100)]).unsettled() == {0, 1}
-    assert answered([NEW, NEW], [NEW, NEW], left_out=[("n1", 100)]).unsettled() == set()
-
-
 def test_an_owner_that_has_dropped_an_expired_value_agrees_with_one_that_has_it():
     record = rec.make(stamp(1 << COUNTER_BITS, 1), b"\x01value", 5)
     dropped = rec.as_seen(record, 6)

@@ -295,15 +295,6 @@ def test_an_ack_of_a_boot_that_is_gone_does_not_count():
     assert node.coordinator.counters.answers_void >= 1
 
 
-def test_released_clients_are_told_to_believe_what_all_owners_lack():
-    """They need a time above 0 and before the stamp that they have seen."""
-    cluster = Cluster(3)
-    reads = {level: cluster.read("n1", [b"k"], level) for level in Level}
-    cluster.run()
-    told = {level: cluster.reply(read).whole_since_ms for level, read in reads.items()}
-    assert told == dict.fromkeys(Level, 0) | {Level.ALL: 1}
-
-
 def test_an_answer_of_an_older_boot_than_is_known_is_void():
     cluster = Cluster(3)
     node = cluster.nodes["n1"]

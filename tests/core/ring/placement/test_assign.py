@@ -139,7 +139,7 @@ def test_groups_share_the_set_of_owners():
     table = place(ids(2, 5))
     assert len(table.group_sets) == len(set(table.group_sets)) == 10, "the ways to pick 3 of 5"
     for partition, group in enumerate(table.groups):
-        assert table.group_owners(group) == tuple(sorted(table.rows[partition]))
+        assert table.group_sets[group] == tuple(sorted(table.rows[partition]))
     assert set(table.groups) == set(range(10))
     assert len(place(ids(2, 3)).group_sets) == 1
 

@@ -304,7 +304,7 @@ def test_an_old_marker_at_one_owner_does_not_revive_an_evicted_value_at_another(
     )
     round_.answer_own("n1", 1, 0, ())
     for name in order:
-        round_.answer(name, ReplicaReadReply(1, 1, 1, [0], [held[name]]), NOW_MS)
+        round_.answer(name, ReplicaReadReply(1, 1, 1, [0], [held[name]]))
     (found,) = round_.resolve().records
     assert not rec.is_visible(found, 0)
 

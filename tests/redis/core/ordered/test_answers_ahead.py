@@ -120,14 +120,6 @@ def test_the_answer_of_a_leader_that_never_commits_reaches_no_client(world, is_l
     assert take["answers"] == [other]
 
 
-def test_answers_are_stored_beside_a_node_of_0_4_0(world):
-    leader = world.nodes["n1"]._host
-    object.__setattr__(leader, "outdated", {"n3"})
-    lost = lose(world, AnswersAhead)
-    assert answers_to(world, "n2", TAKE) == [VALUE]
-    assert not lost
-
-
 def test_a_node_holds_the_answers_of_few_terms():
     held, outcomes = ahead.HeldAnswers(), {0: TransactionOutcome(Ending.DONE, [VALUE])}
     taken = [held.hold(AnswersAhead(1, term, outcomes)) for term in (1, 2, 3, 4, 1)]

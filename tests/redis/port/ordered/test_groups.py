@@ -4,7 +4,6 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.wire import handshake
 from tests.redis.port.ordered.kit import counted, ordered
 from tests.redis.port.ports import say
 
@@ -72,17 +71,6 @@ async def test_all_consumers_learn_that_their_group_is_gone(end):
         await say(await connect("n1"), end)
         with trio.fail_after(0.1):
             assert [(await each.receive()).text[:7] for each in links] == ["NOGROUP"] * 3
-
-
-@pytest.mark.slow
-@virtual()
-async def test_no_group_is_made_while_a_node_may_lead_that_knows_none(monkeypatch):
-    monkeypatch.setattr(handshake, "PEER_TAG_MAX", 0)
-    async with ordered() as (_, connect):
-        link = await connect("n1")
-        refused = await say(link, "MULTI", "XADD s 1 f v", "XGROUP CREATE s g 0", "EXEC")
-        assert "n2 runs an earlier release" in refused.text
-        assert await say(link, "XADD s 1 f v") == "1-0"
 
 
 @virtual()

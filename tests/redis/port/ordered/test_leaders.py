@@ -3,7 +3,6 @@
 from contextlib import asynccontextmanager
 from functools import partial
 
-import attrs
 import pytest
 import trio
 
@@ -26,7 +25,6 @@ from cluster.redis.messages import ReadHead, ReadPages
 from cluster.redis.ordered.actor import OrderedActor
 from cluster.services.asking import ask as ask_actor
 from cluster.services.messages.replicator import ScanKeys
-from cluster.wire.handshake import LocalNode
 from tests.cluster.kit.reserved_session import ReservedSession
 from tests.redis.port.ordered.kit import ask, counted, ordered
 from tests.redis.port.ports import say
@@ -92,31 +90,6 @@ async def test_a_new_leader_loads_few_pages_for_scattered_keys(is_pipeline):
         commands = [["GET", key] for key in range(20)] if is_pipeline else [["MGET", *range(20)]]
         assert await two.ask(commands, 60) == ([value] * 20 if is_pipeline else [[value] * 20])
         assert counted(cluster, "pages_total", "loaded", nodes=["n2"]) < 100  # of more than 400
-
-
-@pytest.mark.slow
-@virtual()
-async def test_a_node_of_an_earlier_release_holds_up_commands_and_is_sent_nothing(monkeypatch):
-    """Such a node would close its connection at a message about an ordered database.
-
-    Here n1 plays it, and is the leader, like a node that has led before its downgrade.
-    """
-    hello, heard = LocalNode.hello, []
-    monkeypatch.setattr(
-        LocalNode, "hello", lambda it: attrs.evolve(hello(it), has_ordered=it.node_id != "n1")
-    )
-    async with ordered() as (cluster, connect):
-        actor_of(cluster, "n1")._on_heard = lambda _, part: heard.append(part)
-        link = await connect("n2")
-        assert await say(await connect("n2", 0), "FLUSHALL") == "OK"
-        assert await say(await connect("n1"), "INCR n") == 1
-        refusal = (await say(link, "INCR n")).text
-        assert refusal.startswith("LOADING ordered database 16: n1 runs an earlier release")
-        await at(cluster, "n2", "ordered", ReadHead(16, keep_s=1.0))  # as a backup does
-        cluster.kill("n1")
-        await trio.sleep(10)
-        assert await say(link, "INCR n") == 2
-    assert heard == []
 
 
 @pytest.mark.slow

@@ -184,9 +184,9 @@ async def test_a_long_command_lets_others_wait_and_brings_back_no_pop(monkeypatc
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_old", [False, True])
+@pytest.mark.parametrize("are_lost", [False, True])
 @virtual()
-async def test_sleeping_pops_ask_again_only_at_a_leader_that_knows_no_probes(monkeypatch, is_old):
+async def test_sleeping_pops_ask_again_only_if_probes_are_lost(monkeypatch, are_lost):
     def counting(*arguments, run=Executor.run, **options):
         runs.append(None)
         return run(*arguments, **options)
@@ -194,11 +194,11 @@ async def test_sleeping_pops_ask_again_only_at_a_leader_that_knows_no_probes(mon
     async with ordered() as (_, connect):
         await say(await connect("n1"), "INCR n")
         runs = []
-        ignore(monkeypatch, LeaderProbe if is_old else ())
+        ignore(monkeypatch, LeaderProbe if are_lost else ())
         monkeypatch.setattr(Executor, "run", counting)
         await (await connect("n2")).send(["BLPOP", "q", 0])
         await trio.sleep(5.5)
-        assert len(runs) == (5 if is_old else 1)
+        assert len(runs) == (5 if are_lost else 1)
 
 
 @pytest.mark.slow

@@ -126,8 +126,8 @@ async def test_only_changed_partitions_are_counted_again():
             assert (await say("DBSIZE"), counted.call_count) == (51, 1)
 
 
-def as_release_0_3_0(_):
-    raise InvalidValue("no such topic")
+def refusing(_):
+    raise InvalidValue("refused")
 
 
 def without_keys(**fields):
@@ -138,11 +138,11 @@ def without_keys(**fields):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "change",
-    [as_release_0_3_0, without_keys(voting="0"), without_keys(epoch=0), without_keys(epoch=9)],
+    [refusing, without_keys(voting="0"), without_keys(epoch=0), without_keys(epoch=9)],
 )
 @virtual()
 async def test_keys_are_listed_if_too_few_owners_have_a_say(change):
-    """Counts are ignored if their owner is too old, does not vote, or has another ring."""
+    """Counts are ignored if their owner refuses, does not vote, or has another ring."""
     async with redis_cluster(3) as cluster:
         say = await filled(cluster, 50)
         change_counts(say, change)

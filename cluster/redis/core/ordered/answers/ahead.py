@@ -6,7 +6,7 @@
 
 A receipt names the term that has executed the batch. So if that term never commits, its answers
 reach no client. To whoever does not hold the answers, a receipt is an unknown outcome like any
-other: leaders of all releases can repeat it.
+other, which any leader can repeat.
 """
 
 import enum
@@ -70,8 +70,6 @@ class AheadSender:
         self, outcomes: Sequence[TransactionOutcome | None]
     ) -> dict[int, TransactionOutcome]:
         """Return the outcomes that should go ahead, by their positions. None stands for a read."""
-        if self._host.outdated:  # such a node neither holds answers nor relays them
-            return {}
         bytes_max = self._host.limits.stored_answer_bytes
         return {
             position: outcome

@@ -1,7 +1,7 @@
 """The keys of a database, and one of them as the `Value` of `redis.core.commands.interface`."""
 
 import random
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from itertools import islice, takewhile
 from typing import Any, Final, TypeAlias, TypeVar
@@ -16,7 +16,6 @@ from cluster.redis.core.commands.cell import (
     WRONG_TYPE,
     CommandError,
     Patches,
-    check_upgraded,
     patched,
     patched_size,
 )
@@ -61,7 +60,6 @@ class KeyRows:
         value_max: most bytes of a string or a member.
         seed: of random choices.
         prefixes: if there are any, commands on all keys see only those that begin with one.
-        outdated: the nodes that may lead later, and do not know long keys.
         changed: the expiry of each key that was written or has expired; None if it was deleted.
         expired: those that were deleted because their time had come.
         stirred: streams whose groups have changed. That concerns their readers, but not WATCH.
@@ -72,7 +70,6 @@ class KeyRows:
     value_max: int
     seed: int
     prefixes: tuple[bytes, ...]
-    outdated: Collection[str] = ()
     changed: dict[bytes, int | None] = attrs.Factory(dict)
     expired: list[bytes] = attrs.Factory(list)
     stirred: list[bytes] = attrs.Factory(list)
@@ -353,7 +350,6 @@ class RowCell:
             if len(self.key) > layout.LONG_KEY_BYTES_MAX:
                 limit = f"{layout.LONG_KEY_BYTES_MAX} bytes here, not {len(self.key)}"
                 raise CommandError(Problem(f"ERR a key has at most {limit}", is_limit=True))
-            check_upgraded(f"keys of more than {KEY_BYTES_MAX} bytes", self._keys.outdated)
             self._rows.put(layout.LONG_KEY + self._digest, self.key)
 
 

@@ -14,9 +14,8 @@ BLAKE2b of 16 bytes. It keeps row keys short, and gives names the order in which
 | `m`, id, member | see below |
 | `g`, id | empty: the collection was deleted, and the rows of its members are garbage |
 
-A **long** key has more than 1,024 bytes. Leaders up to release 0.4.0 cannot delete such a key when
-it expires. So everywhere but in its row `f`, also for its digest, it is replaced by a **stand-in**
-of 1,024 bytes: its beginning and the digest of all of it.
+A **long** key has more than 1,024 bytes. Everywhere but in its row `f`, also for its digest, it is
+replaced by a **stand-in** of 1,024 bytes: its beginning and the digest of all of it.
 
 The types are `s` (a string, which is the content), `t` (a long string, without content), and the
 collections `l` (list), `h` (hash), `u` (set), `z` (sorted set) and `x` (stream). The content of a
@@ -35,8 +34,8 @@ A list begins at position 2^63, and has gaps where elements were removed. A sort
 double with its sign bit inverted, or all bits if it is negative; -0 is 0. A short name is the
 member, or its first `SHORT_BYTES` and its digest if it has at least that many.
 
-The notes of a stream (`stream_notes`) lie as members below its id plus `NOTES`, where release 0.2.0
-does not look. Groups and consumers stand for the digests of their names:
+The notes of a stream (`stream_notes`) lie as members below its id plus `NOTES`. Groups and
+consumers stand for the digests of their names:
 
 | member | value |
 |---|---|

@@ -21,7 +21,7 @@ from cluster.redis.core.ordered.tree import EMPTY, PageId
 
 KEEP_MS_MAX: Final = 600_000
 BACKUPS_MAX: Final = 256
-"""Further ones keep all pages, as do those of 0.2.0, which name no root."""
+"""Further ones keep all pages."""
 
 
 @attrs.define

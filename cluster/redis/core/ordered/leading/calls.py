@@ -8,7 +8,7 @@ from cluster.core.identity.identity import ALL_SCOPES, Identity, shown
 from cluster.redis.core.channel_names import full_name
 from cluster.redis.core.commands.answers import Answer, ErrorCause, Problem, WrittenError, pieces
 from cluster.redis.core.commands.calls import command_in_script, keyless_in_script
-from cluster.redis.core.commands.cell import CommandError, check_upgraded, keys_of_script
+from cluster.redis.core.commands.cell import CommandError, keys_of_script
 from cluster.redis.core.commands.shebang import flags_of
 from cluster.redis.core.commands.table import RedisCommand, Trait, names_with
 from cluster.redis.core.ordered.commands.database import Database, runs
@@ -98,7 +98,7 @@ class TransactionCalls:
             self._allowed_prefixes = tuple(each.removeprefix(prefix) for each in within)
         seen = () if b"" in self._allowed_prefixes else self._allowed_prefixes
         seed = host.rng.getrandbits(_SEED_BITS)
-        keys = KeyRows(rows, scheduler.wall_ms, host.limits.value_max, seed, seen, host.outdated)
+        keys = KeyRows(rows, scheduler.wall_ms, host.limits.value_max, seed, seen)
         self.database: Final = view_of(keys)
         self.database.bytes_max = bytes_max
         self.messages: Final[list[bytes]] = []
@@ -214,8 +214,6 @@ class TransactionCalls:
             )
         is_sharded = Trait.SHARDED in command.traits
         try:
-            if is_sharded:
-                check_upgraded("shard channels", {*self._host.outdated} & {*self._host.reachable})
             name = full_name(channel, is_sharded=is_sharded)
         except CommandError as error:
             return error.problem

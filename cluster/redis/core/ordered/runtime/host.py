@@ -69,8 +69,7 @@ class OrderedHost:
         rng: for names and pauses.
         clock: returns the present time, which goes on during a long command.
         reachable: the nodes that it has a link to. The node keeps this up to date.
-        outdated: the nodes, reachable or not, that were last seen with release 0.4.0 or earlier.
-        members: returns the other nodes of the ring, reachable or not, but none of 0.2.0.
+        members: returns the other nodes of the ring, reachable or not.
         owners_of: returns the owners of a key; none while they change, or are unknown.
         wary_until: by lost node, until when clients may fail to record tasks there. The node keeps
             this up to date.
@@ -99,7 +98,6 @@ class OrderedHost:
     rng: random.Random
     clock: Callable[[], float]
     reachable: Collection[NodeId]
-    outdated: Collection[NodeId] = ()
     members: Callable[[], Collection[NodeId]]
     owners_of: Callable[[bytes], Sequence[NodeId]]
     wary_until: Mapping[NodeId, float] = attrs.field(factory=dict)

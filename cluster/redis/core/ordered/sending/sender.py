@@ -271,7 +271,7 @@ class DatabaseSender:
     def _renew(self) -> None:
         """Remind the leader of the sleeping pops, and test by a batch that it still leads."""
         self._renew_at = inf
-        if self.relays.is_probe_unanswered:  # it was lost, or the leader runs 0.2.0
+        if self.relays.is_probe_unanswered:  # it was lost
             self._pops.wake_all()
         elif self._pops:
             self._scheduler.start(self._pops.wake_abandoned())
