@@ -34,12 +34,12 @@ OPTIONS = (
 )
 
 
-def on_port(process, redis, size, is_wanted, *, is_ordered):
+def on_port(size, is_wanted, process, redis, *, is_ordered):
     node = Server(process.pid, process.resp_ordered if is_ordered else process.resp)
     return commands.measure(node, redis, size, is_wanted, is_ordered=is_ordered)
 
 
-def on_clients(process, redis, size, is_wanted):
+def on_clients(size, is_wanted, process, redis):
     return clients.measure(process, Server(process.pid, process.resp), redis, size, is_wanted)
 
 
@@ -50,15 +50,13 @@ def cells_of(cost):
     return f"`{cost.row}`", cost.size.name, cost.ratio, cost.node_us, cost.redis_us
 
 
-def collect(costs):
-    found = []
-    for cost in costs:
-        found.append(cost)
-        print(line_of(cells_of(cost)), file=sys.stderr, flush=True)  # noqa: T201 - the progress
-    return found
+def with_progress(part, *arguments):
+    for cost in part(*arguments):
+        print(line_of(cells_of(cost)), file=sys.stderr, flush=True)  # noqa: T201
+        yield cost
 
 
-async def measure(part, size, given):
+async def measure(part, given):
     """Run a part on new servers, so that no earlier part leaves them work."""
     with ExitStack() as stack:
         folder, port = stack.enter_context(tempfile.TemporaryDirectory()), free_port()
@@ -68,8 +66,14 @@ async def measure(part, size, given):
         options = (*OPTIONS, *(("--data-dir", f"{folder}/node") if given.disk else ()))
         command = (*python_with(given.source), "-m", "cluster.node")
         async with launch_cluster(1, options=options, command=command) as cluster:
-            costs = part(cluster.nodes[0], redis, size, given.pattern.search)
-            return await trio.to_thread.run_sync(collect, costs)
+            return await trio.to_thread.run_sync(list, part(cluster.nodes[0], redis))
+
+
+def add_server_options(parser):
+    add = parser.add_argument
+    add("--disk", action="store_true", help="both servers sync each write to disk")
+    add("--source", default=ROOT, help="the checkout from which the node runs")
+    add("--redis", default="redis-server", help="its path; default: from PATH")
 
 
 def main():
@@ -78,14 +82,14 @@ def main():
     add("pattern", nargs="?", default="", type=re.compile, help="run the rows that match it")
     add("--size", choices=[size.name for size in SIZES], help="default: both")
     add("--items", type=int, default=SIZES[1].items, help="in a large collection or database")
-    add("--disk", action="store_true", help="both servers sync each write to disk")
-    add("--source", default=ROOT, help="the checkout from which the node runs")
-    add("--redis", default="redis-server", help="its path; default: from PATH")
+    add_server_options(parser)
     given = parser.parse_args()
     costs = []
     for size in (SIZES[0], attrs.evolve(SIZES[1], items=given.items)):
         for part in PARTS if given.size in (None, size.name) else ():
-            costs += trio.run(measure, part, size, given)
+            costs += trio.run(
+                measure, partial(with_progress, part, size, given.pattern.search), given
+            )
     if not costs:
         parser.error(f"no row matches {given.pattern.pattern!r}")
     costs.sort(key=lambda cost: -cost.ratio)

@@ -25,6 +25,7 @@ from hashlib import sha1
 import hiredis
 
 from cluster.redis.core.commands.table import COMMANDS
+from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from tests.measure.interfaces.timing import Cost, Link, Load, counted, repeated
 
 SCRIPT = "return(redis.call('strlen',KEYS[1]))"
@@ -136,12 +137,20 @@ CACHE_PORT_STEP_CALLS = 4
 REMOVAL_S = 2.2
 """Within this time, an ordered database removes replaced pages. The next row waits for that."""
 FILLED_AT_ONCE = 10_000
+SCATTERED = "$pairs", "$scored", "SADD @s $names", "$new", "PIPELINE SET"
+"""Rows with one of these leave a long tail, whose checkpoints count as their work."""
 
 
 def commands_in(row):
     """Return the names of the commands in a row."""
     parts = row.replace("|", ";").replace("PIPELINE ", "").split(";")
     return [part.split()[0].lower() for part in parts]
+
+
+def save_tail(link):
+    """Make enough small commits that an ordered database expects no further batch."""
+    for _ in range(OrderedLimits(value_max=0, timeout_s=0).checkpoint_commits + 1):
+        link("GET", "n")
 
 
 def member(number):
@@ -247,17 +256,23 @@ def measure(node, redis, size, is_wanted, *, is_ordered):
     calls = min(STEP_CALLS if is_ordered else CACHE_PORT_STEP_CALLS, items // size.batch)
     with closing(Link(node.address)) as ours, closing(Link(redis.address)) as theirs:
         data = Data((ours, theirs), size, items)
+
+        def settle(row):
+            if is_ordered and size.name == "large" and any(map(row.__contains__, SCATTERED)):
+                save_tail(ours)
+
         for link in (ours, theirs):
             link("SCRIPT", "LOAD", SCRIPT)
         for row in rows_for(size, is_ordered=is_ordered):
             if not is_wanted(f"{port}: {row}"):
                 continue
             data.prepare(row)
+            save_tail(ours)
             node.rest()
             for step in row.split(" | "):
                 their_step = "PING" if row in BESIDE_PING else step
                 loads = (
-                    Load(node, partial(data.call, ours, row, step)),
+                    Load(node, partial(data.call, ours, row, step), partial(settle, row)),
                     Load(redis, partial(data.call, theirs, row, their_step)),
                 )
                 if step != row:

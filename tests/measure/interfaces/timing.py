@@ -14,8 +14,8 @@ from cluster.net.addresses import parse_address
 
 TIMEOUT_S = 600
 PIPELINED_MAX = 1_000
-SLICES = 3
-SLICE_S = 0.02
+SLICES = 5
+SLICE_S = 0.025
 """The node's CPU time in one slice."""
 REST_S = 0.01
 REST_SHARE = 0.1
@@ -114,10 +114,14 @@ class Server:
 
 @attrs.frozen
 class Load:
-    """A server, and a function that gets the number of a call and makes that call."""
+    """A server, and a function that gets the number of a call and makes that call.
+
+    `settle` makes the server begin the work that it has put off.
+    """
 
     server: Server
     call: Callable[[int], object]
+    settle: Callable[[], object] = lambda: None
 
     def us_per_call(self, numbers, *, rests=False):
         """Make some calls. If the server `rests` then, their work in the background counts, too."""
@@ -125,22 +129,23 @@ class Load:
         for number in numbers:
             self.call(number)
         if rests:
+            self.settle()
             self.server.rest()
         return 1e6 * (self.server.cpu_s() - began) / len(numbers)
 
 
 def repeated(ours, theirs):
-    """Time calls that can be repeated, except for the first one; returns the µs of each load."""
+    """Time calls that can be repeated, after a warm-up; returns the µs of each load."""
     last_us, _ = counted(ours, theirs, range(1))
     if last_us > 1e6 * SLICES * SLICE_S:
         return counted(ours, theirs, range(1, 2))
     slices, done = [], 1
-    for _ in range(SLICES):
+    for _ in range(1 + SLICES):
         numbers = range(done, done + max(1, round(1e6 * SLICE_S / max(last_us, 50))))
         slices.append((ours.us_per_call(numbers), theirs.us_per_call(numbers)))
         done, last_us = numbers.stop, slices[-1][0]
     ours.server.rest()
-    return tuple(map(median, zip(*slices, strict=True)))
+    return tuple(map(median, zip(*slices[1:], strict=True)))
 
 
 def counted(ours, theirs, numbers):

@@ -11,7 +11,8 @@ many leaves, so loading or changing a leaf must not cost an object for each of i
 import struct
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from itertools import accumulate, pairwise
 from typing import Any, Final, TypeAlias
 
@@ -26,20 +27,27 @@ PACKED_ROWS_MIN: Final = 8
 """Leaves with fewer rows are unpacked, so that reading a large value does not copy it."""
 ROW_MEMORY_BYTES: Final = 80
 PACKED_ROW_MEMORY_BYTES: Final = 16
-PACKED_MEMORY_BYTES: Final = 500
+PACKED_MEMORY_BYTES: Final = 600
 """Memory that a row takes beside its bytes, unpacked or packed, and a packed page beside these."""
 
 _LENGTHS_AT: Final = 1 + SIZE_BYTES
+_Edit: TypeAlias = tuple[int, int, bytes | None]
+"""The items from one place and before another are replaced by one item, or by none."""
 
 
 class PackedColumn(Sequence[bytes]):
-    """Adjacent items within a page, given the offset of the first one and the end of each."""
+    """Adjacent items within `data`, given the offset of the first one and the end of each.
 
-    __slots__ = ("data", "ends")
+    All keys or all values of a page also have their stored `lengths`, and can be searched and
+    edited. A slice of them can only be read.
+    """
 
-    def __init__(self, data: bytes, ends: Sequence[int]) -> None:
+    __slots__ = ("data", "ends", "lengths")
+
+    def __init__(self, data: bytes, ends: Sequence[int], lengths: bytes = b"") -> None:
         self.data: Final = data
         self.ends: Final = ends
+        self.lengths: Final = lengths
 
     def __len__(self) -> int:
         return len(self.ends) - 1
@@ -56,6 +64,30 @@ class PackedColumn(Sequence[bytes]):
 
     def __contains__(self, item: Any) -> bool:
         return self.data.find(item, self.ends[0], self.ends[-1]) >= 0 and item in iter(self)
+
+    def place(self, key: bytes) -> int:
+        """How many of these sorted items are lower than a key."""
+        data, ends = self.data, self.ends
+        count = len(ends) - 1
+        if type(ends) is range:
+            slices = _slices(ends.step, count.bit_length())
+            return bisect_left(slices, key, 0, count, key=data.__getitem__)
+        return bisect_left(range(count), key, key=lambda at: data[ends[at] : ends[at + 1]])
+
+    def has_at(self, at: int, item: bytes) -> bool:
+        """Whether an item is at a place, which may be the end."""
+        ends = self.ends
+        return at + 1 < len(ends) and self.data[ends[at] : ends[at + 1]] == item
+
+    def edited(self, edits: Iterable[_Edit]) -> "PackedColumn":
+        """A copy with some edits, which come in descending order."""
+        data, lengths, ends = bytearray(self.data), bytearray(self.lengths), self.ends
+        for at, end, item in edits:
+            data[ends[at] : ends[end]] = item or b""
+            length = b"" if item is None else len(item).to_bytes(SIZE_BYTES)
+            lengths[SIZE_BYTES * at : SIZE_BYTES * end] = length
+        new_lengths = bytes(lengths)
+        return PackedColumn(bytes(data), _ends(new_lengths), new_lengths)
 
 
 @attrs.define
@@ -83,53 +115,36 @@ class TreePage:
     def place(self, key: bytes) -> int:
         """How many of its keys are lower than this one."""
         keys = self.keys
-        if type(keys) is not PackedColumn:
-            return bisect_left(keys, key)
-        data, ends = keys.data, keys.ends
-        return bisect_left(range(len(ends) - 1), key, key=lambda at: data[ends[at] : ends[at + 1]])
+        return keys.place(key) if type(keys) is PackedColumn else bisect_left(keys, key)
 
     def get(self, key: bytes) -> bytes | None:
         """The value of a key in a leaf; None if it is absent."""
         keys = self.keys
         if type(keys) is not PackedColumn:
             return self.values[keys.index(key)] if key in keys else None
-        if keys.data.find(key, keys.ends[0], keys.ends[-1]) < 0:
-            return None
-        at = self.place(key)
-        return self.values[at] if at < len(keys) and keys[at] == key else None
+        at = keys.place(key)
+        return self.values[at] if keys.has_at(at, key) else None
 
-    def spliced(self, keys: Sequence[bytes], changes: Mapping[bytes, bytes | None]) -> list[bytes]:
-        """The pieces of a packed leaf after the changes of some sorted keys."""
-        assert isinstance(self.keys, PackedColumn)
-        assert isinstance(self.values, PackedColumn)
-        data, key_ends, value_ends = self.keys.data, self.keys.ends, self.values.ends
-        count = new_count = len(key_ends) - 1
-        value_lengths_at = _LENGTHS_AT + SIZE_BYTES * count
-        pieces = list[tuple[bytes, bytes, bytes, bytes]]()
+    def spliced(
+        self, changed: Sequence[bytes], changes: Mapping[bytes, bytes | None]
+    ) -> tuple[PackedColumn, PackedColumn]:
+        """The keys and values of a packed leaf after the changes of some sorted keys."""
+        keys, values = self.keys, self.values
+        assert isinstance(keys, PackedColumn)
+        assert isinstance(values, PackedColumn)
+        key_edits, value_edits = list[_Edit](), list[_Edit]()
+        for key in reversed(changed):
+            at, value = keys.place(key), changes[key]
+            end = at + keys.has_at(at, key)
+            key_edits.append((at, end, None if value is None else key))
+            value_edits.append((at, end, value))
+        return keys.edited(key_edits), values.edited(value_edits)
 
-        def unchanged(begin: int, end: int) -> tuple[bytes, bytes, bytes, bytes]:
-            first, last = SIZE_BYTES * begin, SIZE_BYTES * end
-            return (
-                data[_LENGTHS_AT + first : _LENGTHS_AT + last],
-                data[value_lengths_at + first : value_lengths_at + last],
-                data[key_ends[begin] : key_ends[end]],
-                data[value_ends[begin] : value_ends[end]],
-            )
 
-        done = 0
-        for key in keys:
-            at = self.place(key)
-            pieces.append(unchanged(done, at))
-            is_stored = at < count and data[key_ends[at] : key_ends[at + 1]] == key
-            done, new_count = at + is_stored, new_count - is_stored
-            if (value := changes[key]) is not None:
-                lengths = len(key).to_bytes(SIZE_BYTES), len(value).to_bytes(SIZE_BYTES)
-                pieces.append((*lengths, key, value))
-                new_count += 1
-        pieces.append(unchanged(done, count))
-        key_lengths, value_lengths, new_keys, values = zip(*pieces, strict=True)
-        head = b"\0" + (2 * new_count).to_bytes(SIZE_BYTES)
-        return [head, *key_lengths, *value_lengths, *new_keys, *values]
+def leaf_of(keys: PackedColumn, values: PackedColumn) -> bytes:
+    """A packed leaf as it is stored."""
+    count = (2 * len(keys)).to_bytes(SIZE_BYTES)
+    return b"".join((b"\0", count, keys.lengths, values.lengths, keys.data, values.data))
 
 
 def columns_in(data: bytes) -> Columns:
@@ -142,11 +157,13 @@ def columns_in(data: bytes) -> Columns:
     keys_at = value_lengths_at + SIZE_BYTES * count
     if keys_at > len(data):
         raise UnpackError("a page ends within its lengths")
-    key_ends = _ends(data[_LENGTHS_AT:value_lengths_at], keys_at)
-    value_ends = _ends(data[value_lengths_at:keys_at], key_ends[-1])
-    if value_ends[-1] != len(data):
+    key_lengths, value_lengths = data[_LENGTHS_AT:value_lengths_at], data[value_lengths_at:keys_at]
+    key_ends, value_ends = _ends(key_lengths), _ends(value_lengths)
+    values_at = keys_at + key_ends[-1]
+    if values_at + value_ends[-1] != len(data):
         raise UnpackError("a page does not match its declared length")
-    return PackedColumn(data, key_ends), PackedColumn(data, value_ends)
+    keys = PackedColumn(data[keys_at:values_at], key_ends, key_lengths)
+    return keys, PackedColumn(data[values_at:], value_ends, value_lengths)
 
 
 def size_of(column: Sequence[bytes]) -> int:
@@ -156,10 +173,16 @@ def size_of(column: Sequence[bytes]) -> int:
     return sum(map(len, column))
 
 
-def _ends(lengths: bytes, start: int) -> Sequence[int]:
+def _ends(lengths: bytes) -> Sequence[int]:
     """The offsets around adjacent items. Keys usually have equal lengths, which need no sums."""
     count, first = len(lengths) // SIZE_BYTES, lengths[:SIZE_BYTES]
     if lengths != first * count:
-        return array("Q", [*accumulate(struct.unpack(f">{count}I", lengths), initial=start)])
+        return array("Q", [*accumulate(struct.unpack(f">{count}I", lengths), initial=0)])
     size = int.from_bytes(first)
-    return range(start, start + size * count + 1, size) if size else [start] * (count + 1)
+    return range(0, size * count + 1, size) if size else [0] * (count + 1)
+
+
+@lru_cache(maxsize=64)
+def _slices(size: int, count_bits: int) -> list[slice]:
+    """The slices of items of equal size. With these, a binary search runs no Python code."""
+    return [slice(at, at + size) for at in range(0, size << count_bits, size)]

@@ -11,8 +11,8 @@ import struct
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from itertools import chain, islice, starmap
+from contextlib import contextmanager, suppress
+from itertools import chain, filterfalse, islice, starmap
 from math import inf
 from typing import Any, Final, TypeAlias, TypeVar
 
@@ -219,13 +219,15 @@ class Rows:
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """The values of up to `BATCH_ROWS` scattered keys. It misses all their pages at once."""
-        changes, cache, root = self._changes, self._cache, self.root
-        try:
-            values = [changes[key] if key in changes else cache.get(root, key) for key in keys]
-        except MissingPagesError:
-            values = None
-        if values is None:
+        if len(keys) == 1:
+            return [self.get(keys[0])]
+        changes, found = self._changes, None
+        stored = sorted(filterfalse(changes.__contains__, keys))
+        with suppress(MissingPagesError):
+            found = dict(zip(stored, self._cache.get_many(self.root, stored), strict=True))
+        if found is None:
             return [*map(self._loaded(sorted(keys)).get, keys)]
+        values = [found[key] if key in found else changes[key] for key in keys]
         self.spend(len(keys), sum(map(len, keys)) + sum(map(len, filter(None, values))))
         return [bytes(value) if type(value) is bytearray else value for value in values]
 
@@ -453,39 +455,37 @@ class Rows:
         undo = self._undo
         if not undo:
             return False
-        kept: dict[bytes, bytes | None] = {}
+        keys = list[bytes]()
         while undo:
             step = undo.popleft()
-            if isinstance(step, tuple):
-                key = step[0]
-                if key not in kept and key in self._changes:  # or cleared later
-                    kept[key] = self._keep_row(key)
+            if type(step) is tuple:
+                keys.append(step[0])
             elif isinstance(step, _Cleared):
-                kept = {}
-                self._written = {}
-                self.tail_bytes = 0
+                keys, self._written, self.tail_bytes = [], {}, 0
                 self.clears += 1
-            if not undo or len(kept) == KEPT_AT_ONCE:
+            if not undo or len(keys) == KEPT_AT_ONCE:
+                kept, keys = self._keep_rows(keys), []
                 for listener in self.on_keep:
                     listener(kept)
-                kept = {}
         return True
 
-    def _keep_row(self, key: bytes) -> bytes | None:
-        """Bring the change of a key into the tail; returns its value."""
-        value: bytes | bytearray | None = self._changes[key]
-        if isinstance(value, bytearray):
-            value = self._changes[key] = bytes(value)
-        earlier = self._written.get(key, b"")
-        if value is None and earlier and self._is_only_in_tail(key):
-            row = b""
-            del self._changes[key], self._written[key]
-        else:
-            row = self._written[key] = _written(key, value)
-        self.tail_bytes += len(row) - len(earlier)
-        if self._pause:
-            self._pace(1 + len(row) // STEP_BYTES)
-        return value
+    def _keep_rows(self, keys: Iterable[bytes]) -> dict[bytes, bytes | None]:
+        """Bring the changes of some keys into the tail; returns their values."""
+        changes, written = self._changes, self._written
+        kept = {key: changes[key] for key in keys if key in changes}  # or cleared later
+        for key, value in kept.items():
+            if type(value) is bytearray:
+                kept[key] = changes[key] = bytes(value)
+            earlier = written.get(key, b"")
+            if value is None and earlier and self._is_only_in_tail(key):
+                row = b""
+                del changes[key], written[key]
+            else:
+                row = written[key] = _written(key, value)
+            self.tail_bytes += len(row) - len(earlier)
+            if self._pause:
+                self._pace(1 + len(row) // STEP_BYTES)
+        return kept
 
     def _is_only_in_tail(self, key: bytes) -> bool:
         """Whether this tree and the next surely lack a key, so that its delete needs no row."""
@@ -506,12 +506,12 @@ class Rows:
         Successive calls go round the keys, so each takes the changes that have gathered longest.
         """
         assert not self._undo, "no transaction is open"
-        tail, some = self._changes, dict[bytes, bytes | None]()
+        tail, written, some = self._changes, self._written, dict[bytes, bytes | None]()
         at = tail.bisect_right(self._saved_up_to)
         self._saved_up_to = b""
         for key in chain(tail.islice(at), tail.islice(0, at)):
             some[key] = tail[key]
-            steps_max -= 1 + len(self._written[key]) // STEP_BYTES
+            steps_max -= 1 + len(written[key]) // STEP_BYTES
             if steps_max < 0:
                 self._saved_up_to = key
                 break
@@ -531,8 +531,8 @@ class Rows:
         tail = self._changes
         saved = [key for key, value in changes.items() if tail[key] == value]
         self.tail_bytes -= sum(map(len, map(self._written.pop, saved)))
-        if len(saved) * REBUILT_SHARE > len(tail):
-            self._changes = SortedDict({key: tail[key] for key in self._written})
+        if len(saved) * REBUILT_SHARE > len(tail):  # in sorted order, which speeds up `update`
+            self._changes = SortedDict({key: tail[key] for key in tail if key in self._written})
         else:
             for key in saved:
                 del tail[key]

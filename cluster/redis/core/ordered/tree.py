@@ -19,6 +19,7 @@ from cluster.redis.core.ordered.pages import (
     PackedColumn,
     TreePage,
     columns_in,
+    leaf_of,
 )
 
 PageId: TypeAlias = bytes
@@ -29,6 +30,8 @@ EMPTY: Final[PageId] = b""
 SPLICED_SHARE: Final = 4
 """A leaf is spliced, not rebuilt, if it has at least so many rows for each change. It is rebuilt
 anyway if it overflows, or if it shrinks to this share of a page, so that it can be merged."""
+UNPACKED_SHARE: Final = 4
+"""A leaf is unpacked, not searched, if it has fewer than so many rows for each wanted key."""
 SPARE_SHARE: Final = 8
 """Leaves that are rebuilt together keep this share free, or the next batch would overflow all."""
 COUNTS_MAX: Final = 200_000
@@ -118,6 +121,23 @@ class PageCache:
         while page.height:
             page = self.page(page.values[(bisect_right(page.keys, key) or 1) - 1], page.values)
         return page.get(key)
+
+    def get_many(self, root: PageId, keys: Sequence[bytes]) -> list[bytes | None]:
+        """The values of some sorted keys. Each page is looked up once."""
+        if root == EMPTY:
+            return [None] * len(keys)
+        values = list[bytes | None]()
+        self._collect(self.page(root), keys, values)
+        return values
+
+    def _collect(self, page: TreePage, keys: Sequence[bytes], values: list[bytes | None]) -> None:
+        if page.height:
+            for at, some in _by_child(page, keys):
+                self._collect(self.page(page.values[at], page.values), some, values)
+        elif len(keys) > 1 and UNPACKED_SHARE * len(keys) > len(page.keys):
+            values += map(dict(zip(page.keys, page.values, strict=True)).get, keys)
+        else:
+            values += map(page.get, keys)
 
     def has_leaf(self, root: PageId, key: bytes) -> bool:
         """Whether all pages are loaded that `get` needs in a tree with rows."""
@@ -308,14 +328,13 @@ class TreeRewrite:
         page = self._cache.page(page_id)
         if type(page.keys) is not PackedColumn or SPLICED_SHARE * len(keys) > len(page.keys):
             return None
-        pieces = page.spliced(keys, self._changes)
-        page_bytes = self._page_bytes(keys[0])
-        if not page_bytes // SPLICED_SHARE < sum(map(len, pieces)) <= page_bytes:
+        columns = page.spliced(keys, self._changes)
+        data, page_bytes = leaf_of(*columns), self._page_bytes(keys[0])
+        if not page_bytes // SPLICED_SHARE < len(data) <= page_bytes:
             return None
         self.replaced.append(page_id)
         self.growth_bytes -= page.stored_bytes
-        data = b"".join(pieces)
-        return self._add(data, *columns_in(data))
+        return self._add(data, *columns)
 
     def _changed_leaf(self, rows: dict[bytes, bytes], keys: Sequence[bytes]) -> list[Row]:
         for key in keys:
@@ -374,10 +393,9 @@ class TreeRewrite:
 
 def _by_child(page: TreePage, keys: Sequence[bytes]) -> Iterator[tuple[int, Sequence[bytes]]]:
     """Divide sorted keys among the children of a page."""
-    begin = 0
+    bounds, begin = page.keys, 0
     while begin < len(keys):
-        at = page.child_at(keys[begin])
-        is_last = at + 1 == len(page.keys)
-        end = len(keys) if is_last else bisect_left(keys, page.keys[at + 1], begin)
-        yield at, keys[begin:end]
+        after = bisect_right(bounds, keys[begin]) or 1
+        end = bisect_left(keys, bounds[after], begin) if after < len(bounds) else len(keys)
+        yield after - 1, keys[begin:end]
         begin = end

@@ -5,7 +5,7 @@ that long ones run in slices. Bitmaps are sets of numbers.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from itertools import islice
+from itertools import islice, repeat
 from math import isnan
 from operator import add
 from typing import Any, Final, TypeAlias
@@ -19,6 +19,7 @@ from cluster.redis.core.commands.hyperloglog.commands import count_of, merged, p
 from cluster.redis.core.commands.sorted_sets import members_answer, range_to_store, score_in
 from cluster.redis.core.ordered.commands.keys import ON_ROWS, KeyRows
 from cluster.redis.core.ordered.commands.members import RowSet, RowSortedSet
+from cluster.redis.core.ordered.rows import batches
 
 SKETCH_STEPS: Final = 100
 """The work of reading a sketch."""
@@ -42,14 +43,13 @@ class _Source:
         return len(self.members)
 
     def items(self) -> _Items:
-        for name, score in self.members.items():
-            yield name, _zero_if_nan(self.weight * (1.0 if score is None else score))
-
-    def get(self, name: bytes) -> float | None:
         if isinstance(self.members, RowSet):
-            return self.weight if name in self.members else None
-        score = self.members.get(name)
-        return None if score is None else self.weight * score
+            return zip(self.members, repeat(self.weight))
+        return ((name, _zero_if_nan(self.weight * score)) for name, score in self.members.items())
+
+    def among(self, names: Iterable[bytes]) -> dict[bytes, float]:
+        found = self.members.among(names).items()
+        return {name: self.weight * (1.0 if score is None else score) for name, score in found}
 
 
 _Operation: TypeAlias = Callable[[Sequence[_Source], _Join], _Items]
@@ -69,20 +69,21 @@ def _union(sources: Sequence[_Source], join: _Join) -> _Items:
 
 def _intersection(sources: Sequence[_Source], join: _Join) -> _Items:
     smallest, *others = sorted(sources, key=len)
-    for name, first in smallest.items():
-        total = first
+    for some in batches(smallest.items()):
+        totals = dict(some)
         for other in others:
-            score = other.get(name)
-            if score is None:
-                break
-            total = _zero_if_nan(join(total, score))
-        else:
-            yield name, total
+            found = other.among(totals).items()
+            totals = {name: _zero_if_nan(join(totals[name], score)) for name, score in found}
+        yield from totals.items()
 
 
 def _difference(sources: Sequence[_Source], _: _Join) -> _Items:
     first, *others = sources
-    return (item for item in first.items() if not any(item[0] in each.members for each in others))
+    for rest in map(dict, batches(first.items())):
+        for other in others:
+            for name in other.members.among(rest):
+                del rest[name]
+        yield from rest.items()
 
 
 def _store(

@@ -42,14 +42,15 @@ _UNBUDGETED: Final = frozenset(
 
 @ON_ROWS.executes("mget")
 def _mget(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    cells = map(keys.cell, arguments)
+    cells = keys.cells(arguments)
     return [cell.string() if cell.type_name() == "string" else None for cell in cells]
 
 
 @ON_ROWS.executes("mset")
 def _mset(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    for key, value in pairs_of(arguments, "mset"):
-        keys.cell(key).replace(value)
+    pairs = pairs_of(arguments, "mset")
+    for cell, (_, value) in zip(keys.cells(arguments[::2]), pairs, strict=True):
+        cell.replace(value)
     return OK
 
 
@@ -114,7 +115,7 @@ class Database:
             return own(keys, words[1:])
         assert command.function is not None, "see `runs`"
         if command.join is Join.SUM:
-            return sum(command.function(keys.cell(key), ()) == 1 for key in words[1:])
+            return sum(command.function(cell, ()) == 1 for cell in keys.cells(words[1:]))
         return command.function(keys.cell(words[1]), words[2:])
 
     def exists(self, key: bytes) -> bool:

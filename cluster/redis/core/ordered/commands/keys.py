@@ -27,7 +27,7 @@ from cluster.redis.core.ordered.commands.elements import RowList
 from cluster.redis.core.ordered.commands.entries import RowStream
 from cluster.redis.core.ordered.commands.layout import EXPIRY, HEAD, KEY, STRING, number_bytes
 from cluster.redis.core.ordered.commands.members import RowHash, RowSet, RowSortedSet
-from cluster.redis.core.ordered.rows import Rows
+from cluster.redis.core.ordered.rows import Rows, batches
 
 NAMES_MIN: Final = 100
 NAMES_MAX: Final = 1_000_000
@@ -82,7 +82,19 @@ class KeyRows:
     def cell(self, key: bytes) -> "RowCell":
         """Read a key. Only the cell that was read last may change it."""
         digest = layout.digest_of(key if len(key) <= KEY_BYTES_MAX else layout.stand_in(key))
-        return self._unless_expired(RowCell(self, key, digest, self.rows.get(KEY + digest)))
+        return self._looked_up(key, digest, self.rows.get(KEY + digest))
+
+    def cells(self, keys: Iterable[bytes]) -> Iterator["RowCell"]:
+        """The `cell` of each key in turn. Their rows are read in batches."""
+        for some in batches(keys):
+            digests = [*map(layout.digest_of, map(layout.stand_in, some))]
+            rows = self.rows.get_many([KEY + each for each in digests])
+            for key, digest, row in zip(some, digests, rows, strict=True):
+                # A key that is named twice may have changed since its row was read.
+                yield self.cell(key) if key in self.changed else self._looked_up(key, digest, row)
+
+    def _looked_up(self, key: bytes, digest: bytes, row: bytes | None) -> "RowCell":
+        return self._unless_expired(RowCell(self, key, digest, row))
 
     def cell_in(self, row: bytes) -> "RowCell":
         """The key that has this row. This may write, so a scan has to end first."""

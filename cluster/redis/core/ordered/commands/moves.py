@@ -67,10 +67,10 @@ def _copy(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 @ON_ROWS.executes("msetnx")
 def _msetnx(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     pairs = hashes.pairs_of(arguments, "msetnx")
-    if not all(keys.cell(key).is_absent for key, _ in pairs):
+    if not all(cell.is_absent for cell in keys.cells(arguments[::2])):
         return 0
-    for key, value in pairs:
-        keys.cell(key).replace(value)
+    for cell, (_, value) in zip(keys.cells(arguments[::2]), pairs, strict=True):
+        cell.replace(value)
     return 1
 
 

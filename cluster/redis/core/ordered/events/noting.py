@@ -40,8 +40,8 @@ class _NotingKeys(KeyRows):
         self.written = {}
         self.of_streams = []
 
-    def cell(self, key: bytes) -> RowCell:
-        cell = super().cell(key)
+    def _looked_up(self, key: bytes, digest: bytes, row: bytes | None) -> RowCell:
+        cell = super()._looked_up(key, digest, row)
         self.before.setdefault(key, _state_of(cell))
         return cell
 

@@ -58,7 +58,7 @@ UPKEEP_ROWS_MAX: Final = 3_000
 """A step of upkeep deletes as many rows as clients have written since the last one, so that it
 keeps up with them. It deletes `UPKEEP_ROWS` more if the database has time for that."""
 UPKEEP_BYTES: Final = 16 << 20
-SLICES_AT_ONCE: Final = 3
+SLICES_AT_ONCE: Final = 6
 """A transaction with more work than so many slices runs in slices."""
 FORESEEN_ROWS: Final = 20_000
 """Most rows that are tried to learn which further pages a transaction needs."""

@@ -33,7 +33,7 @@ class OrderedLimits:
     checkpoint_commits: int = 16
     tail_bytes_max: int = 256 * 1024
     stored_answer_bytes: int = 4 * 1024
-    cache_bytes: int = 32 << 20
+    cache_bytes: int = 128 << 20
     scripts_bytes: int = 1 << 20
     steps_max: int = 10_000_000
     slice_steps: int = 1_000
