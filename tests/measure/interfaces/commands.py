@@ -25,6 +25,7 @@ from hashlib import sha1
 import hiredis
 
 from cluster.redis.core.commands.table import COMMANDS
+from cluster.redis.core.ordered.leading.leader import UPKEEP_S
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from tests.measure.interfaces.timing import Cost, Link, Load, counted, repeated
 
@@ -123,7 +124,10 @@ WITHOUT_KEYS = (
 )
 BESIDE_PING = ("READONLY", "READWRITE", "SENTINEL MASTERS", "WAITAOF 0 0 0")
 """A plain redis-server refuses these, at least before 7.2, so it answers PING instead."""
-FLUSHING = ("FLUSHDB @keys", "FLUSHALL @keys")
+FLUSHING = (
+    *("DEL @h", "LTRIM @l 0 9", "XTRIM @x MAXLEN 10", "ZREMRANGEBYSCORE @z 0 $mid"),
+    *("FLUSHDB @keys", "FLUSHALL @keys"),
+)
 """These and `STORING` run only once."""
 ROWS = (
     *(*ON_KEYS, *LISTS, *HASHES, *SETS, *SORTED_SETS, *STREAMS),
@@ -170,7 +174,7 @@ class Data:
                 self._filled.add(key)
                 for link in self._links:
                     link.pipeline(self._filling(key))
-        if row in FLUSHING:
+        if row.startswith("FLUSH"):
             self._filled.clear()
 
     def _filling(self, key):
@@ -260,6 +264,9 @@ def measure(node, redis, size, is_wanted, *, is_ordered):
         def settle(row):
             if is_ordered and size.name == "large" and any(map(row.__contains__, SCATTERED)):
                 save_tail(ours)
+            if is_ordered and size.name == "large" and row in FLUSHING:
+                time.sleep(UPKEEP_S)
+                node.rest(UPKEEP_S / 3)
 
         for link in (ours, theirs):
             link("SCRIPT", "LOAD", SCRIPT)

@@ -18,7 +18,7 @@ SLICES = 5
 SLICE_S = 0.025
 """The node's CPU time in one slice."""
 REST_S = 0.01
-REST_SHARE = 0.1
+REST_SHARE = 0.05
 """A server is at rest when it uses less than this share of a core for `REST_S`."""
 
 
@@ -101,13 +101,13 @@ class Server:
     def cpu_s(self):
         return cpu_seconds([self.pid])
 
-    def rest(self):
+    def rest(self, rest_s=REST_S):
         """Wait until the work in the background is done."""
         until = time.monotonic() + TIMEOUT_S
         while time.monotonic() < until:
             before = self.cpu_s()
-            time.sleep(REST_S)
-            if self.cpu_s() - before < REST_SHARE * REST_S:
+            time.sleep(rest_s)
+            if self.cpu_s() - before < REST_SHARE * rest_s:
                 return
         raise TimeoutError(f"process {self.pid} is still busy after {TIMEOUT_S} s")
 

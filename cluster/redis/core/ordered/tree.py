@@ -209,6 +209,21 @@ class PageCache:
             self._counts[page_id] = sum(below) or len(page.keys)
         return self._counts[page_id]
 
+    def leaves_within(self, root: PageId, start: bytes, stop: bytes) -> Iterator[Row]:
+        """The lowest key and the id of most leaves that lie wholly in a range. It needs no leaf."""
+        if root == EMPTY or not (page := self.page(root)).height:
+            return
+        bounds = page.keys
+        for at in range(page.child_at(start), bisect_left(bounds, stop)):
+            if page.height > 1:
+                yield from self.leaves_within(page.values[at], start, stop)
+            elif at + 1 < len(bounds) and start <= bounds[at] and bounds[at + 1] <= stop:
+                yield bounds[at], page.values[at]
+
+    def stored_bytes(self, page_id: PageId) -> int:
+        """The size of a page; 0 if it is not loaded."""
+        return page.stored_bytes if (page := self._pages.get(page_id)) else 0
+
     def reachable(self, root: PageId) -> set[PageId]:
         """All pages of a tree. Leaves need not be loaded, unless the root is one."""
         level = [] if root == EMPTY else [root]
@@ -248,6 +263,7 @@ class TreeRewrite:
         changes: the new value of each key; None deletes it.
         page_bytes: about the most bytes of a page near a key, unless a row has more.
         new_id: returns an unused id for a page of so many bytes.
+        garbage: from `PageCache.leaves_within`. These leaves are dropped, with their changes.
 
     Attributes:
         root: of the new tree.
@@ -266,6 +282,7 @@ class TreeRewrite:
         changes: Mapping[bytes, bytes | None],
         page_bytes: Callable[[bytes], int],
         new_id: Callable[[int], PageId],
+        garbage: Sequence[Row] = (),
     ) -> None:
         self._cache: Final = cache
         self._changes: Final = changes
@@ -276,8 +293,10 @@ class TreeRewrite:
         self.growth_bytes = 0
         self._unchanged: Final[dict[bytes, PageId]] = {}
         """By key, the replaced pages whose only row has not changed."""
+        self._garbage: Final = {page_id for _, page_id in garbage}
         keys = sorted(changes)
         cache.require(root, keys)
+        keys = sorted([*keys, *(key for key, _ in garbage)])
         height = 0 if root == EMPTY else cache.page(root).height
         rows = self._changed(root, keys)
         # Write level after level, until a single row points to the root.
@@ -300,9 +319,11 @@ class TreeRewrite:
         """The rows of a page after the changes of these keys."""
         if page_id == EMPTY:
             return self._changed_leaf({}, keys)
-        page = self._cache.page(page_id)
         self.replaced.append(page_id)
-        self.growth_bytes -= page.stored_bytes
+        self.growth_bytes -= self._cache.stored_bytes(page_id)
+        if page_id in self._garbage:
+            return []
+        page = self._cache.page(page_id)
         before = [*zip(page.keys, page.values, strict=True)]
         if not page.height:
             if len(before) == 1 and page.keys[0] not in self._changes:
@@ -325,6 +346,8 @@ class TreeRewrite:
 
     def _spliced(self, page_id: PageId, keys: Sequence[bytes]) -> Row | None:
         """Write a leaf with few changes; returns the row for its parent, or None to rebuild it."""
+        if page_id in self._garbage:
+            return None
         page = self._cache.page(page_id)
         if type(page.keys) is not PackedColumn or SPLICED_SHARE * len(keys) > len(page.keys):
             return None
@@ -376,7 +399,7 @@ class TreeRewrite:
         if is_lone_leaf_row and first_key in self._unchanged:
             old_page = self._unchanged[first_key]
             self.replaced.remove(old_page)
-            self.growth_bytes += self._cache.page(old_page).stored_bytes
+            self.growth_bytes += self._cache.stored_bytes(old_page)
             return first_key, old_page
         data = b"".join([bytes((height,)), *packed_pieces([*keys, *values])])
         if height or len(keys) < PACKED_ROWS_MIN:

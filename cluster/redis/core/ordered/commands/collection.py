@@ -7,10 +7,13 @@ from typing import ClassVar, Final
 from cluster.redis.core.commands.cell import TOO_LARGE, CommandError
 from cluster.redis.core.ordered.commands import layout
 from cluster.redis.core.ordered.pages import Columns
-from cluster.redis.core.ordered.rows import Rows, batches
+from cluster.redis.core.ordered.rows import BATCH_ROWS, Rows, batches
+from cluster.redis.core.ordered.tree import Row
 
 DELETED_AT_ONCE: Final = 16
 """A deleted collection leaves its rows as garbage if it has more, or the transaction is long."""
+COPIED_SHARE: Final = 5
+"""A trim that keeps less than this share of a large collection copies what it keeps."""
 BLOCK_SPEEDUP: Final = 4
 """Decoding a block of rows is about so many times as fast as reading them one by one."""
 _EMPTY: Final = bytes(layout.CONTENT.size)
@@ -60,11 +63,26 @@ class RowCollection:
         """A collection with the same members in rows of its own."""
         # The first 8 bytes are the id. With 0 there, the copy gets a new one.
         other = type(self)(self._rows, self._value_max, bytes(8) + self.content()[8:])
-        for some in batches([*layout.below(self._rows, self._prefix)]):
-            other.create()
-            old, new = len(self._prefix), other._prefix  # noqa: SLF001 - of the same class
-            self._rows.change_many({new + key[old:]: value for key, value in some})
+        other._copy([*layout.below(self._rows, self._prefix)])  # noqa: SLF001 - of the same class
         return other
+
+    def _is_mostly_removed(self, kept: int) -> bool:
+        """Whether `_keep_only` is cheaper than deleting all other rows one by one."""
+        return self._length > max(BATCH_ROWS, COPIED_SHARE * kept)
+
+    def _keep_only(self, rows: list[Row]) -> None:
+        """Copy some rows to a new id. The old ones become garbage, which goes page by page."""
+        self.drop()
+        self._id = 0
+        self.create()
+        self._copy(rows)
+
+    def _copy(self, rows: list[Row]) -> None:
+        """Write the rows of another id below this one."""
+        for some in batches(rows):
+            self.create()
+            prefix, at = self._prefix, len(self._prefix)
+            self._rows.change_many({prefix + key[at:]: value for key, value in some})
 
     def size_bytes(self, samples: int) -> int:
         """Estimate the bytes of the members from some of them, or from all if that is 0."""

@@ -80,8 +80,13 @@ class RowList(RowCollection):
 
     def trim(self, places: range) -> None:
         """Keep only the elements at these places."""
-        self.take(self._length - places.stop, is_left=False)
-        self.take(places.start, is_left=True)
+        if self._is_mostly_removed(len(places)):
+            self._low, self._high = self._position_at(places[0]), self._position_at(places[-1]) + 1
+            self._keep_only([*self._scan(*self._bounds)])
+            self._length = len(places)
+        else:
+            self.take(self._length - places.stop, is_left=False)
+            self.take(places.start, is_left=True)
 
     def insert(self, at: int, element: bytes, /) -> None:
         """Add an element, and spread out as few of those towards the nearer end as leaves room."""

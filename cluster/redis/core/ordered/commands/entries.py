@@ -17,7 +17,7 @@ from cluster.redis.core.ordered.commands.stream_notes import (
     StreamNotes,
     StreamPast,
 )
-from cluster.redis.core.ordered.rows import batches
+from cluster.redis.core.ordered.rows import BATCH_ROWS, batches
 
 
 class RowStream(RowCollection):
@@ -71,6 +71,16 @@ class RowStream(RowCollection):
 
     def trim(self, last: int, count: int) -> int:
         """Remove up to `count` of the oldest entries, up to an id; returns how many."""
+        if count > BATCH_ROWS and any(islice(self._within(0, last), BATCH_ROWS, None)):
+            stop = self._prefix + last.to_bytes(ID_BYTES) + b"\0"
+            count = min(count, self._rows.count(self._prefix, stop))
+            if self._is_mostly_removed(self._length - count + self.count_notes()):
+                notes = self.notes.past(), *self.notes.on_groups()
+                kept = islice(self._within(0, ID_MAX, is_reversed=True), self._length - count)
+                self._keep_only([*kept])
+                for note in notes:
+                    self.notes.put(note)
+                return self._removed(count, 0)
         return self._removed(layout.delete_all(self._rows, islice(self._within(0, last), count)), 0)
 
     def remove(self, ids: Iterable[int]) -> int:

@@ -10,13 +10,14 @@ rows. While such batches arrive, the tail stays nearly full, so that several row
 
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Sequence, Sized
+from contextlib import suppress
 from functools import partial
-from itertools import accumulate
+from itertools import accumulate, islice
 from math import inf
 from typing import Final, TypeVar
 
 from cluster.redis.core.ordered.budget import CACHE_BYTES_MIN, LARGE_WORK_BYTES
-from cluster.redis.core.ordered.commands.layout import MEMBER
+from cluster.redis.core.ordered.commands.layout import GARBAGE, MEMBER, after, below
 from cluster.redis.core.ordered.head import Head
 from cluster.redis.core.ordered.leading.backups import KeptPages
 from cluster.redis.core.ordered.leading.shared import SharedLeaderState
@@ -31,7 +32,7 @@ from cluster.redis.core.ordered.storing import (
     PageNames,
     StoreFailedError,
 )
-from cluster.redis.core.ordered.tree import MissingPagesError, PageCache, PageId, TreeRewrite
+from cluster.redis.core.ordered.tree import MissingPagesError, PageCache, PageId, Row, TreeRewrite
 
 T = TypeVar("T")
 
@@ -336,7 +337,14 @@ class Checkpoints(LoadedTree):
             changes = yield from self._loaded_among(root, all_changes)
             if len(changes) < tail_rows:
                 self._changed_at = self._scheduler.now if leaves_rest else -inf
-            new = TreeRewrite(self._cache, root, changes, self._page_bytes, self._names.new_id)
+            new = TreeRewrite(
+                self._cache,
+                root,
+                changes,
+                self._page_bytes,
+                self._names.new_id,
+                self._garbage(root),
+            )
             self._writing = [*new.written]
             if len(changes) >= BATCH_ROWS_MIN:
                 taken_bytes = sum(map(len, [*changes, *filter(None, changes.values())]))
@@ -363,6 +371,19 @@ class Checkpoints(LoadedTree):
             self._forget(unpublished)
             self._space.add_pages(unpublished)
             self.trim()
+
+    def _garbage(self, root: PageId) -> list[Row]:
+        """Some leaves that have only rows of a deleted collection, as far as loaded pages tell.
+
+        Upkeep deletes such rows one by one, which loads these pages and makes a checkpoint due.
+        """
+        found = list[Row]()
+        with suppress(MissingPagesError):
+            for marker, _ in islice(below(self.rows, GARBAGE), 1):
+                prefix = MEMBER + marker.removeprefix(GARBAGE)
+                leaves = self._cache.leaves_within(root, prefix, after(prefix))
+                found.extend(islice(leaves, CHECKPOINT_STEPS))
+        return found
 
     def _page_bytes(self, key: bytes) -> int:
         return self._host.limits.page_bytes * (MEMBER_PAGES if key.startswith(MEMBER) else 1)

@@ -87,8 +87,8 @@ def test_a_list_with_gaps_is_still_a_list(seed):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_a_command_uses_only_its_keys_and_changes_nothing_if_it_fails(seed, monkeypatch):
-    dice, store, used, cell = Dice(seed), Store(), set(), KeyRows.cell
-    monkeypatch.setattr(KeyRows, "cell", lambda keys, key: used.add(key) or cell(keys, key))
+    dice, store, used, cell = Dice(seed), Store(), set(), KeyRows._looked_up
+    monkeypatch.setattr(KeyRows, "_looked_up", lambda *x: used.add(x[1]) or cell(*x))
     for _ in range(500):
         words = [each.encode() for each in dice.command(dice.choice((ON_KEYS, NEED_ORDER)))]
         command = COMMANDS[words[0].decode()]

@@ -123,6 +123,28 @@ def test_cheap_rows_make_long_slices(size, line, rows_per_pause):
     assert size // (3 * rows_per_pause) <= len(pauses) <= size // rows_per_pause + 1
 
 
+@pytest.mark.parametrize("size", SIZES)
+@pytest.mark.parametrize("line", ["SINTER s s", "SDIFF s s", "ZINTER 2 z a", "SINTERSTORE t s s"])
+def test_set_operations_look_up_members_in_batches(size, line, monkeypatch):
+    store = filled(size)
+    lookups = count_calls(monkeypatch, PageCache, "get")
+    store(line)
+    assert len(lookups) <= 10
+
+
+@pytest.mark.parametrize("size", SIZES)
+@pytest.mark.parametrize(
+    ("command", "expected"), [("EXISTS", 200), ("DEL", 100), ("MGET", [*names(range(100))] * 2)]
+)
+def test_many_keys_are_looked_up_together(size, command, expected, monkeypatch):
+    store, keys = filled(size), names(range(100))
+    store("MSET", *(word for key in keys for word in (key, key)))
+    store.stored.checkpoint()
+    lookups = count_calls(monkeypatch, PageCache, "get")
+    assert store(command, *keys, *keys) == expected
+    assert len(lookups) <= 3
+
+
 def test_linsert_does_not_take_a_missing_page_for_a_missing_pivot():
     store = filled(1_000, is_cold=True)
     assert store.stored.loading(lambda: store("LINSERT l AFTER 000999 x")) == 1_001

@@ -1,0 +1,102 @@
+"""A deleted or trimmed collection is removed page by page, and its neighbours stay whole."""
+
+import pytest
+
+from cluster.redis.core.ordered.commands import layout
+from cluster.redis.core.ordered.runtime.limits import OrderedLimits
+from cluster.redis.core.ordered.tree import PageCache
+from tests.redis.core.ordered import test_hostile_store as hostile
+from tests.redis.core.ordered.commands.run import Store
+from tests.redis.core.ordered.commands.test_growth import filled, names
+from tests.redis.core.ordered.test_late_batches import calm
+
+
+def answer(world, line, *words):
+    entry = world.submit("n1", [*line.encode().split(), *words])
+    while "ended" not in entry:
+        world.run_for(0.1)
+    return entry["answers"][0]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [5_000, 50_000])
+def test_upkeep_deletes_few_rows_of_a_large_list(size, monkeypatch):
+    monkeypatch.setattr(hostile, "LIMITS", OrderedLimits(value_max=1 << 20, timeout_s=2.0))
+    world = calm()
+    answer(world, "RPUSH l", *names(range(size)))
+    world.run_for(11)
+    deleted, delete_all = [], layout.delete_all
+    monkeypatch.setattr(layout, "delete_all", lambda *x: deleted.append(n := delete_all(*x)) or n)
+    answer(world, "DEL l")
+    world.run_for(15)
+    assert sum(deleted) < 2_000
+    assert len(world.keys(hostile.page_prefix(16))) == 1
+
+
+def delete_among_neighbours(seed):
+    world = hostile.World(seed)
+    world.is_hostile = False
+    lists = {f"l{number}": names(range(world.rng.randrange(100, 700))) for number in range(5)}
+    for key, elements in lists.items():
+        answer(world, f"RPUSH {key}", *elements)
+    assert answer(world, "DEL l1") == 1
+    answer(world, "LTRIM l3 20 59")
+    lists.update(l1=[], l3=lists["l3"][20:60])
+    world.is_hostile = True
+    for _ in range(3):
+        world.run_for(world.rng.uniform(1, 1.5))
+        world.restart(world.rng.choice(hostile.NODES))
+        world.submit("n2", [b"incr", b"n"])
+    world.is_hostile = False
+    world.run_for(30)
+    assert {key: answer(world, f"LRANGE {key} 0 -1") for key in lists} == lists
+    world.run_for(30)
+    assert not hostile.unused_pages(world)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+def test_neighbours_survive_the_removal_and_takeovers(seed):
+    delete_among_neighbours(seed)
+
+
+@pytest.mark.slow
+def test_dropping_a_neighbours_leaf_is_noticed(monkeypatch):
+    real = PageCache.leaves_within
+
+    def too_far(cache, root, start, stop):
+        return real(cache, root, start, stop + b"\x80" + bytes(6) + b"\x40")
+
+    monkeypatch.setattr(PageCache, "leaves_within", too_far)
+    with pytest.raises(AssertionError):
+        [*map(delete_among_neighbours, range(3))]
+
+
+@pytest.mark.parametrize("size", [600, pytest.param(6_000, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("key", ["l", "gaps"])
+def test_ltrim_costs_as_much_as_it_keeps(size, key):
+    store = filled(size)
+    kept = store(f"LRANGE {key} 0 9")
+    store(f"LTRIM {key} 0 9")
+    assert store.touched < 40
+    assert store(f"RPUSH {key} x") == 11
+    assert store(f"LRANGE {key} 0 -1") == [*kept, b"x"]
+
+
+@pytest.mark.parametrize("size", [600, pytest.param(6_000, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("kept", [0, 10])
+@pytest.mark.parametrize("by", ["MAXLEN", "MINID"])
+def test_a_large_xtrim_equals_many_small_ones(size, kept, by):
+    at_once, in_steps = stores = Store(), Store()
+    for store in stores:
+        for number in range(1, size + 1):
+            store(f"XADD x {number} f {number}")
+        store("XGROUP CREATE x group 0")
+        store("XREADGROUP GROUP group me COUNT 3 STREAMS x >")
+    for length in (*range(size, kept, -300), kept):
+        in_steps(f"XTRIM x MAXLEN {length}")
+    threshold = kept if by == "MAXLEN" else size - kept + 1
+    assert at_once(f"XTRIM x {by} {threshold}") == size - kept
+    assert at_once.rows.count(layout.GARBAGE, layout.after(layout.GARBAGE)) >= 1
+    for line in ("XINFO STREAM x FULL", "XADD x 1 f v", "XPENDING x group", "XACK x group 1"):
+        assert at_once(line) == in_steps(line)
