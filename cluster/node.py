@@ -51,7 +51,6 @@ from cluster.process.memory import (
     SystemLimit,
     SystemMemory,
     add_memory_metrics,
-    keep_free_buffers,
     release_free_memory,
 )
 from cluster.process.otlp import check_exporter
@@ -135,7 +134,6 @@ async def _process_tasks(
         await shut_down(node)
 
     machine = memory.for_node(node.config.memory_max_in)
-    keep_free_buffers()
     add_output_metrics(node.registry)
     add_cpu_metrics(node.registry)
     add_memory_metrics(node.registry, machine.container_bytes)

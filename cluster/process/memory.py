@@ -39,7 +39,6 @@ FOLLOW_S: Final = 1.0
 """How often the limits are read again. The system does not announce a change."""
 
 KEPT_FREE_BYTES: Final = 8 << 20
-
 RELEASE_S: Final = 1.0
 RELEASE_PAUSES: Final = 100
 """Free memory is given back at most this often, and after a pause this many times as long as it
@@ -181,15 +180,6 @@ class SystemMemory:
                 on_change(self.container)
 
 
-def keep_free_buffers() -> None:
-    """Let glibc keep the buffers of a large command for the next one, which saves page faults.
-
-    It keeps twice the size of the largest mapped block that was freed; see mallopt(3). That is too
-    little if the block was a value, because a write makes several copies of it.
-    """
-    bytes(KEPT_FREE_BYTES // 2)
-
-
 async def release_free_memory(machine: MachineMemory) -> None:
     """Let glibc give free memory back if little is left or the process has grown, until cancelled.
 
@@ -200,6 +190,9 @@ async def release_free_memory(machine: MachineMemory) -> None:
     if trim is None:
         return
     trim.argtypes = (ctypes.c_size_t,)
+    # glibc keeps twice the size of the largest mapped block that was freed; see mallopt(3). With
+    # less, each write of a large value would pay page faults for all of its copies.
+    bytes(KEPT_FREE_BYTES // 2)
     needed = machine.resident_bytes()  # the most that a release has left
     while True:
         await trio.sleep(RELEASE_S)

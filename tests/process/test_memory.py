@@ -241,10 +241,14 @@ async def test_free_memory_is_given_back_after_growth_and_when_little_is_left(mo
 
 
 COPYING = """
-import resource
-from cluster.process.memory import keep_free_buffers
+import resource, trio
+from cluster.process.memory import SystemMemory, release_free_memory
 
-keep_free_buffers()
+async def start():
+    with trio.move_on_after(0):
+        await release_free_memory(SystemMemory().for_node(lambda _: 0))
+
+trio.run(start)
 for _ in range(3):
     before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
     [b"v" * size for size in [{size}] * 6]

@@ -94,8 +94,7 @@ def scan(
         if looked >= SCAN_LOOKED_MAX:
             return ScanPage(found, f"{number:x}.")
         records = table.partition(number)
-        if not records:
-            after = _BEFORE_ALL_KEYS
+        if not (records or after):
             continue
         keys = [key for key in records if key.startswith(prefix)] if prefix else [*records]
         if after or part:

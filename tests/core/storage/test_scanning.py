@@ -115,4 +115,4 @@ def test_a_scan_does_not_filter_empty_partitions(monkeypatch, partitions):
     table.apply(b"key", record(1))
     monkeypatch.setattr(scanning, "visible_keys", lambda keys, *_: filtered.append(keys) or keys)
     assert scan(table, cursor=f"0.{b'zzz'.hex()}", wall_ms=1).keys == [b"key"]
-    assert filtered == [[b"key"]]
+    assert filtered == [[], [b"key"]], "only the partition of the cursor, and that of the key"

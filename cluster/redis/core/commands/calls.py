@@ -9,8 +9,7 @@ Each call is the number of its words (4), and for each word its length (4) and t
 the command, then its arguments without the key.
 
 The terms mark the calls of a transaction: the byte 1, then the version that the key must have, if
-there is one (`version_of`). Such calls change nothing if one of them meets a limit. Nodes of
-release 0.1.0 do not read the terms, and only check the condition of the request.
+there is one (`version_of`). Such calls change nothing if one of them meets a limit.
 """
 
 import random

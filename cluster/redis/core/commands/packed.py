@@ -116,6 +116,7 @@ class SortedSet(_Names[float]):
 
     _order: list[Ranked] | None = None
     """The sorted members, once a command has needed them."""
+    _was_scanned = False
 
     def update(self, pairs: Iterable[tuple[bytes, float]], /) -> None:  # type: ignore[override]
         """Set the scores of members."""
@@ -138,7 +139,7 @@ class SortedSet(_Names[float]):
             return
         for name in names:
             if name in self and not isnan(self[name]):
-                del self._order[self.rank(name, self[name])]
+                del self._order[bisect_left(self._order, (self[name], name))]
 
     def _sorted(self) -> list[Ranked]:
         if self._order is None:
@@ -146,6 +147,11 @@ class SortedSet(_Names[float]):
             rows = compress(zip(scores, self, strict=True), map(eq, scores, scores))
             self._order = sorted(sorted(rows, key=_SCORE))  # floats compare faster than pairs
         return self._order
+
+    def _should_scan(self) -> bool:
+        """Whether this is the first query, which may be the only one and is not worth sorting."""
+        is_first, self._was_scanned = not self._was_scanned, True
+        return is_first and self._order is None
 
     def _places(self, min_score: float, max_score: float) -> slice:
         order = self._sorted()
@@ -155,24 +161,31 @@ class SortedSet(_Names[float]):
         self, min_score: float, max_score: float, *, is_reversed: bool, skip: int = 0
     ) -> list[Ranked]:
         """The members within a range of scores."""
-        found = self._sorted()[self._places(min_score, max_score)]
+        if self._should_scan():
+            found = sorted([(s, name) for name, s in self.items() if min_score <= s <= max_score])
+        else:
+            found = self._sorted()[self._places(min_score, max_score)]
         return found[-1 - skip :: -1] if is_reversed else found[skip:]
 
     def count(self, min_score: float, max_score: float) -> int:
         """How many members `by_score` would give."""
+        if self._should_scan():
+            return sum([min_score <= score <= max_score for score in self.values()])
         return len(range(len(self))[self._places(min_score, max_score)])
 
     def rank(self, name: bytes, score: float) -> int:
         """The place of a member."""
+        if self._should_scan():
+            return sum(map((score, name).__gt__, zip(self.values(), self, strict=True)))
         return bisect_left(self._sorted(), (score, name))
 
     def by_name(
         self, start: bytes, stop: bytes | None, *, is_reversed: bool, skip: int = 0
     ) -> list[Ranked]:
         """The members within a range of names."""
-        rows = self._sorted()
+        rows = zip(self.values(), self, strict=True) if self._should_scan() else self._sorted()
         found = [row for row in rows if start <= row[1] and (stop is None or row[1] < stop)]
-        return found[-1 - skip :: -1] if is_reversed else found[skip:]
+        return sorted(found, reverse=is_reversed)[skip:]
 
 
 Collection: TypeAlias = list[bytes] | Hash | Set | SortedSet

@@ -409,9 +409,7 @@ class Execution:
                     failures.append(limit)
             else:
                 self._has_written = True
-                if step.is_local and (limit := limit_in(outcome)):
-                    failures.append(limit)  # a node of release 0.1.0 keeps the writes before it
-                elif step.value is None and not step.is_local:
+                if step.value is None and not step.is_local:
                     for answer in () if step.answers else outcome:
                         self._room.add(answer)
                     step.answers = outcome

@@ -77,12 +77,22 @@ def test_a_series_of_commands_unpacks_a_collection_once(monkeypatch, kind, size)
 @pytest.mark.parametrize("size", SIZES)
 def test_a_sorted_set_is_sorted_once_and_then_searched(monkeypatch, size):
     key, compared = Key(body_of("zset", size)), []
-    key("ZRANK 1")
+    for _ in range(2):
+        key("ZRANK 1")
     monkeypatch.setattr(packed, "_SCORE", lambda row: compared.append(row) or row[0])
     for line in LINES["zset"].format(n=50).split("|"):
         _, lines = events_in(key, line)
         assert lines < 300, line
     assert 0 < len(compared) < 100
+
+
+@pytest.mark.parametrize("line", ["ZRANK 7", "ZCOUNT 5 9", "ZREVRANGE 3 9", "ZRANGEBYLEX [2 (21"])
+def test_the_first_query_does_not_build_the_order(monkeypatch, line):
+    key, sorts = Key(body_of("zset", 300)), arguments_of_calls(monkeypatch, SortedSet, "_sorted")
+    first = key(line)
+    assert not sorts
+    assert key(line) == first
+    assert sorts
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -101,7 +111,8 @@ def test_a_kept_collection_behaves_like_a_new_one(kind):
 
 def test_the_order_is_right_after_a_batch():
     key = Key(body_of("zset", 300))
-    key("ZRANK 1")
+    for _ in range(2):
+        key("ZRANK 1")
     key("ZADD", *(word for at in range(200) for word in (b"-%d" % (at + 1), b"%d" % at)))
     assert key("ZRANGE 0 1") == [b"199", b"198"]
     key("ZREM", *(b"%d" % at for at in range(2, 200)))
@@ -110,8 +121,9 @@ def test_the_order_is_right_after_a_batch():
 
 def test_a_score_of_the_sdk_that_is_no_number_does_not_disturb_the_others():
     key = Key(b"\3" + msgpack.packb({b"c": inf, b"x": nan, b"b": 2.0, b"y": nan, b"a": -inf}))
-    calls = [b"zcount -inf inf", b"zrem x b", b"zadd 1 y", b"zrangebyscore -inf inf"]
-    assert execute([*map(bytes.split, calls)], key.cell).answers == [3, 2, 0, [b"a", b"y", b"c"]]
+    calls = [b"zrank c", b"zcount -inf inf", b"zrem x b", b"zadd 1 y", b"zrangebyscore -inf inf"]
+    answers = execute([*map(bytes.split, calls)], key.cell).answers
+    assert answers == [2, 3, 2, 0, [b"a", b"y", b"c"]]
 
 
 def test_keys_with_equal_values_do_not_share_changes():
