@@ -151,7 +151,7 @@ class Dice(random.Random):
         if name in BY_CHANCE:
             words[1:2] = [self.choice(("99", "99", "0"))]
         elif self.random() < 0.01:
-            words.append("x")
+            words.append(key or "x")  # it may count as a key
         return [name, *words]
 
     def sketches(self) -> Iterator[Words]:
