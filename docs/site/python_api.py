@@ -36,6 +36,15 @@ MAIN_METHODS = {
     )
 }
 """The methods that most users need, which come before the other methods of their class."""
+FAULTS = {
+    "World": (
+        *("blackhole", "bridge", "clog", "corrupt", "duplicate", "partition", "reorder"),
+        *("slow_link", "busy_nodes", "lag", "limit_cpu", "stop_node", "crash_actor"),
+        *("fill_mailbox", "freeze_actor", "slow_actor", "clone", "full_disk", "hang_disk"),
+        *("lose_disk", "slow_disk"),
+    )
+}
+"""The methods that docs/chaos/faults.md describes, so that their signatures are enough."""
 SHARED_MIN = 2
 """A list of shared parameters is not worth having if it is shorter."""
 DESCRIBED_UNDER = {"ThreadCluster": "chaos.world:World"}
@@ -255,19 +264,28 @@ def _methods(owner: str, methods: dict[str, Any]) -> Iterator[str]:
     for name in types | texts:
         term = f"`{name}: {types[name]}`" if name in types else f"`{name}`"
         yield f"* {term}: {texts[name]}" if name in texts else f"* {term}"
-    main = MAIN_METHODS.get(owner, ())
-    for number, name in enumerate(dict.fromkeys([*main, *methods])):
-        if main and number == len(main):
-            yield f"### Advanced methods of `{owner}`"
-            yield "These mainly test the cluster itself."
-        elif number == 0 and owner not in MAIN_CLASSES:
-            yield "Methods:"
-        method = methods[name]
-        if owner in MAIN_CLASSES:
+    if owner in MAIN_CLASSES:
+        for name, method in methods.items():
             yield from (f"#### `{owner}.{name}`", _signature(name, method, types.items()))
             yield from _paragraphs(inspect.getdoc(method), texts.items())
-        else:
-            yield _list_item(f"{owner}.{name}", method, types.items(), texts.items())
+        return
+    main, faults = MAIN_METHODS.get(owner, ()), FAULTS.get(owner, ())
+    items = {
+        name: _list_item(f"{owner}.{name}", method, types.items(), texts.items())
+        for name, method in methods.items()
+    }
+    if items:
+        yield "Methods:"
+    if main:
+        yield from (items.pop(name) for name in main)
+        yield f"### Advanced methods of `{owner}`"
+        yield "These mainly test the cluster itself."
+    yield from (item for name, item in items.items() if name not in faults)
+    if faults:
+        yield "[Faults](../chaos/faults.md) describes these:"
+    for name in faults:
+        head, parts, result = _signature_parts(f"{owner}.{name}", methods[name], types.items())
+        yield f"* `{head}({', '.join(parts)}){result}`"
 
 
 def _list_item(

@@ -47,6 +47,7 @@ REDIS_GROUPS = {
 """Titles of groups, where they differ from the name."""
 REDIS_GROUPS_EXPLAINED = {"server", "scripting", "connection"}
 """The groups whose commands differ enough from those of Redis to need their summaries."""
+REDIS_OPTION = re.compile(r"[A-Z]|\[count\]")
 COUNTED = (
     "cluster.core.replicator.common.counters:Counters",
     "cluster.core.replicator.requests.coordinator:Coordinator.gauges",
@@ -112,15 +113,22 @@ def commands() -> Iterator[str]:
 
 
 def redis_commands() -> Iterator[str]:
-    """Give the syntax of each Redis command that nodes serve, by group."""
+    """List the Redis commands that nodes serve, by group, with the syntax of those with options."""
     for group in dict.fromkeys(each.group for each in COMMANDS.values()):
+        is_explained, names, items = group in REDIS_GROUPS_EXPLAINED, [], []
+        for each in (each for each in COMMANDS.values() if each.group == group):
+            name, syntax, only = each.name.upper(), " ".join(each.syntax), "†" * each.needs_order
+            usage = f"* `{f'{name} {syntax}'.strip()}`{only}"
+            if is_explained:
+                items.append(f"{usage}: {_sentence(each.summary)}")
+            elif REDIS_OPTION.search(syntax):
+                items.append(usage)
+            else:
+                names.append(f"`{name}`{only}")
         yield f"### {REDIS_GROUPS.get(group, group.capitalize())}"
-        for each in COMMANDS.values():
-            if each.group == group:
-                usage = " ".join([each.name.upper(), *each.syntax])
-                only = "†" * each.needs_order
-                summary = f": {_sentence(each.summary)}" * (group in REDIS_GROUPS_EXPLAINED)
-                yield f"* `{usage}`{only}{summary}"
+        if names:
+            yield ", ".join(names) + (", and:" if items else ".")
+        yield from items
 
 
 async def _metric_families(folder: Path) -> dict[str, Any]:
