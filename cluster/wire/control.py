@@ -18,7 +18,6 @@ class ControlRequest:
     Attributes:
         request_id: chosen by the client, unique on its connection.
         deadline: seconds on the local clock; sent as remaining budget.
-        topic: name of the control topic.
         arguments: named scalar values.
     """
 

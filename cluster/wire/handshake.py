@@ -51,32 +51,26 @@ _CLONE_ADVICE: Final = "give the nodes of a clone only each other as --seed"
 class Hello:
     """Introduces the dialler.
 
-    Nodes set all reserved flags, because release 0.9.0 turns features off if a peer lacks one.
+    Fields that are not listed are reserved. Nodes still fill them in, because release 0.9.0 turns
+    features off if a peer does not.
 
     Attributes:
-        version_min: oldest protocol version the dialler supports.
-        version_max: newest protocol version the dialler supports.
+        version_min: the dialler supports protocol versions from this to `version_max`.
         cluster: the cluster name; empty if a client accepts any cluster.
         role: "peer" for a node, "client" for anything else.
         id: node id; empty for a client.
         boot: a node's boot id, or a client's random 64-bit session id.
-        virtual_nodes: number of partitions; 0 for a client.
-        replication_factor: replicas per record; 0 for a client.
+        virtual_nodes: number of partitions; like `replication_factor`, 0 for a client.
         address: the node's advertised `host:port`; empty for a client.
-        changes_ring: reserved.
         nonce: a random value for this connection; empty if the dialler cannot authenticate.
         compression: the frame compression format that the dialler supports, if any; see
             `formats.frame_compression`.
-        keeps_hints: reserved.
         journal_boots: the boots in which the node used its loaded journal, in ascending order;
             empty if it started without records. See `peer_journals`.
-        journal_end_ms: reserved; the highest of `journal_ends_ms`.
-        has_ordered: reserved.
         tag_max: the highest message tag that the node supports; 0 for a client.
         roots: the node's cluster ids, and the last known boot of the member being dialled.
         sought: that member's id; empty if no member is known at this address.
         is_to_seed: whether the node is dialling one of its seeds.
-        knows_void: reserved.
         journal_ends_ms: when the journal was last written in each of `journal_boots`.
         journal_position: one tuple of the journal's boot, its flush number and whether the node
             considers it intact; empty without a journal.
@@ -185,18 +179,14 @@ class Unnamed:
 
 @attrs.frozen
 class Welcome:
-    """Accepts a connection, and describes the node and the cluster.
+    """Accepts a connection, and describes the node. Fields not listed are as in `Hello`.
 
     Attributes:
         version: the protocol version that both sides will use.
-        cluster: the cluster name.
         node_id: the accepting node's id.
-        boot: its boot id.
-        virtual_nodes: number of partitions in the cluster.
         value_max: largest value it stores, in bytes.
         frame_max: largest frame it accepts, in bytes.
         ring: its ring view as `RingView.as_wire`, or None while it has none.
-        replication_factor: replicas per record.
         wall_ms: its machine's wall clock, or 0.
         request_tag_max: the highest client request tag that it supports. A higher tag would close
             the connection.
@@ -209,8 +199,6 @@ class Welcome:
         ticket_before: the ticket in the last frame of the client's session, or 0 if unknown.
         health_flags: as in the trailer of its frames to clients.
         distant: members that it knows to be far from the majority.
-        runs_detector: whether it answers SWIM probes.
-        release: as in `Hello`.
     """
 
     version: int
@@ -240,7 +228,6 @@ class Reject:
     """Refuses a connection.
 
     Attributes:
-        reason: message for users.
         myself: whether a node dialled itself, for example through its seed list.
         known_boot: a later boot in which the dialler was already connected, or 0. For a refused
             journal, it is the dialler's current boot (rolled back) or an earlier one (outdated).

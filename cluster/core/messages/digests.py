@@ -35,7 +35,6 @@ class DigestRequest:
     """Requests digests of partitions that both nodes own.
 
     Attributes:
-        exchange_id: chosen by the requester, and echoed in the reply.
         level: 0 to 3.
         items: the requested items; empty at level 0.
         root: at level 0, the sum modulo 2**64 of the requester's roots of the shared partitions, or
@@ -54,9 +53,6 @@ class DigestReply:
     """Digests for a prefix of the requested items.
 
     Attributes:
-        exchange_id: the request's id.
-        boot: the responder's boot.
-        level: the requested level, 0 to 3.
         items: the items that this reply covers.
         sums: big-endian 8-byte digests. Level 0 has the roots of all shared partitions in ascending
             order, or none if `root` matched. Levels 1 and 2 have 16 per item.
@@ -66,7 +62,6 @@ class DigestReply:
             at the responder; empty if all vote.
         hinted: at level 0, partitions whose comparison must not count for purging. It lists all of
             them while the responder's journal lags, or it is undersized and refuses records.
-        refused: a `FailureCode` if the request was refused, otherwise 0.
         interval_ms: at level 0, the maximum delay before the responder starts a comparison after
             its replicas change; 0 means no guarantee.
         purges_early: at level 0, whether the responder purges tombstones early if all owners do.

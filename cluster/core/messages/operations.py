@@ -538,7 +538,6 @@ class PollReply:
     """The versions that a replica holds for the changed and the requested keys.
 
     Attributes:
-        request_id: the `Poll`'s id.
         log: the log id for the next poll.
         position: the position for the next poll.
         has_gap: whether changes are missing, which invalidates all earlier reports.

@@ -8,11 +8,8 @@ class OrderedPart:
     """A transaction message, or one chunk of a large one; see `redis.core.ordered.chunking`.
 
     Attributes:
-        database: the database number.
         checksum: covers the whole message, so that chunks of different messages are never joined.
-        index: this chunk's position.
-        count: the number of chunks.
-        data: this chunk's bytes.
+        index: this chunk's position among `count`.
     """
 
     database: int

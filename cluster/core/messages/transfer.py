@@ -24,7 +24,6 @@ class TransferRead:
     """Requests an owner's records for these partitions.
 
     Attributes:
-        request_id: echoed in the reply.
         partitions: the wanted partitions, in order of priority.
         roots: the requester's digest for each partition, or 0 if unknown. Empty if all are unknown.
         after: the last key received from the first partition; empty to start at its beginning.
@@ -49,15 +48,10 @@ class TransferReply:
     """A page of records.
 
     Attributes:
-        request_id: the request's id.
-        boot: the source's boot.
         done: how many of the requested partitions, counting from the first, this page completes.
         warming: a bitmap marking which requested partitions the source is itself recovering.
-        keys: the keys in the page.
-        records: one record per key.
         after: the last key sent from the incomplete partition; empty if none was sent.
         boots: the node boots that the source knows.
-        refused: a `FailureCode`, or 0. If it is set, the other fields are meaningless.
         removals: a token that shows whether the source can resume at `after`; 0 without `after`.
         promises: the floors of the partitions that start in this page; see `acceptor`.
         watermarks: for each completed partition with evictions: its number, a reserved False, and
@@ -106,12 +100,8 @@ class RelayedRead:
     """A page request that a third node forwards because the direct link is broken.
 
     Attributes:
-        puller: the requesting node.
-        boot: the puller's boot.
-        epoch: the puller's ring epoch.
-        digest: the puller's ring digest.
+        puller: the requesting node, followed by its boot and its ring's epoch and digest.
         source: the owner being asked.
-        request: the forwarded request.
         journal_ends: the boots in the puller's loaded journal, each with its end time; see `Hello`.
         journal_position: see `Hello`.
     """
@@ -131,11 +121,7 @@ class RelayedReply:
     """The answer to a `RelayedRead`, returned through the same relay.
 
     Attributes:
-        puller: the requesting node.
-        source: the answering owner.
-        reply: the forwarded reply.
-        journal_ends: the boots in the source's loaded journal, each with its end time; see `Hello`.
-        journal_position: see `Hello`.
+        journal_ends: with `journal_position`, the source's journal; see `RelayedRead`.
     """
 
     puller: str

@@ -332,14 +332,6 @@ class KeyCell:
             self.end()
 
 
-def check_upgraded(feature: str, outdated: Iterable[str]) -> None:
-    """Raise `CommandError` if there are nodes whose release lacks a feature."""
-    if nodes := sorted(outdated):
-        why = f"{nodes[0]} runs release 0.4.0 or an earlier one"
-        text = f"ERR {feature} need an upgrade of all nodes: {why}"
-        raise CommandError(Problem(text, is_limit=True))
-
-
 def patched_size(string: bytes | bytearray, patches: Patches, value_max: int) -> int:
     """Return the size that a string has with some patches; raises `CommandError` if too large."""
     size_bytes = max(len(string), *(offset + len(part) for offset, part in patches.items()))
