@@ -752,8 +752,7 @@ def test_promises_come_with_the_first_page_of_their_partition(page_bytes):
             assert wanted[0] not in {partition_of(key, SHIFT) for key, _ in page.promised}
         wanted, after = wanted[page.done :], page.after
     assert told == {*made.items()}
-    highest = {partition_of(key, SHIFT): at for key, at in made.items()}
-    assert floors == {*highest.items(), (7, ballot(1000, 1))}, "for owners that know no others"
+    assert floors == {(7, ballot(1000, 1))}
 
 
 def test_retired_registers_come_with_the_last_page_of_their_partition():

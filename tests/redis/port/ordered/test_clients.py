@@ -27,7 +27,7 @@ WHERE = "SENTINEL get-master-addr-by-name mymaster"
 def failing(*errors):
     """Let the next transactions end with these errors; None lets one run."""
     left = iter(errors)
-    return patch.object(OrderedActor, "_refusal_by_peers", lambda *_: next(left, None))
+    return patch.object(OrderedActor, "_own_refusal", lambda *_: next(left, None))
 
 
 @pytest.fixture

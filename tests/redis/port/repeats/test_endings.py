@@ -164,7 +164,7 @@ async def test_the_commands_of_a_closed_client_end_at_an_outage(monkeypatch):
     async with redis_cluster(2) as cluster:
         client, other = await talker_in(16, cluster), await talker_in(16, cluster)
         cluster.network.faults.delay("n1", "n2", 0.01, 0.01)  # the close arrives meanwhile
-        with patch.object(OrderedActor, "_refusal_by_peers", lambda *_: next(errors, None)):
+        with patch.object(OrderedActor, "_own_refusal", lambda *_: next(errors, None)):
             await client.stream.send_all(INCR * 5)
             client.stream.close()
             await trio.sleep(1)
