@@ -2,8 +2,10 @@
 
 import re
 from collections.abc import Iterable
+from functools import cache
 from typing import Final, NamedTuple
 
+from actors._calls.intervals import Intervals
 from actors._calls.search import AROUND_S
 from actors._calls.structure import CallEvent
 from actors._trace import TraceRecord
@@ -65,15 +67,20 @@ class PlaceConditions:
 
     def __init__(self, holds: Iterable[CallEvent], vocabulary: Vocabulary) -> None:
         self._vocabulary = vocabulary
-        self._notes: dict[tuple[str, str], list[CallEvent]] = {}
-        for each in holds:
-            self._notes.setdefault((each.place, each.record.type), []).append(each)
+        self._holds = Intervals(holds)
+        # All moments of a wait ask about the same period.
+        self._during = cache(self._notes_during)
+        self.busy = cache(self._busy)
 
-    def _during(self, place: str, name: str, begin_s: float, end_s: float) -> list[CallEvent]:
-        notes = self._notes.get((place, name), ())
-        return [each for each in notes if each.begin_s <= end_s and each.end_s >= begin_s]
+    def at(self, place: str, at_s: float) -> list[CallEvent]:
+        """Return a place's holds at a moment."""
+        return [x for x in self._holds.during(at_s, at_s) if x.place == place and at_s < x.end_s]
 
-    def busy(self, place: str, begin_s: float, end_s: float) -> Blame | None:
+    def _notes_during(self, place: str, name: str, begin_s: float, end_s: float) -> list[CallEvent]:
+        holds = self._holds.during(begin_s, end_s)
+        return [each for each in holds if each.place == place and each.record.type == name]
+
+    def _busy(self, place: str, begin_s: float, end_s: float) -> Blame | None:
         """Blame a node if it was busy for most of an interval."""
         notes = self._during(place, "Busy", begin_s, end_s)
         busy_s = _covered_s(notes, begin_s, end_s)

@@ -8,11 +8,14 @@ only says where the time passed and, if it was long, that the cause is unknown.
 
 import itertools
 import math
+from bisect import bisect, bisect_left
 from collections import defaultdict
 from collections.abc import Iterator
+from functools import cache
 from typing import Final, NamedTuple
 
 from actors._calls.conditions import MOST, Blame, PlaceConditions, milliseconds
+from actors._calls.intervals import Intervals
 from actors._calls.search import AROUND_S, SILENCE_S
 from actors._calls.structure import (
     HALTS,
@@ -230,28 +233,33 @@ def _legs(
     if trips and not has_end:
         last_s = max(each.end_s for each in trips + waits)
         spans = [(work.begin_s, call_end_s if last_s == math.inf else last_s, False)]
+    first_sent_s = {x.exchanges[0].id: x.begin_s for x in sorted(trips, key=lambda x: -x.begin_s)}
     for begin_s, end_s, is_ok in spans:
         legs = [leg for leg in trips + waits if leg.end_s > begin_s]
+        index = Intervals(legs)
+        edges = sorted(x.begin_s for x in legs), sorted(x.end_s for x in legs)
         prompt_s = math.inf if is_ok else PROMPT_S
         if is_ok and is_coordinator and conditions.was_responsive(work.place, begin_s, end_s):
             prompt_s = NETWORK_MIN_S  # it had nothing to wait for so long but the missing answers
         at_s = end_s
         while at_s > begin_s + SAME_S:  # walk back from the end
-            leg = _leg_before(at_s, legs, prompt_s, hedged)
+            # Only the legs since the last beginning and the last end can matter.
+            since_s = min(_last_before(each, at_s - SAME_S) for each in edges)
+            leg = _leg_before(at_s, index.during(since_s, at_s), prompt_s, hedged)
             if has_end or leg.exchanges or leg.wait:
                 yield leg._replace(begin_s=max(begin_s, leg.begin_s))
             at_s = leg.begin_s
-            is_new_round = any(_begins_round(each, trips, at_s) for each in leg.exchanges)
+            is_new_round = any(
+                each.sends[0].record.kind == "note" and first_sent_s[each.id] >= at_s - PROMPT_S
+                for each in leg.exchanges
+            )
             prompt_s = NEXT_ROUND_S if is_new_round else PROMPT_S
     yield from waits
 
 
-def _begins_round(exchange: PeerExchange, trips: list[_Leg], at_s: float) -> bool:
-    """Whether a node sends this request for the first time at about this moment."""
-    if exchange.sends[0].record.kind != "note":
-        return False
-    same_request = (trip for trip in trips if trip.exchanges[0].id == exchange.id)
-    return not any(trip.begin_s < at_s - PROMPT_S for trip in same_request)
+def _last_before(times_s: list[float], at_s: float) -> float:
+    count = bisect_left(times_s, at_s)
+    return times_s[count - 1] if count else -math.inf
 
 
 def _is_failed_hedge(later: PeerExchange, earlier: PeerExchange, hedged: tuple[str, ...]) -> bool:
@@ -299,8 +307,9 @@ class _CriticalPath:
     """Finds what a call was waiting for at a given time. The result changes only at `moments`."""
 
     def __init__(self, call: CallStructure, end_s: float) -> None:
-        self._holds = call.holds
-        self._covering: dict[tuple[str, float], list[CallEvent]] = {}
+        self._scripts = Intervals(x for x in call.holds if x.record.type == "Execution")
+        self._crashes = Intervals(x for x in call.holds if x.record.kind == "fail")
+        self._network = cache(self._blame_network)
         self._vocabulary = call.vocabulary
         self._conditions = PlaceConditions(call.holds, call.vocabulary)
         self._last_contention = {
@@ -310,14 +319,16 @@ class _CriticalPath:
             if event.record.type in call.vocabulary.contention_waits
         }
         self._legs = {
-            work: list(_legs(work, end_s, call.vocabulary.hedged_requests, self._conditions))
+            work: Intervals(_legs(work, end_s, call.vocabulary.hedged_requests, self._conditions))
             for work in call.works.values()
         }
         self.moments = {at_s for each in call.events for at_s in (each.begin_s, each.end_s)}
 
     def at_work(self, work: PlaceWork, at_s: float, seen: set[PlaceWork]) -> list[Blame]:
         """Return what a place was waiting for at `at_s`, and why. Work in `seen` is skipped."""
-        leg = next((each for each in self._legs[work] if _covers(each, at_s)), None)
+        leg = next(
+            (each for each in self._legs[work].during(at_s, at_s) if _covers(each, at_s)), None
+        )
         if leg is None or work in seen:
             return []
         seen.add(work)
@@ -336,10 +347,8 @@ class _CriticalPath:
         names = {_name_of(actor) for actor in work.actors}
         return [
             Blame.on(each.place, Cause.SCRIPT, f"it was executing a long {each.record.outcome}")
-            for each in self._holds
-            if each.record.type == "Execution"
-            and _name_of(each.record.actor) in names
-            and _explains(each, at_s, until_s)
+            for each in self._scripts.during(at_s, at_s)
+            if _name_of(each.record.actor) in names and _explains(each, at_s, until_s)
         ]
 
     def _in_leg(self, work: PlaceWork, leg: _Leg, at_s: float, seen: set[PlaceWork]) -> list[Blame]:
@@ -429,9 +438,9 @@ class _CriticalPath:
 
     def _crash(self, exchange: PeerExchange, actors: set[str], leg: _Leg) -> Blame | None:
         """Blame a crash at the peer that may have lost the request."""
-        for each in self._holds:
+        for each in self._crashes.during(leg.begin_s, leg.end_s):
             record = each.record
-            if record.kind != "fail" or each.place != exchange.peer or not _covers(leg, each.end_s):
+            if each.place != exchange.peer or not _covers(leg, each.end_s):
                 continue
             is_on_path = (
                 _name_of(record.actor) in self._vocabulary.entry_actors and not exchange.is_answered
@@ -452,7 +461,9 @@ class _CriticalPath:
             exchange.peer, leg.begin_s, leg.end_s, of_requests=coordinates and exchange.is_answered
         )
 
-    def _network(self, exchange: PeerExchange, leg: _Leg, *, is_watched: bool) -> Blame | None:
+    def _blame_network(
+        self, exchange: PeerExchange, leg: _Leg, *, is_watched: bool
+    ) -> Blame | None:
         """Blame the network if its measurements explain the transit time, or nothing else can."""
         conditions = self._conditions
         ends = exchange.sends[0].place, exchange.peer
@@ -494,10 +505,7 @@ class _CriticalPath:
 
     def _holds_at(self, place: str, at_s: float, until_s: float = -math.inf) -> list[CallEvent]:
         """Return a place's holds at `at_s` that can explain a wait until `until_s`."""
-        if (place, at_s) not in self._covering:
-            covering = [x for x in self._holds if x.place == place and _covers(x, at_s)]
-            self._covering[place, at_s] = covering
-        return [x for x in self._covering[place, at_s] if _explains(x, at_s, until_s)]
+        return [x for x in self._conditions.at(place, at_s) if _explains(x, at_s, until_s)]
 
     def _held_up(self, place: str, actors: set[str], at_s: float, until_s: float) -> Blame | None:
         """Return why a node, or one of these actors, could not work at a moment."""
@@ -547,8 +555,8 @@ def _worked_s(exchange: PeerExchange, leg: _Leg) -> float:
     """Return how much of a leg passed between the peer's first and last records of the request."""
     if exchange.work is None:
         return 0.0
-    answers = [each for sent in exchange.work.exchanges.values() for each in sent.answers]
-    ends = [each.end_s for each in exchange.work.events + answers if _covers(leg, each.end_s)]
+    events = [*exchange.work.events, *(each for each, _ in exchange.work.answers)]
+    ends = [each.end_s for each in events if _covers(leg, each.end_s)]
     return max(0.0, max(ends, default=0.0) - max(leg.begin_s, exchange.work.begin_s))
 
 
@@ -568,10 +576,8 @@ def _without_request(work: PlaceWork, at_s: float, vocabulary: Vocabulary) -> Bl
 
     A write whose connection was lost waits for the same node, because no other can deduplicate it.
     """
-    answers = [(x, each.peer) for each in work.exchanges.values() for x in each.answers]
-    earlier = [each for each in answers if each[0].end_s <= at_s]
-    if earlier:
-        answer, peer = max(earlier, key=lambda each: each[0].end_s)
+    if count := bisect(work.answers, at_s, key=lambda each: each[0].end_s):
+        answer, peer = work.answers[count - 1]
         if answer.record.type == "lost":
             return Blame(Cause.NO_ANSWER, (work.place, peer), peer, CONNECTION_LOST)
     is_client = any(each.record.actor == work.place for each in work.events)

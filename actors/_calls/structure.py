@@ -6,10 +6,12 @@ smallest offset that puts them after the requests were sent and before the answe
 
 import math
 from collections import defaultdict
+from functools import cached_property
 from typing import Final
 
 import attrs
 
+from actors._calls.intervals import Intervals
 from actors._calls.search import OF_CALLS, CallRecords, span_of
 from actors._fields import KIND, REASON, TYPE, is_end, is_hold
 from actors._trace import TraceRecord
@@ -82,11 +84,17 @@ class PlaceWork:
         sends = [each.sends[0] for each in self.exchanges.values()]
         return min(each.begin_s for each in self.events + sends)
 
-    @property
+    @cached_property
     def actors(self) -> set[str]:
         """The paths of the actors that did this work."""
         sends = [each.sends[0] for each in self.exchanges.values()]
         return {each.record.actor for each in self.events + sends}
+
+    @cached_property
+    def answers(self) -> list[tuple[CallEvent, str]]:
+        """All answers that it received, oldest first, with their senders."""
+        answers = ((x, each.peer) for each in self.exchanges.values() for x in each.answers)
+        return sorted(answers, key=lambda each: each[0].end_s)
 
     def add_send(self, send: CallEvent, peer: str) -> None:
         """Add a send or resend to the exchange with a peer."""
@@ -151,6 +159,7 @@ class CallStructure:
         self.events = events + self.holds
         for work in self.works.values():
             _backdate_end(work, self.vocabulary.requests)
+        self._deliveries = Intervals(x for x in self.holds if x.record.kind == "deliver")
         self._align_clocks()
         self._assign_halts()
 
@@ -268,8 +277,9 @@ class CallStructure:
         begin_s = work.begin_s
         first_seq = min((each.record.seq for each in work.events), default=math.inf)
         # A backlog is delivered in quick succession, so find the batch by sequence number.
-        for hold in sorted(self.holds, key=lambda each: -each.record.seq):
-            is_there = hold.record.kind == "deliver" and hold.place == work.place
+        batches = self._deliveries.during(begin_s - STEP_S, begin_s)
+        for hold in sorted(batches, key=lambda each: -each.record.seq):
+            is_there = hold.place == work.place
             if is_there and hold.record.seq < first_seq and 0 <= begin_s - hold.end_s < STEP_S:
                 return hold.begin_s
         return begin_s
