@@ -105,8 +105,7 @@ def _lines(
 ) -> Iterator[str]:
     """Return the lines of the selected view of messages or decisions."""
     if args.story:
-        boots = boots_in(args.files, errors=[])  # the streams report the same errors
-        streams = [*streams, story_view.ends_of(boots, wanted)]
+        streams = [*streams, story_view.ends_of(boots_in(args.files), wanted)]
         vocabulary = combined([*(each.header.vocabulary for each in readers), story_view.ENDS])
         episodes = story_view.episodes_in(merged(streams), vocabulary)
         story = story_view.gather(episodes, vocabulary, args.story, args.since, args.until)

@@ -4,7 +4,6 @@ Records are matched by id, never by time. A message is included if a hop names i
 has the call's trace id, or if its handler wrote a record about the call.
 """
 
-import itertools
 from collections import OrderedDict
 from collections.abc import Iterable
 from typing import Final
@@ -31,6 +30,7 @@ from actors._fields import (
     is_end,
     subject_of,
 )
+from actors._trace_files.clocks import causal_shifts
 from actors._trace_files.entries import RECORD, Entry
 from actors._trace_files.writer import DROPPED
 from actors._vocabulary import Vocabulary
@@ -164,13 +164,7 @@ class _Crossings:
     def shifts(self) -> dict[str, float]:
         """Return the smallest offset for each clock so that nothing arrives before it was sent."""
         trips = [(self._sent[way], end) for way, end in self._arrived.items() if way in self._sent]
-        shifts = {place: 0.0 for _, place in itertools.chain(*trips)}
-        for _ in range(len(shifts)):
-            for (sent_s, source), (arrived_s, target) in trips:
-                if source != target:
-                    least_s = sent_s + shifts[source] + TRIP_MIN_S - arrived_s
-                    shifts[target] = max(shifts[target], least_s)
-        return shifts
+        return causal_shifts(trips, TRIP_MIN_S)
 
 
 class _Search:

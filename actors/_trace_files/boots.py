@@ -1,6 +1,7 @@
 """Finds when each boot of a node began and ended, from all the files that it wrote."""
 
 from collections.abc import Iterable
+from contextlib import suppress
 
 import attrs
 
@@ -24,15 +25,12 @@ class TracedBoot:
     """Whether a top-level actor stopped, and no actor ran afterwards."""
 
 
-def boots_in(paths: Iterable[str], errors: list[str]) -> list[TracedBoot]:
-    """Return the boots in the order in which they ended."""
+def boots_in(paths: Iterable[str]) -> list[TracedBoot]:
+    """Return the boots in the order in which they ended. The views report unreadable files."""
     boots: dict[tuple[str, int], TracedBoot] = {}
     for path in paths:
-        try:
-            with TraceReader(path) as reader:
-                _read(reader, boots)
-        except (OSError, TraceFormatError) as error:
-            errors.append(str(error))
+        with suppress(OSError, TraceFormatError), TraceReader(path) as reader:
+            _read(reader, boots)
     return sorted(boots.values(), key=lambda boot: boot.last_s)
 
 

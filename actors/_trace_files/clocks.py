@@ -6,7 +6,8 @@ found by its bytes, which is a hundred times faster than decoding the records.
 """
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from typing import Any, Final
 
@@ -47,6 +48,21 @@ def last_check(read: Callable[[int], bytes], check: ClockCheck) -> ClockCheck:
                 rest.feed(data[found.end() : found.end() + _REST_BYTES])
                 check = check_of((next(rest, None), next(rest, None)), check)
     return check
+
+
+def causal_shifts(
+    trips: Collection[tuple[tuple[float, str], tuple[float, str]]], least_s: float
+) -> defaultdict[str, float]:
+    """Return the smallest offset for each clock with which every trip takes at least `least_s`.
+
+    A trip is the time and place of a cause, and those of its effect.
+    """
+    shifts = defaultdict(float, {place: 0.0 for trip in trips for _, place in trip})
+    for _ in range(len(shifts)):  # one pass per place propagates an offset along any path
+        for (sent_s, source), (arrived_s, target) in trips:
+            if source != target:
+                shifts[target] = max(shifts[target], sent_s + shifts[source] + least_s - arrived_s)
+    return shifts
 
 
 def clock_warnings(checks: Iterable[tuple[str, ClockCheck]]) -> Iterator[str]:

@@ -68,7 +68,7 @@ def resolve_period(
     """
     first_s = last_s = math.nan
     if isinstance(since, TimeOfDay | Age) or isinstance(until, TimeOfDay | Age):
-        boots = boots_in(files, errors=[])  # the view rereads the files and reports errors
+        boots = boots_in(files)
         last_s = boots[-1].last_s if boots else time.time()  # noqa: TID251 - only in the command
         first_s = min((boot.first_s for boot in boots), default=last_s)
     if isinstance(since, Age):

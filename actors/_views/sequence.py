@@ -16,6 +16,7 @@ import attrs
 
 from actors._fields import ACTOR, CAUSE_ID, CHAIN_ID, KIND, MESSAGE_ID, OUTCOME
 from actors._trace import Record
+from actors._trace_files.clocks import causal_shifts
 from actors._trace_files.entries import RECORD, Entry
 from actors._views.lines import time_text
 from actors._views.mermaid import Diagram
@@ -55,29 +56,15 @@ def diagram(entries: Iterable[Entry], chain: int, nodes: set[str]) -> Iterator[s
 
 def _causes_first(entries: list[Entry]) -> list[Entry]:
     """Sort entries by time, correcting for nodes whose clock is behind."""
-    late_s = _clocks_behind(entries)
-    keyed = [(wall_s + late_s[node], number) for number, (wall_s, node, _) in enumerate(entries)]
-    return [entries[number] for _, number in sorted(keyed)]
-
-
-def _clocks_behind(entries: list[Entry]) -> dict[str, float]:
-    """Return how far each node's clock must move forward so that no effect precedes its cause."""
     taken: dict[int, Entry] = {}
     for entry in entries:
-        if entry[RECORD][KIND] in {"deliver", "note"}:
+        if entry[RECORD][KIND] in {"deliver", "note"} and entry[RECORD][MESSAGE_ID]:
             taken.setdefault(entry[RECORD][MESSAGE_ID], entry)
-    edges = []
-    for wall_s, node, record in entries:
-        if record[CAUSE_ID] and record[CAUSE_ID] in taken:
-            cause_s, cause_node, _ = taken[record[CAUSE_ID]]
-            edges.append((cause_node, cause_s, node, wall_s))
-    late_s = dict.fromkeys((node for _, node, _ in entries), 0.0)
-    for _ in late_s:  # one pass per node propagates an offset along any path
-        for cause_node, cause_s, node, wall_s in edges:
-            missing_s = cause_s + late_s[cause_node] - wall_s - late_s[node]
-            if missing_s > 0 and cause_node != node:
-                late_s[node] += missing_s + TICK_S
-    return late_s
+    trips = [
+        (taken[x[CAUSE_ID]][:2], (at_s, node)) for at_s, node, x in entries if x[CAUSE_ID] in taken
+    ]
+    late_s = causal_shifts(trips, TICK_S)
+    return sorted(entries, key=lambda each: each[0] + late_s[each[1]])
 
 
 @attrs.define

@@ -4,6 +4,7 @@ Records are grouped by message id. Application notes about batched requests appe
 they have their own message id, and otherwise as leaves below their cause.
 """
 
+import itertools
 import json
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
@@ -58,23 +59,6 @@ class ChainTree:
     chain: int
     messages: dict[int, Message] = attrs.field(factory=dict)
     left_out: int = 0
-    _records: int = 0
-    _notes: int = 0
-
-    def add(self, entry: Entry) -> None:
-        """Add a record, or only count it once `RECORDS_MAX` is reached."""
-        if self._records >= RECORDS_MAX:
-            self.left_out += 1
-            return
-        self._records += 1
-        key = entry[RECORD][MESSAGE_ID]
-        if key == 0:
-            self._notes += 1
-            key = -self._notes  # a leaf of its own
-        message = self.messages.get(key)
-        if message is None:
-            message = self.messages[key] = Message(entry[RECORD][MESSAGE_ID])
-        message.add(entry)
 
     def walk(self) -> Iterator[tuple[int, Message]]:
         """Yield (depth, message) pairs, with causes before effects and older siblings first."""
@@ -101,8 +85,11 @@ class ChainTree:
 def gather(entries: Iterable[Entry], chain: int) -> ChainTree:
     """Build the tree for one trace id."""
     tree = ChainTree(chain)
-    for entry in entries:
-        tree.add(entry)
+    stream = iter(entries)
+    for number, entry in enumerate(itertools.islice(stream, RECORDS_MAX), 1):
+        message_id = entry[RECORD][MESSAGE_ID]  # a note without one is a leaf of its own
+        tree.messages.setdefault(message_id or -number, Message(message_id)).add(entry)
+    tree.left_out = sum(1 for _ in stream)
     return tree
 
 

@@ -18,14 +18,14 @@ def add(trace, at, kind, actor, message_id=0, *, cause=0, chain=CHAIN, type_name
     ))  # fmt: skip
 
 
-def log(node="n1", *, prefix=1, anchor_s=1000.0, boot_id=1):
+def log(node="n1", *, prefix=1, anchor_s=1000.0, boot_id=1, vocabulary=VOCABULARY):
     return TraceLog(
         node,
         prefix=prefix,
         clock=lambda: 0.0,
         anchor_s=anchor_s,
         boot_id=boot_id,
-        vocabulary=VOCABULARY,
+        vocabulary=vocabulary,
     )
 
 

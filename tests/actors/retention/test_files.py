@@ -43,7 +43,7 @@ async def test_a_sample_has_its_share_and_all_slow_and_failed_requests_once(tmp_
 
 @virtual()
 async def test_a_sample_has_its_share_of_messages_and_all_that_is_rare(tmp_path):
-    trace = log()
+    trace = log(vocabulary=None)
     rare = [("decision", "suspects"), ("fault", ""), ("note", "Stall"), ("restart", "")]
     async with writing(tmp_path / "n1", trace, sample=0.1):
         for _ in range(1_000):
@@ -58,7 +58,7 @@ async def test_a_sample_has_its_share_of_messages_and_all_that_is_rare(tmp_path)
 @pytest.mark.slow
 @virtual()
 async def test_full_files_rotate_and_a_follower_misses_nothing(tmp_path):
-    trace = log()
+    trace = log(vocabulary=None)
     path = tmp_path / "n1.trace"
     path.touch(0o600)
     followed = []
@@ -80,7 +80,7 @@ async def test_full_files_rotate_and_a_follower_misses_nothing(tmp_path):
 
 @virtual()
 async def test_a_sample_has_all_handlers_that_failed(tmp_path):
-    trace = log()
+    trace = log(vocabulary=None)
     async with writing(tmp_path / "n1", trace, sample=0.0):
         handled(trace, 1.0, PATH, trace.new_id())
         add(trace, 2.0, "fail", PATH, trace.new_id())
@@ -91,7 +91,7 @@ async def test_a_sample_has_all_handlers_that_failed(tmp_path):
 @virtual()
 async def test_rotation_leaves_other_files_alone(tmp_path, name):
     """A file of the user takes one of the names that the writer uses, and keeps its content."""
-    trace = log()
+    trace = log(vocabulary=None)
     path = tmp_path / "n1.trace"
     other = tmp_path / name
     async with writing(path, trace, file_bytes_max=500, older_files=2):
@@ -128,7 +128,7 @@ def copy_and_remove(path, saved):
 )
 @virtual()
 async def test_tracing_goes_on_when_another_program_rotates_the_file(tmp_path, rotate):
-    trace = log()
+    trace = log(vocabulary=None)
     path = tmp_path / "n1.trace"
     path.touch(0o600)
     saved = [tmp_path / f"n1.trace.{number}" for number in range(3)]
@@ -148,7 +148,7 @@ async def test_tracing_goes_on_when_another_program_rotates_the_file(tmp_path, r
 
 @virtual()
 async def test_an_emptied_file_gets_its_header_even_if_the_sample_takes_nothing(tmp_path):
-    trace = log()
+    trace = log(vocabulary=None)
     path = tmp_path / "n1.trace"
     async with writing(path, trace, sample=0.0):
         os.truncate(path, 0)
@@ -161,7 +161,7 @@ async def test_an_emptied_file_gets_its_header_even_if_the_sample_takes_nothing(
 @virtual()
 async def test_failed_calls_are_listed_with_a_warning_about_dropped_records(tmp_path, capsys):
     """Twice, 15 calls meet a buffer of 10 records: 20 are written, and 10 are dropped."""
-    trace = log()
+    trace = log(vocabulary=None)
     async with writing(tmp_path / "n1", trace, buffer_max=10):
         for _ in range(2):
             for _ in range(15):
