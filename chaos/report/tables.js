@@ -17,8 +17,7 @@ function drawMemberTable() {
 function memberRow(name, spans, states) {
   const time = (wanted) => spans.filter(([, , state]) => state === wanted)
     .reduce((sum, [from_s, until_s]) => sum + until_s - from_s, 0);
-  const sums = states.map(time).map((sum) => (sum || ""));
-  return [name, spans[spans.length - 1][2], spans.length - 1, ...sums];
+  return [name, spans[spans.length - 1][2], spans.length - 1, ...states.map(time)];
 }
 
 function drawCounters() {

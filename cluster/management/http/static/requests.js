@@ -14,7 +14,7 @@ export class RequestsPage {
   constructor() {
     this.parts = [
       new Part("Busiest clients", "/dist/busiest_clients", BUSIEST, busiest, "No client has sent requests in the last seconds."),
-      new Part("Hot keys", "/dist/hot_keys", HOT, hottest, "No hot keys: there were too few requests in the last 10 s."),
+      new Part("Hot keys", "/dist/hot_keys", HOT, hottest, "No key was used often in the last 10 s."),
       slowRequests(),
       new Part("Large keys", "/dist/large_keys", LARGE, largest, "There are no keys."),
     ];

@@ -93,6 +93,15 @@ def test_a_large_push_opens_and_hides_no_other_cause(page, cluster, ordered):
     page.get_by_text(re.compile("^This call .*waited")).wait_for()
 
 
+def test_the_cells_of_slow_requests_do_not_overlap_on_a_phone(page, cluster, ordered):
+    ordered.rpush("overlap", *range(3000))
+    page.set_viewport_size(PHONE)
+    page.goto(cluster.url("requests"))
+    cells = page.locator("[data-label=Client]")
+    cells.first.wait_for()
+    assert cells.evaluate_all("all => all.every((x) => x.scrollWidth <= x.clientWidth + 1)")
+
+
 def test_hot_keys_are_those_of_the_last_seconds(page, cluster, cache):
     for _ in range(1500):
         cache.get("earlier")
