@@ -35,6 +35,10 @@ class NoRoom(ConnectionLost):
     """The node replied that it cannot take another connection."""
 
 
+class NoSlot(HandshakeRefused):
+    """The node said in the handshake that it cannot take another client."""
+
+
 class NoAnswer(ConnectionLost):
     """The connection attempt timed out."""
 
@@ -48,6 +52,7 @@ _CAUSES: Final = {
     NotListening: DialCause.NOT_LISTENING,
     NoAnswer: DialCause.NO_ANSWER,
     NoRoom: DialCause.NO_ROOM,
+    NoSlot: DialCause.NO_ROOM,
     HandshakeRefused: DialCause.HANDSHAKE,
 }
 

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from cluster.errors import HandshakeRefused, ProtocolError, Unauthorized
+from cluster.net.dial_causes import NoSlot
 from cluster.wire.client_messages import FrameHeader, ProtocolFailure
 from cluster.wire.codec import Codec
 from cluster.wire.handshake import ROLE_CLIENT, Challenge, Hello, Reject, Welcome, objection
@@ -150,4 +151,6 @@ def _refusal(answer: Reject, text: str) -> HandshakeRefused:
         return OutdatedBootError(text, answer.known_boot, answer.namesake)
     if answer.namesake or answer.taken:
         return DuplicateNodeIdError(text, answer.namesake, taken=answer.taken)
+    if answer.is_full:
+        return NoSlot(text)
     return DialledSelfError(text) if answer.myself else HandshakeRefused(text)

@@ -124,7 +124,7 @@ class ProblemCode(_Code):
     LONG_ROUND_TRIP = Term("has long round trips", "with")
     LOW_BANDWIDTH = Term("has too little bandwidth", "with")
     SHORT_OF_CPU = Term("is short of CPU time")
-    OFTEN_STALLS = Term("often stalls", kind="short_of_cpu")
+    OFTEN_STALLS = Term("often stalls")
     OVERLOADED = Term("refuses requests")
     LONG_SCRIPT = Term("runs a long script")
     NO_LUA = Term("refuses scripts")

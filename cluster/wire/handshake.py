@@ -234,6 +234,7 @@ class Reject:
         namesake: the address of another running node with the dialler's id, if any.
         taken: whether the answering node has that id itself, and keeps it.
         is_unknown: whether the dialler was refused because it is not authenticated.
+        is_full: whether the node has no room for another connection of this client.
     """
 
     reason: str
@@ -242,6 +243,7 @@ class Reject:
     namesake: str = ""
     taken: bool = False
     is_unknown: bool = False
+    is_full: bool = False
 
 
 @attrs.frozen(kw_only=True)

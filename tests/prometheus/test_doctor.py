@@ -5,6 +5,7 @@ When an alert comes, `hypercache doctor` is the first thing to run.
 
 import re
 
+import attrs
 import pytest
 
 from cluster.management.diagnosis.checks import diagnose
@@ -38,7 +39,10 @@ SEEN = {
     "HyperCacheCopiesStuck": seen_by("n1", warming=3, ready=False, reason="recovering 3 of 9"),
     "HyperCacheLinkDown": seen_by("n1", "alive alive unreachable"),
     "HyperCacheActorUnhealthy": seen_by("n1", node="n1", actor_problems=[STUCK]),
-    "HyperCacheNodeSlow": counted({"loop_lag_seconds": timers(*[0.08] * 20)}),
+    "HyperCacheNodeSlow": attrs.evolve(
+        counted({"loop_lag_seconds": timers(*[0.08] * 20)}),
+        samples={"n1": minutes(1, busy=0.7, cpu_s=3.5)},
+    ),
     "HyperCacheNoHeadroom": loaded(0.9, 0.33, 0.33),
     "HyperCacheContainerFull": in_container(425),
     "HyperCacheNodeSuspected": counted({"refutations_total": 20}),

@@ -1,7 +1,6 @@
 """The command `story`: a timeline of the recent problems and decisions of the running nodes."""
 
 import argparse
-import datetime as dt
 import math
 from collections.abc import Callable
 from typing import Final, TypeAlias
@@ -21,7 +20,7 @@ from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
 from cluster.errors import ConfigError
 from cluster.management.control.story import story_episodes
-from cluster.management.diagnosis.answers import Answer
+from cluster.management.diagnosis.answers import Answer, time_text
 from cluster.parsing.values import between, duration_s, whole
 from cluster.services.vocabulary import VOCABULARY, Decision
 
@@ -78,7 +77,7 @@ async def _story(shell: Shell, arguments: argparse.Namespace) -> int:
             gaps[answer.member.id] = gap
     for node, gap in gaps.items():
         shell.output.remark(f"{node} {gap}")
-    warnings = [*clock_warnings((x["node"], ClockCheck(*x.get("clock", ()))) for x in bodies)]
+    warnings = [*clock_warnings((x["node"], ClockCheck(*x["clock"])) for x in bodies)]
     for each in warnings:
         shell.output.remark(each)
     if story.is_cut:
@@ -101,13 +100,10 @@ def _gap_in(answer: Answer, episodes: list[Episode], since_s: float, *, needs_pa
     if answer.body is None:
         return f"does not answer, so its decisions are missing: {answer.error}"
     if (until_s := answer.body["dropped_until_s"]) is not None and until_s >= since_s:
-        return f"no longer has its decisions from before {_utc_text(until_s)}"
+        return f"no longer has its decisions from before {time_text(int(until_s * 1000))}"
     starts = (x for x in episodes if x.code == Decision.STARTS.code and answer.member.id in x.nodes)
     for at_s in (each.since_s for each in starts):
         if needs_past and at_s > since_s:
-            return f"started at {_utc_text(at_s)}: any earlier decisions are only in trace files"
+            started = time_text(int(at_s * 1000))
+            return f"started at {started}: any earlier decisions are only in trace files"
     return ""
-
-
-def _utc_text(wall_s: float) -> str:
-    return f"{dt.datetime.fromtimestamp(wall_s, dt.UTC):%Y-%m-%d %H:%M:%S} UTC"

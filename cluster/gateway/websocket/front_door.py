@@ -475,7 +475,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
                 health_flags=self._options.access_control.turns.health_flags(),
                 distant=self._distant,
             )
-            return welcome if refusal is None else Reject(refusal)
+            return welcome if refusal is None else Reject(refusal, is_full=True)
         return answer
 
     def _journal_refusal(self, hello: Hello) -> int:

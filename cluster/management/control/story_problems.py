@@ -55,7 +55,7 @@ def _is_past_start(before: NodeAnswers, now: NodeAnswers) -> bool:
     return had_quorum or bool(now.away) or now.uptime_s >= START_S
 
 
-def _lacks_cpu(before: NodeAnswers, now: NodeAnswers) -> bool:
+def _is_delayed(before: NodeAnswers, now: NodeAnswers) -> bool:
     has_more_late_timers = now.has_late_timers and now.late_timers > before.late_timers
     latest = attrs.evolve(now, samples=now.samples[-WINDOW:])
     return has_more_late_timers or latest.cpu_wait_share >= BUSY_SHARE
@@ -67,7 +67,8 @@ _RULES: Final[dict[str, _Rule]] = {
     Check.PROBES: _Rule(ProblemCode.LATE_PROBES, _grows("member_recent_late_probes")),
     Check.DISTANCE: _Rule(ProblemCode.LONG_ROUND_TRIP, _was_distant),
     Check.BANDWIDTH: _Rule(ProblemCode.LOW_BANDWIDTH, _grows("member_recent_queued_probes")),
-    Check.CPU: _Rule(ProblemCode.SHORT_OF_CPU, _lacks_cpu),
+    Check.CPU: _Rule(ProblemCode.SHORT_OF_CPU, _is_delayed),
+    Check.STALLS: _Rule(ProblemCode.OFTEN_STALLS, _is_delayed),
     Check.REFUSALS: _Rule(
         ProblemCode.OVERLOADED, lambda _, now: any(x.shed for x in now.samples[-1:])
     ),
@@ -119,10 +120,7 @@ def problems_of(
             rule = _RULES.get(finding.check)
             if rule and finding.word != "ok" and rule.is_current(before, node):
                 others = [each for each in finding.nodes if each != node.id]
-                is_stall = rule.problem is ProblemCode.SHORT_OF_CPU and not node.was_busy
-                yield NodeProblem(
-                    ProblemCode.OFTEN_STALLS if is_stall else rule.problem, finding.seen, others
-                )
+                yield NodeProblem(rule.problem, finding.seen, others)
 
 
 def _disk_problems(own: Situation, node: NodeAnswers) -> Iterator[NodeProblem]:

@@ -137,16 +137,17 @@ def for_late_answers(situation: Situation) -> str:
     A node with a bad network accuses healthy ones. So only `late_places` names the place.
     A late probe does not show why it was late.
     """
-    general = "check these nodes for process pauses, packet loss and a lack of bandwidth"
+    faults = "packet loss, connection resets or a lack of bandwidth"
+    general = f"check these nodes for process pauses, {faults}"
     if situation.is_late_everywhere:
         slower = with_restarts(
             situation, "raise --probe-timeout on all nodes if their network is slow"
         )
         return joined(general, slower)
     steps = [
-        f"look for packet loss or a lack of bandwidth at {each.nodes[0]}, and for process pauses"
+        f"look for {faults} at {each.nodes[0]}, and for process pauses"
         if len(each.nodes) == 1
-        else f"look for packet loss or a lack of bandwidth between {' and '.join(each.nodes)}"
+        else f"look for {faults} between {' and '.join(each.nodes)}"
         for each in situation.late_places
     ]
     return joined(named(steps) or f"if these numbers grow, {general}", "do not restart any node")
@@ -174,7 +175,9 @@ def for_cuts(situation: Situation) -> str:
     if situation.refusals:
         return joined(_for_refusals(situation), keep_running(situation))
     broken = [each for each in situation.cuts if each.cause is not DialCause.NO_ROOM]
-    mending = f"{_mending(broken)}: check firewalls, --advertise, and the logs of both sides"
+    slow = "its bandwidth and packet loss, since its last answers were slow, and then "
+    suspects = f"{slow * situation.has_slow_cuts}firewalls, --advertise, and the logs of both sides"
+    mending = f"{_mending(broken)}: check {suspects}"
     return joined(
         MAKING_ROOM if len(broken) < len(situation.cuts) else "",
         mending if broken else "",

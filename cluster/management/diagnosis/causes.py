@@ -82,20 +82,24 @@ def _outage_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Ru
         yield _Rule(fault, (Check.RINGS, Check.READY, Check.QUORUMS, *failures))
     yield _Rule(Check.LINKS, (Check.MEMBERS,), situation.that_are(Presence.REFUSING))
     yield _Rule(Check.LINKS, (Check.SUSPICIONS,))
-    yield _Rule(
-        Check.LINKS, (Check.PROBES,), {end for x in situation.cuts for end in (x.source, x.target)}
-    )
+    ends = {end for x in situation.cuts for end in (x.source, x.target)}
+    yield _Rule(Check.LINKS, (Check.PROBES,), ends)
+    if situation.has_slow_cuts:
+        yield _Rule(Check.LINKS, (Check.DISTANCE, Check.CLIENTS), ends)
     yield _Rule(Check.MEMBERS, (Check.CHANGE, Check.PROBES), situation.missed)
-    absent = {situation.address_of(each) for each in situation.missed}
+    absent = {situation.address_of(each) for each in (*situation.missed, *situation.without_room)}
     if all(each.member.address in absent for each in situation.survey.unreachable):
         yield _Rule(Check.MEMBERS, (Check.TARGETS,))
     yield _Rule(Check.MEMBERS, (Check.CLIENTS,), situation.without_room)
     yield _Rule(Check.READY, (Check.QUORUMS,))
+    yield _Rule(Check.CRASHES, failures)
+    if situation.late_disks:  # their coordinators cannot answer either
+        yield _Rule(Check.DISKS, (Check.CLIENTS, *failures))
 
 
 def _load_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Rule]:
     """A shortage that is over explains only the symptoms that are counted over several minutes."""
-    recent = [each.id for each in situation.short_of_cpu if each.was_busy]
+    recent = [each.id for each in situation.short_of_cpu]
     current = [each.id for each in situation.short_of_cpu if each.is_busy]
     hosts = {host_of(situation.address_of(each)) for each in current}
     hidden = situation.that_are(Presence.HIDDEN)
@@ -108,6 +112,10 @@ def _load_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Rule
     )
     if recent:  # a slow node also suspects healthy ones, and makes their requests time out
         yield _Rule(Check.CPU, (Check.SUSPICIONS, *failures))
+    stalling = {each.id for each in situation.stalling}
+    yield _Rule(Check.STALLS, (Check.PROBES, Check.PACE, Check.REFUSALS, Check.CLIENTS), stalling)
+    if all(stalling & {*link} for link in situation.distant_links):
+        yield _Rule(Check.STALLS, (Check.DISTANCE,))
     yield _Rule(Check.MEMBERS, (Check.PROBES,), hidden)
     yield _Rule(Check.MEMBERS, (Check.HEADROOM,))  # only the nodes that answer count as capacity
     yield _Rule(Check.REFUSALS, (Check.HEADROOM,))

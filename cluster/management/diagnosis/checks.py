@@ -1,6 +1,6 @@
 """Runs all checks of a cluster: `diagnose` turns the answers of its nodes into findings."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.management.diagnosis.actor_checks import check_actors
@@ -117,27 +117,9 @@ def _clocks(answered: Sequence[Answer], nodes: Sequence[NodeAnswers]) -> Finding
     spread_ms = max(offsets.values()) - min(offsets.values())
     seen = f"{spread_ms:.0f} ms apart at most (give or take {uncertainty_ms:.0f} ms)"
     is_off = spread_ms - uncertainty_ms > limit_ms
-    wrong = f"{seen}: {_who_is_off(offsets, limit_ms)}" if is_off else ""
+    by_time = sorted(offsets, key=offsets.__getitem__)  # only the nodes tell which one is wrong
+    wrong = f"{seen}: {by_time[0]} is behind, {by_time[-1]} is ahead" if is_off else ""
     return judged(Check.CLOCKS, wrong, advice, seen, headline=headline)
-
-
-def _who_is_off(offsets: Mapping[str, float], limit_ms: float) -> str:
-    """Name the nodes whose clocks are wrong if most agree, else those with the extreme clocks."""
-    median_ms = sorted(offsets.values())[(len(offsets) - 1) // 2]
-    wrong = {
-        node_id: offset_ms - median_ms
-        for node_id, offset_ms in offsets.items()
-        if abs(offset_ms - median_ms) > limit_ms
-    }
-    if 2 * len(wrong) >= len(offsets) or not wrong:
-        earliest = min(offsets, key=offsets.__getitem__)
-        latest = max(offsets, key=offsets.__getitem__)
-        return f"{earliest} is behind, {latest} is ahead"
-    texts = (
-        f"{node_id} is {'ahead of' if off_ms > 0 else 'behind'} the others"
-        for node_id, off_ms in wrong.items()
-    )
-    return named(texts, ", ")
 
 
 def _offset_ms(answer: Answer) -> float:

@@ -266,7 +266,7 @@ def _disks(situation: Situation) -> Finding:
         headlines.append(nodes_that(without, "has no disk", "have no disk"))
         advice.append(with_restarts(situation, "give --data-dir to the nodes that lack it"))
     return judged(
-        "disks keep what nodes hold",
+        Check.DISKS,
         named(seen),
         "; ".join(advice),
         "with --data-dir",

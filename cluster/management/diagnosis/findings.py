@@ -25,6 +25,8 @@ class Check(enum.StrEnum):
     CONNECTIONS = "there is room for connections"
     CONTAINERS = "nodes fit into their containers"
     CPU = "nodes are not overloaded"
+    CRASHES = "nodes keep running"
+    DISKS = "disks keep what nodes hold"
     DISTANCE = "nodes are close to each other"
     EVENT_OPTIONS = "one setting for keyspace events"
     HEADROOM = "the others can take the load of a node"
@@ -44,6 +46,7 @@ class Check(enum.StrEnum):
     RELEASES = "one release"
     REQUESTS = "requests succeed"
     RINGS = "one ring on all nodes"
+    STALLS = "nodes do not stall"
     SUSPICIONS = "no running node is taken for dead"
     TARGETS = "targets answer"
 

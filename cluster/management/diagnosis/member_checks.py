@@ -26,12 +26,12 @@ def _crashes(situation: Situation) -> Iterator[Finding]:
     if crashes:
         span = age_text(CRASHES_S)
         yield judged(
-            "nodes keep running",
+            Check.CRASHES,
             named(f"{node} has crashed {count} times in {span}" for node, count in crashes.items()),
             advice.for_crashes(list(crashes)),
             headline=nodes_that(crashes, "keeps crashing", "keep crashing"),
             is_warning=True,
-        )
+        ).about(crashes)
 
 
 def _late_probes(situation: Situation) -> Iterator[Finding]:
@@ -41,7 +41,7 @@ def _late_probes(situation: Situation) -> Iterator[Finding]:
         return
     nodes = [node for each in places if len(each.nodes) == 1 for node in each.nodes]
     links = [" and ".join(each.nodes) for each in places if len(each.nodes) > 1]
-    headline = f"The link between {named(links)} is slow or loses packets"
+    headline = f"The link between {named(links)} is slow or unreliable"
     if situation.is_late_everywhere:
         headline = "Nodes often answer each other late"
     elif nodes:
@@ -57,7 +57,7 @@ def _late_probes(situation: Situation) -> Iterator[Finding]:
 
 
 def _clients(situation: Situation) -> Iterator[Finding]:
-    """Check for members that nodes reach, and their Python clients do not."""
+    """Check for members that answer nodes, but not all Python clients."""
     hosts: dict[str, int] = {}
     for node in situation.nodes:
         for member, count in node.by_label("member_cut_off_hosts", "node").items():
@@ -67,14 +67,13 @@ def _clients(situation: Situation) -> Iterator[Finding]:
         return
     members = sorted(hosts)
     names = named(members, ", ")
-    predicate = "cannot be reached by some clients"
     yield judged(
         Check.CLIENTS,
-        named(f"{x} is unreachable for clients on {_hosts_text(hosts[x])}" for x in members),
-        f"if this lasts, check the network from the clients to {names} (hypercache story names "
-        "their hosts), and the logs there; "
-        "if they are meant to use only the other nodes, do nothing; do not restart any node",
-        headline=nodes_that(members, predicate, predicate),
+        named(f"clients on {_hosts_text(hosts[x])} get no answers from {x}" for x in members),
+        "unless requests wait there for a slow disk or peer, check the network from the clients "
+        f"to {names} (hypercache story names their hosts), and the logs there; if they are meant "
+        "to use only the other nodes, do nothing; do not restart any node",
+        headline=nodes_that(members, "does not answer some clients", "do not answer some clients"),
         is_warning=True,
     ).about(members)
 

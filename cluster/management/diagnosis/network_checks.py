@@ -1,7 +1,7 @@
 """Checks of `hypercache doctor` for distant nodes and slow links.
 
-Distance delays every probe, so it shows in the shortest round trip. A slow link delays the probes
-that queue behind large messages. A busy node can cause both, so its links are not judged.
+Distance delays every probe, so it shows in the shortest round trip, as does a steady queue. Only
+probes behind large messages prove a slow link. A busy node can cause both, so it is not judged.
 """
 
 from collections.abc import Iterator
@@ -27,14 +27,13 @@ def check_network(situation: Situation) -> Iterator[Finding]:
     }
     if distant:
         in_all = set.intersection(*map(set, distant))
+        place = f"to {min(in_all)}" if len(in_all) == 1 else "between nodes"
         yield judged(
             Check.DISTANCE,
             named(f"{a} to {b}: {s * 1000:.0f} ms round trip" for (a, b), s in distant.items()),
-            f"if this distance is intended, adapt the timeouts ({GUIDE}), otherwise check the "
-            "routes, and whether the links are saturated; do not restart any node",
-            headline=f"Node {min(in_all)} is distant"
-            if len(in_all) == 1
-            else "Nodes are far apart",
+            "check whether these links lack bandwidth, and their routes; if the distance is "
+            f"intended, adapt the timeouts ({GUIDE}); do not restart any node",
+            headline=f"Round trips {place} are long",
             is_warning=True,
         ).about(sorted(in_all or set[str]().union(*distant)))
     queued = situation.by_link("member_recent_queued_probes", sum)

@@ -177,9 +177,9 @@ class NodeAnswers:
         return median([*[0.0] * WINDOW, *medians_s][-WINDOW:])
 
     @property
-    def was_busy(self) -> bool:
-        """Whether it was busy at any time in the last ten minutes."""
-        return self.is_busy or _peak([each.busy or 0.0 for each in self.samples]) >= BUSY_SHARE
+    def peak_busy(self) -> float:
+        """The peak share of time in the last ten minutes in which it was busy."""
+        return _peak([each.busy or 0.0 for each in self.samples])
 
     @property
     def cpu_wait_share(self) -> float:

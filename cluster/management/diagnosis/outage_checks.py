@@ -76,6 +76,8 @@ def _links(situation: Situation) -> Finding:
     if len(sides) == 1:
         [(isolated, others)] = sides.items()
         headline = f"Node {isolated} is cut off from {named(others, ', ')}"
+        if len(others) == 1:  # either end may be at fault
+            sides[others[0]] = [isolated]
     if one_way := situation.one_way_cuts:
         headline = _one_way_text(one_way)
     if odd := advice.odd_nodes(situation):

@@ -165,14 +165,8 @@ class Situation:
 
     @property
     def leaders(self) -> set[str]:
-        """The ids of the nodes that lead ordered databases.
-
-        A busy leader may not answer `databases` in time, so its metric counts too.
-        """
-        answer = self.survey.databases
-        rows = answer.body["databases"] if answer and answer.body else ()
-        by_metric = {each.id for each in self.nodes if each.metric("ordered_led")}
-        return by_metric | {each["leader"] for each in rows if each.get("leader")}
+        """The ids of the nodes that lead ordered databases."""
+        return {each.id for each in self.nodes if each.metric("ordered_led")}
 
     @property
     def crashing(self) -> dict[str, int]:
@@ -191,6 +185,16 @@ class Situation:
 
     @property
     def short_of_cpu(self) -> list[NodeAnswers]:
+        """The `delayed` nodes whose load explains that."""
+        return [each for each in self.delayed if each.peak_busy >= BUSY_SHARE]
+
+    @property
+    def stalling(self) -> list[NodeAnswers]:
+        """The other `delayed` nodes. Late timers, and the refusals after them, show no shortage."""
+        return [each for each in self.delayed if each.peak_busy < BUSY_SHARE]
+
+    @property
+    def delayed(self) -> list[NodeAnswers]:
         """The nodes whose timers fire late, or that recently had to wait for a core.
 
         Timer lag is counted since the start, so on an old node it does not reveal a new shortage.
@@ -249,6 +253,17 @@ class Situation:
         places = self.late_places
         involved = {node_id for each in places for node_id in each.nodes}
         return len(places) > 1 and 2 * len(involved) >= len(self.survey.statuses)
+
+    @property
+    def has_slow_cuts(self) -> bool:
+        """Whether all cuts are links whose last answers were slow, and where no dial has failed."""
+        by_id = {each.id: each for each in self.nodes}
+        return bool(self.cuts) and all(
+            by_id[x.source].by_label("peer_round_trip_seconds", "node").get(x.target, 0)
+            >= DISTANT_S
+            and not by_id[x.source].dial_failure(self.address_of(x.target))
+            for x in self.cuts
+        )
 
     @property
     def refusals(self) -> list[Cut]:

@@ -37,6 +37,7 @@ def check_traffic(situation: Situation) -> Iterator[Finding]:
     nodes = situation.nodes
     yield _failures(situation)
     yield _load(situation)
+    yield from _stalls(situation)
     yield _suspicions(situation)
     yield _hints(situation)
     yield _comparisons(situation)
@@ -81,7 +82,7 @@ def _load(situation: Situation) -> Finding:
     seen = [
         f"{x.id} had no core available for up to {100 * starved[x.id]:.0f} % of the time"
         if x.id in starved
-        else f"{x.id}: timers fire {x.percentile('loop_lag_seconds', 'p99') * 1000:.0f} ms late"
+        else _lag_text(x)
         for x in nodes
     ]
     advice = (
@@ -93,12 +94,23 @@ def _load(situation: Situation) -> Finding:
     else:
         advice += f"if a node uses a whole core: {for_load(situation, ids)}"
     headline = nodes_that(ids, "has been short of CPU time", "have been short of CPU time")
-    if not any(each.was_busy for each in nodes):  # late timers alone do not show a shortage
+    well, passed = "no node is both late and busy", "Nodes have enough CPU time"
+    return _warning(Check.CPU, seen, advice, well, headline, passed=passed).about(ids)
+
+
+def _stalls(situation: Situation) -> Iterator[Finding]:
+    if nodes := situation.stalling:
+        ids = [each.id for each in nodes]
+        advice = (
+            "no overload was measured: look for process pauses, swapping, CPU limits and slow "
+            "handlers on these nodes (docs/alerts/HyperCacheNodeSlow.md)"
+        )
         headline = nodes_that(ids, "has often stalled", "have often stalled")
-    well = "timers fire on time"
-    passed = "Nodes have enough CPU time"
-    check = Check.CPU
-    return _warning(check, seen, advice, well, headline, passed=passed).about(ids)
+        yield _warning(Check.STALLS, [*map(_lag_text, nodes)], advice, "", headline).about(ids)
+
+
+def _lag_text(node: NodeAnswers) -> str:
+    return f"{node.id}: timers fire {node.percentile('loop_lag_seconds', 'p99') * 1000:.0f} ms late"
 
 
 def _suspicions(situation: Situation) -> Finding:

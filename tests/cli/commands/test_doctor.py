@@ -122,7 +122,7 @@ ILL = {
     ),
     "clocks agree": (
         survey(statuses=with_second(status("n2", wall_ms=1_000_400))),
-        "400 ms apart at most (give or take 2 ms): n2 is ahead of the others",
+        "400 ms apart at most (give or take 2 ms): n1 is behind, n2 is ahead",
         "time service",
     ),
     "one release": (

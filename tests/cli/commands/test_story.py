@@ -53,7 +53,13 @@ async def run(*answers, flags=""):
 
 
 async def test_each_node_whose_decisions_are_missing_is_named():
-    forgetful = {"node": "n1", "anchor_s": 0.0, "dropped_until_s": 1_700_000_000.0, "records": []}
+    forgetful = {
+        "node": "n1",
+        "anchor_s": 0.0,
+        "dropped_until_s": 1_700_000_000.0,
+        "records": [],
+        "clock": ["agreed", 0],
+    }
     forgetful["now_s"] = 1_700_000_001.0
     ran = await run(forgetful, forgetful | {"dropped_until_s": None}, Unavailable("no route"))
     assert ran.err.splitlines()[:2] == [
@@ -113,7 +119,13 @@ async def test_a_clean_shutdown_is_not_a_network_failure():
 )
 async def test_a_period_chooses_the_lines_by_the_clock_of_the_cluster(flags, minutes):
     records = [TraceRecord(*record(60 * at, "n1", "trusts")[1]) for at in (5, 30, 55)]
-    body = {"node": "n1", "anchor_s": MIDNIGHT_S, "dropped_until_s": None, "records": []}
+    body = {
+        "node": "n1",
+        "anchor_s": MIDNIGHT_S,
+        "dropped_until_s": None,
+        "records": [],
+        "clock": ["agreed", 0],
+    }
     body["now_s"] = MIDNIGHT_S + 3600
     ran = await run(body | {"records": [*map(trace_row, records)]}, body, body, flags=flags)
     if minutes is None:
@@ -140,19 +152,15 @@ async def test_a_wrong_clock_is_corrected_and_named():
     assert warning in ran.err
 
 
-async def test_the_times_of_a_release_without_correction_get_a_warning():
-    bodies = [
-        {"node": node, "anchor_s": 0.0, "dropped_until_s": None, "records": []} | more
-        for node, more in {"n1": {"clock": ["agreed", 0]}, "n2": {}}.items()
-    ]
-    ran = await run(*bodies, Unavailable("no route"), flags="--limit 1")
-    [warning] = json.loads(ran.out)["warnings"]
-    assert re.findall(r"n\d", warning) == ["n2"]
-
-
 @pytest.mark.parametrize("error_s", [-3600, 3600])
 async def test_an_uncorrected_clock_does_not_hide_the_lines_of_other_nodes(error_s):
-    body = {"node": "n1", "anchor_s": MIDNIGHT_S, "dropped_until_s": None, "records": []}
+    body = {
+        "node": "n1",
+        "anchor_s": MIDNIGHT_S,
+        "dropped_until_s": None,
+        "records": [],
+        "clock": ["agreed", 0],
+    }
     body["now_s"] = MIDNIGHT_S + 600
     right = body | {"records": [trace_row(TraceRecord(*record(300, "n1", "trusts")[1]))]}
     wrong = body | {"now_s": MIDNIGHT_S + 600 + error_s}
@@ -180,7 +188,13 @@ async def test_without_a_majority_no_clock_is_called_wrong():
 )
 async def test_a_node_that_started_after_the_period_began_is_named(flags, named):
     bodies = [
-        {"node": node, "anchor_s": MIDNIGHT_S, "now_s": MIDNIGHT_S + 900, "dropped_until_s": None}
+        {
+            "node": node,
+            "anchor_s": MIDNIGHT_S,
+            "now_s": MIDNIGHT_S + 900,
+            "dropped_until_s": None,
+            "clock": ["agreed", 0],
+        }
         | {"records": [trace_row(TraceRecord(*record(at_s, node, "starts")[1]))]}
         for node, at_s in {"n1": 0, "n2": 0, "n3": 600}.items()
     ]

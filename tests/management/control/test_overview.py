@@ -3,7 +3,6 @@
 import json
 import re
 
-import attrs
 import pytest
 import trio
 
@@ -12,7 +11,7 @@ from actors.testing import virtual
 from cluster.assembly.wiring import Wiring
 from cluster.client import Consistency
 from cluster.config import load
-from cluster.core.telemetry.history import STEP_S, sample_of
+from cluster.core.telemetry.history import STEP_S, row_of_sample, sample_of
 from cluster.errors import InvalidValue
 from cluster.gateway.scheduling.turns import SHED_TOTAL, WAIT_SECONDS
 from cluster.management.control.overview import (
@@ -272,7 +271,7 @@ def test_a_sample_in_figures_for_people():
 
 def test_samples_survive_the_way_to_another_node():
     sent = sample(3, requests=50, latency=((4, 2), (9, 1)))
-    row = attrs.asdict(sent) | {"of_a_later_release": 1}
-    row["latency"] = [list(each) for each in row["latency"]]
+    row = row_of_sample(sent) | {"of_a_later_release": 1}
+    row["call_latency"] = [list(each) for each in row["call_latency"]]
     assert sample_of(row) == sent
     assert INTERVAL_S == STEP_S

@@ -53,7 +53,12 @@ def test_a_busy_node_does_not_explain_another_slow_node():
 
 def test_a_past_shortage_explains_only_past_symptoms():
     assert groups(busy_machine([*STARVED, *IDLE], slow=())) == {CPU: {REFUSALS, *COUNTED}}
-    assert groups(busy_machine(IDLE))[CPU] == set()
+
+
+def test_a_paused_node_that_refuses_old_requests_is_not_short_of_cpu_time():
+    found = groups(busy_machine(minutes(1, busy=0.1, cpu_s=0.5, shed=9)))
+    assert CPU not in found
+    assert found["nodes do not stall"] >= {PACE, REFUSALS}
 
 
 @pytest.mark.parametrize(("address", "is_folded"), [("n2:2", True), ("n3:1", False)])

@@ -97,8 +97,9 @@ def test_refusals_are_wrong_for_a_minute_and_then_worth_a_look():
 
 
 def led_by(leader, asked):
-    rows = [{"database": 0, "keys": 1, "leader": leader}]
-    return attrs.evolve(asked, databases=Answer(asked.statuses[0].member, {"databases": rows}))
+    metrics = {"hypercache_dist_ordered_led": {"series": [{"value": 1}]}}
+    member = SurveyedMember(leader, f"{leader}:1")
+    return attrs.evolve(asked, stats=[Answer(member, {"metrics": metrics})])
 
 
 @pytest.mark.parametrize("check", [HEADROOM, REFUSALS])
@@ -118,6 +119,7 @@ def test_more_nodes_are_not_advised_against_the_load_of_a_leader(check):
 
 def test_a_leader_whose_timers_are_late_is_known_by_its_metric():
     asked = seen_by("n2", metrics=[("ordered_led", 1), ("loop_lag_seconds", timers(*[0.2] * 20))])
+    asked = attrs.evolve(asked, samples={"n2": minutes(1, busy=0.9, cpu_s=4.5)})
     assert "its leader (n2)" in finding(asked, "nodes are not overloaded").advice
 
 

@@ -46,8 +46,8 @@ def test_only_a_network_that_is_slow_everywhere_needs_restarts():
     [one] = troubles(with_gauge(outage(), "member_recent_late_probes", LOSSY_N3))
     assert one.headline == "Node n3 often answers late"
     assert (
-        one.advice == "look for packet loss or a lack of bandwidth at n3, and for process pauses; "
-        "do not restart any node"
+        one.advice == "look for packet loss, connection resets or a lack of bandwidth at n3, and "
+        "for process pauses; do not restart any node"
     )
     everywhere = LOSSY_N3 | {("n1", "n2"): 25, ("n2", "n1"): 25}
     [every] = troubles(with_gauge(outage(), "member_recent_late_probes", everywhere))
@@ -66,7 +66,7 @@ def test_the_cause_of_crashes_is_ended_before_the_node_is_started():
 def test_clients_are_mentioned_only_for_a_member_that_nodes_reach():
     hosts = {("n1", "n3"): 2, ("n2", "n3"): 1, ("n1", "n2"): 0}
     [found] = troubles(with_gauge(outage(), "member_cut_off_hosts", hosts))
-    assert found.seen == "n3 is unreachable for clients on 2 hosts"
+    assert found.seen == "clients on 2 hosts get no answers from n3"
     [down] = troubles(with_gauge(outage(down=["n3"]), "member_cut_off_hosts", hosts))
     assert down.headline == "Node n3 is down"
 

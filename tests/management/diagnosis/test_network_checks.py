@@ -61,7 +61,7 @@ def test_the_network_is_not_blamed_for_a_busy_node(gauge, check):
     assert [each.check for each in troubles(survey)] == [check]
     lag = {"series": [timers(*[0.3] * 20)]}
     survey.stats[2].body["metrics"]["hypercache_dist_loop_lag_seconds"] = lag
-    assert [each.check for each in troubles(survey)] == ["nodes are not overloaded"]
+    assert [each.check for each in troubles(survey)] == ["nodes do not stall"]
 
 
 def test_a_lossy_node_is_not_called_distant():
@@ -103,3 +103,14 @@ async def test_the_direction_of_a_cut_is_named_only_if_it_has_one(sources, is_on
         first = next(iter((await warnings(cluster)).values()))
     assert first["nodes"] == ["n3"]
     assert ("from n1, n2 do not reach n3" in first["headline"]) == is_one_way
+
+
+@pytest.mark.parametrize("trip_s", [0.001, 0.3])
+def test_a_link_that_was_slow_before_it_fell_silent_may_lack_bandwidth(trip_s):
+    survey = outage(cuts=[("n1", "n3")])
+    for each in survey.statuses:
+        each.body["silent"] = []  # dials succeed
+    trips = {("n1", "n3"): trip_s, ("n3", "n1"): trip_s}
+    cut, *others = troubles(with_gauge(survey, "peer_round_trip_seconds", trips))
+    assert ("bandwidth" in cut.advice) == bool(others) == (trip_s > 0.1)
+    assert all(each.caused_by == cut.check for each in others)

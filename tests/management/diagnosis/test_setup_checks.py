@@ -155,10 +155,10 @@ async def test_people_get_one_line_for_the_checks_that_have_passed():
     assert b"Clocks" in (await world.run("doctor", "--all", for_people=True)).out
 
 
-@pytest.mark.parametrize(("late", "word"), [(3, "ok"), (20, "LOOK")])
-def test_the_late_timers_of_a_start_are_no_overload(late, word):
+@pytest.mark.parametrize(("late", "found"), [(3, []), (20, ["nodes do not stall"])])
+def test_the_late_timers_of_a_start_are_no_overload(late, found):
     asked = seen_by("n1", metrics=[("loop_lag_seconds", timers(*[0.066] * late, *[0.001] * 20))])
-    assert finding(asked, "nodes are not overloaded").word == word
+    assert [x.check for x in diagnose(asked) if x.word != "ok"] == found
 
 
 @pytest.mark.parametrize(("took_s", "nodes"), [(0.1, []), (3.0, [("n2",)])])

@@ -1,6 +1,7 @@
 """Runs a node whose machine or code has a defect that the node itself knows nothing about.
 
-    python faulty_node.py [--defect NAME]... [--behind SECONDS] --switches PREFIX NODE_OPTIONS...
+    python faulty_node.py [--defect NAME]... [--behind SECONDS] [--open-files N]
+        --switches PREFIX NODE_OPTIONS...
 
 A defect is active while the file `PREFIX.NAME` exists. Unlike `--chaos`, it leaves no fault record.
 `PREFIX.syncs` gets the wall-clock start and the duration of each sync.
@@ -10,6 +11,7 @@ import argparse
 import errno
 import fcntl
 import os
+import resource
 import runpy
 import sys
 import time
@@ -51,6 +53,14 @@ def slow_disk(is_active):
     _before_each_sync(is_active, lambda: time.sleep(SLOW_SYNC_S))
 
 
+def hanging_disk(is_active):
+    def hang():
+        while is_active():
+            time.sleep(0.1)
+
+    _before_each_sync(is_active, hang)
+
+
 def failing_disk(is_active):
     def fail():
         raise OSError(errno.EIO, os.strerror(errno.EIO))
@@ -89,7 +99,8 @@ def set_clock_back(seconds):
 
 
 DEFECTS = {
-    each.__name__: each for each in (stuck_ordered, crashing_replicator, slow_disk, failing_disk)
+    each.__name__: each
+    for each in (stuck_ordered, crashing_replicator, slow_disk, hanging_disk, failing_disk)
 }
 
 
@@ -97,10 +108,13 @@ def main():
     parser = argparse.ArgumentParser(allow_abbrev=False)
     parser.add_argument("--defect", choices=DEFECTS, action="append", default=[])
     parser.add_argument("--behind", type=int)
+    parser.add_argument("--open-files", type=int)
     parser.add_argument("--switches", required=True)
     arguments, sys.argv[1:] = parser.parse_known_args()
     if arguments.behind:
         set_clock_back(arguments.behind)
+    if arguments.open_files:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (arguments.open_files,) * 2)
     for name in arguments.defect:
         DEFECTS[name](Path(f"{arguments.switches}.{name}").exists)
     log_syncs(f"{arguments.switches}.syncs")

@@ -1,4 +1,4 @@
-"""TCP relays in front of the nodes' websocket ports, which can delay or hold each direction."""
+"""TCP relays in front of the nodes' websocket ports, which can delay, throttle and reset them."""
 
 import math
 from contextlib import contextmanager, suppress
@@ -23,6 +23,14 @@ class Network:
         self._nursery = nursery
         self._delay_s = _no_delay
         self._healed = trio.Event()
+        self.bytes_per_s = {}
+        """By node: the bandwidth of each connection towards it."""
+        self._connections = {}
+
+    def reset(self, node):
+        """Close all connections to a node, as a proxy does when it restarts."""
+        for connection in self._connections.pop(node, ()):
+            connection.cancel()
 
     async def relay(self, node, address):
         """Relay to a node's bound address, and return the address that it must advertise."""
@@ -50,12 +58,17 @@ class Network:
 
         def towards_node(data):
             dialler.overhear(data)
-            return self._delay_s(dialler.name, node)
+            now = trio.current_time()
+            dialler.sent_at = max(now, dialler.sent_at) + len(data) / self.bytes_per_s.get(
+                node, math.inf
+            )
+            return dialler.sent_at - now + self._delay_s(dialler.name, node)
 
         def towards_dialler(_):
             return self._delay_s(node, dialler.name)
 
         async with inner, trio.open_nursery() as nursery:
+            self._connections.setdefault(node, []).append(nursery.cancel_scope)
             for source, target, delay_of in (
                 (outer, inner, towards_node),
                 (inner, outer, towards_dialler),
@@ -91,6 +104,7 @@ class _Dialler:
 
     def __init__(self):
         self.name = CLIENT
+        self.sent_at = 0.0
         self._parser = wsproto.WSConnection(wsproto.ConnectionType.SERVER)
 
     def overhear(self, data):

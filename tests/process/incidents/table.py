@@ -5,11 +5,15 @@ import os
 import random
 import time
 from collections.abc import Callable
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 
 import attrs
 import trio
 
+from cluster.client import connect
+from cluster.errors import ClusterError
+from cluster.net.addresses import parse_address
 from tests.process.incidents.load import redis_command
 from tests.process.incidents.network import CLIENT
 from tests.process.incidents.stage import Stage
@@ -17,6 +21,7 @@ from tests.process.incidents.verdicts import FAILED_CALLS, TOOLS, Cause
 
 BEFORE_S = 2.0
 DISKS = ("--data-dir", "{folder}/data/{node}")
+OPEN_FILES = 128
 LOOP = "local sum = 0 for i = 1, tonumber(ARGV[1]) do sum = sum + i end return 1"
 
 
@@ -183,6 +188,102 @@ async def long_script(stage):
                 await run_script(turns)
 
 
+async def repeated_pauses(stage):
+    """The process is stopped for 0.4 s of each second, as by a profiler or a snapshot tool."""
+    node = stage.cluster.node("n3")
+    with stage.incident("n3"):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(lasting, stage, 30)
+            while nursery.child_tasks:
+                node.pause()
+                await trio.sleep(0.4)
+                node.resume()
+                await trio.sleep(0.6)
+
+
+async def writing(stage, seconds, key, size, pause_s=0.0):
+    """Let one client write a key again and again until `doctor` has answered."""
+    value = os.urandom(size)
+    async with stage.load.connect(direct=False) as cache, trio.open_nursery() as nursery:
+        nursery.start_soon(lasting, stage, seconds)
+        while nursery.child_tasks:
+            await stage.load.record("python", "set", key, partial(cache.set, key, value))
+            await trio.sleep(pause_s)
+
+
+async def flooded_key(stage):
+    with stage.incident("n1", "n2", "n3"):
+        await writing(stage, 22, "video", 1_000_000)
+
+
+async def narrow_link(stage):
+    """A client writes 80 kB/s in values of 8 kB, and the links to n3 carry 50 kB/s."""
+    with stage.incident("n3"):
+        stage.network.bytes_per_s["n3"] = 50_000
+        await writing(stage, 40, "page", 8000, 0.1)
+        stage.network.bytes_per_s.clear()
+
+
+async def leaked_connections(stage):
+    """Programs open connections to n3 and never close them, until it refuses further ones."""
+    node = stage.cluster.node("n3")
+    host, port = parse_address(node.http)
+    with stage.incident("n3"):
+        async with AsyncExitStack() as leaked:
+            with suppress(ClusterError):
+                for _ in range(OPEN_FILES):
+                    await leaked.enter_async_context(connect(node.ws, direct=False, timeout=2))
+            for _ in range(OPEN_FILES // 16):
+                stream = await leaked.enter_async_context(await trio.open_tcp_stream(host, port))
+                await stream.send_all(
+                    f"GET /cluster/events HTTP/1.1\r\nHost: {node.http}\r\n\r\n".encode()
+                )
+            await lasting(stage, 8)
+
+
+async def hanging_disk(stage):
+    with stage.incident("n3"), stage.defect("n3", "hanging_disk"):
+        await lasting(stage, 36)
+
+
+async def crash_loop(stage):
+    """The kernel kills n3 three times, and a service manager starts it again."""
+    node = stage.cluster.node("n3")
+    with stage.incident("n3"):
+        for _ in range(3):
+            await node.kill()
+            await node.restart()
+            await trio.sleep(3)
+        await stage.ask_doctor()
+
+
+async def reset_connections(stage):
+    """A proxy in front of n3 closes all its connections every second."""
+    with stage.incident("n3"):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(lasting, stage, 25)
+            while nursery.child_tasks:
+                stage.network.reset("n3")
+                await trio.sleep(1)
+
+
+async def contended_key(stage):
+    """Several clients increment one counter. No node is at fault."""
+
+    async def count():
+        async with stage.load.connect() as cache:
+            while True:
+                await stage.load.record("python", "incr", "hits", partial(cache.incr, "hits"))
+                await trio.sleep(0.1)
+
+    with stage.incident():
+        async with trio.open_nursery() as nursery:
+            for _ in range(6):
+                nursery.start_soon(count)
+            await lasting(stage, 15)
+            nursery.cancel_scope.cancel()
+
+
 OUTAGE = {
     *FAILED_CALLS, "members answer", "targets answer", "clients reach every member",
     "keys can be read and written", "cannot_reach", "suspects", "declares_dead", "declares_alive",
@@ -267,5 +368,49 @@ _ROWS = (
         long_script,
         Cause({"scripts are short", "long_script", "script"}, FAILED_CALLS, slow_s=1.0),
     ),
+    Incident(
+        repeated_pauses,
+        Cause(
+            {"nodes do not stall", "often_stalls", "stall"},
+            {*LATE, *DISTANT, *OUTAGE, "stands_still"},
+            slow_s=0.2,
+        ),
+    ),
+    Incident(
+        flooded_key,
+        Cause({"large values are written sparingly", "large_writes"}),
+        silent=("traces",),
+    ),
+    Incident(
+        narrow_link,
+        Cause(
+            {*DISTANT, *LATE, "every member reaches every other", "network"},
+            {*OUTAGE, "links have enough bandwidth", "low_bandwidth"},
+            is_link=True,
+            slow_s=0.2,
+        ),
+    ),
+    Incident(
+        leaked_connections,
+        Cause({"members answer", "connections_full"}, {*OUTAGE, "refuses_many_connections"}),
+        silent=("traces",),  # `unlisted_failures` checks the refusals
+        own_options={"n3": ("--open-files", str(OPEN_FILES))},
+    ),
+    Incident(
+        hanging_disk,
+        Cause({*DISK, "disk_behind"}, OUTAGE, slow_s=1.0),
+        (*DISKS, "--defect", "hanging_disk"),
+    ),
+    Incident(
+        crash_loop,
+        Cause(
+            {"nodes keep running", "notes_an_unclean_restart_of"}, {*OUTAGE, "starts", "disappears"}
+        ),
+        silent=("traces",),
+    ),
+    Incident(
+        reset_connections, Cause({*LATE, "cannot_reach"}, OUTAGE, is_link=True), silent=("traces",)
+    ),
+    Incident(contended_key, Cause(), silent=TOOLS),
 )
 INCIDENTS = {each.name: each for each in _ROWS}

@@ -34,7 +34,7 @@ async def test_the_tools_name_the_cause_and_nothing_else(name, tmp_path):
     assert_verdicts(incident, judge)
     assert judge.unlisted_failures() == []
     assert judge.shortened_calls() == []
-    if incident.cause.is_link:
+    if incident.cause.is_link and "traces" not in incident.silent:
         assert len(judge.slowest_calls()) == SLOWEST
         causes = [each.code for each in judge.delayed_calls()]
         assert causes.count(UNKNOWN) <= UNKNOWN_SHARE_MAX * len(causes)
@@ -49,8 +49,8 @@ async def test_the_tools_name_the_cause_on_any_busy_machine(name, tmp_path):
     assert_verdicts(incident, Judge(incident.cause, evidence, strict=False))
 
 
-def test_the_table_demands_a_true_story_in_ten_incidents_and_some_true_answer_in_all():
+def test_the_table_demands_a_true_story_in_most_incidents_and_some_true_answer_in_all():
     silent = [set(each.silent) for each in INCIDENTS.values() if each.cause.codes]
-    assert len(silent) == 12
-    assert sum(not each & {"story", "story-files"} for each in silent) >= 10
+    assert len(silent) == 19
+    assert sum(not each & {"story", "story-files"} for each in silent) >= 17
     assert all(each < set(TOOLS) for each in silent)

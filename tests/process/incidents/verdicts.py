@@ -31,7 +31,15 @@ ROUTINE = frozenset({
 """Codes that blame nobody."""
 FAILED_CALLS = frozenset({"requests succeed", "requests_fail"})
 """Codes for nodes that saw calls fail, which need not be their fault."""
-SHORT_OF_CPU = frozenset({"nodes are not overloaded", "short_of_cpu", "nodes answer quickly"})
+SHORT_OF_CPU = frozenset(
+    {
+        "nodes are not overloaded",
+        "short_of_cpu",
+        "nodes answer quickly",
+        "nodes do not stall",
+        "often_stalls",
+    }
+)
 STARVED = frozenset({
     "stands_still", "suspects", "declares_alive", "cannot_reach", "needs_other_nodes_to_reach",
     "hears_that_clients_cannot_reach", "late_probes", "members answer",
@@ -133,7 +141,14 @@ class Judge:
     def unlisted_failures(self):
         """Return the calls that a port answered with an error, but `--failed` does not list."""
         listed = {_key_of(row) for row in self._answers["failed"] if "key" in row}
-        return [x for x in self._calls_in_period() if x.was_refused and x.key not in listed]
+        connects_s = [x["wall_s"] for x in self._answers["failed"] if x["type"] == "CONNECT"]
+        return [
+            each
+            for each in self._calls_in_period()
+            if each.was_refused
+            and each.key not in listed
+            and not any(abs(at_s - each.since_s) < each.seconds + 0.01 for at_s in connects_s)
+        ]
 
     def _calls_in_period(self):
         truth = self._truth

@@ -585,7 +585,8 @@ async def test_the_connection_that_was_idle_for_longest_makes_room():
 
 
 async def test_connections_are_bounded_and_the_idle_ones_make_room():
-    async with serving(connections_max=2) as served:
+    reasons = []
+    async with serving(connections_max=2, on_refused=reasons.append) as served:
         async with await dial(served) as idle, await dial(served) as busy:
             await idle.send_all(request("/refuse"))
             assert await idle.receive_some()
@@ -607,6 +608,7 @@ async def test_connections_are_bounded_and_the_idle_ones_make_room():
                     while not client.dismissed:
                         await client.hear()
                 await served.wait_for(lambda: served.ended("refused") == 2)
+                assert reasons == ["2 HTTP connections are open"] * 2
                 served.pages.go_on.set()
                 assert b"waited" in await third.receive_some()
         assert (await say(served, request("/refuse", "GET", CLOSE))).startswith(b"HTTP/1.1 400")
