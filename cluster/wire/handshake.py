@@ -110,10 +110,6 @@ class Hello:
     seeds: list[str] = attrs.field(factory=list)
     release: list[int] = attrs.field(factory=list)
 
-    def journal_end_by_boot(self) -> dict[int, int]:
-        """Map each of the journal's boots to an upper bound on the time of its last write."""
-        return dict(zip(self.journal_boots, self.journal_ends_ms, strict=False))
-
     def introduced(self, by: Introduction) -> "Hello":
         """Return a copy with the fields that depend on the address being dialled."""
         return attrs.evolve(

@@ -118,10 +118,6 @@ class RingView(RingSpec):
         shift = self.shift
         return [sets[groups[hash_of(key) >> shift]] for key in keys]
 
-    def group_of(self, partition: int) -> int:
-        """Return a partition's group. All partitions in a group have the same owners."""
-        return self.groups[partition]
-
     def moves(self, partition: int) -> bool:
         """Return whether a partition's target owners differ from its current owners."""
         current, target = self.owner_sets[self.groups[partition]]

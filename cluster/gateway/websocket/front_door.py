@@ -708,7 +708,8 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
 
 
 def _claim_of(hello: Hello) -> JournalClaim:
-    return JournalClaim.from_wire(hello.journal_end_by_boot(), hello.journal_position)
+    ends_ms = dict(zip(hello.journal_boots, hello.journal_ends_ms, strict=False))
+    return JournalClaim.from_wire(ends_ms, hello.journal_position)
 
 
 def _note_cut_off(node: NodeContext, count: Counter, remote: str, reason: str) -> None:

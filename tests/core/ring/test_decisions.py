@@ -76,7 +76,7 @@ def test_while_a_ring_changes_the_owners_in_both_tables_are_known():
     assert view.table == now
     assert view.target_table == then
     for partition in range(256):
-        current, target = view.owner_sets[view.group_of(partition)]
+        current, target = view.owner_sets[view.groups[partition]]
         assert set(current) == set(now.rows[partition])
         assert set(target) == set(then.rows[partition])
         assert view.moves(partition) == (current != target)

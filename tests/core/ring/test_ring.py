@@ -84,7 +84,7 @@ def test_a_view_says_who_owns_a_key():
         partition = partition_of(key, ring.shift)
         assert ring.partition_of(key) == partition < 256
         assert ring.owners_of(key) == table.rows[partition]
-        assert set(table.group_sets[ring.group_of(partition)]) == set(ring.owners_of(key))
+        assert set(table.group_sets[ring.groups[partition]]) == set(ring.owners_of(key))
 
 
 @pytest.mark.parametrize(("count", "factor", "size"), [(1, 3, 1), (2, 3, 2), (3, 3, 2), (4, 5, 3)])

@@ -109,7 +109,7 @@ class RefusalLog:
 
 
 def _cause_of(words: Sequence[bytes], error: bytes) -> ErrorCause:
-    """Return the cause of a written error. Leaders up to release 0.5.0 name none."""
+    """Return the cause of a written error. Stored outcomes may name none."""
     if isinstance(error, WrittenError):
         return error.cause
     return ErrorCause.SCRIPT if kind_of(words[0].lower()) is SCRIPT else ErrorCause.COMMAND

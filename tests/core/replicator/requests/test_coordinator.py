@@ -453,7 +453,7 @@ def test_different_failures_are_told_key_by_key():
     for other in ("n4", "n5"):
         down(cluster, "n1", other)
     route = n1.coordinator.routes.route
-    group = {key: cluster.view.group_of(cluster.view.partition_of(key)) for key in keys}
+    group = {key: cluster.view.groups[cluster.view.partition_of(key)] for key in keys}
     few = next(key for key in keys if route(group[key]).reachable < 2)
     enough = next(key for key in keys if route(group[key]).reachable >= 2)
     cluster.cut = {("n1", "n2"), ("n1", "n3")}
@@ -504,10 +504,8 @@ def test_a_repeated_piece_of_an_answer_is_not_taken_for_the_next_one():
     cluster = Cluster(5)
     many = [b"k%d" % i for i in range(400)]
     keys = [key for key in many if "n1" not in cluster.view.owners_of(key)]
-    group = cluster.view.group_of(cluster.view.partition_of(keys[0]))
-    keys_of_group = [
-        k for k in keys if cluster.view.group_of(cluster.view.partition_of(k)) == group
-    ]
+    group = cluster.view.groups[cluster.view.partition_of(keys[0])]
+    keys_of_group = [k for k in keys if cluster.view.groups[cluster.view.partition_of(k)] == group]
     cluster.write("n1", {key: key * 150 for key in keys_of_group})
     cluster.run()
     cluster.duplicate = 1.0
