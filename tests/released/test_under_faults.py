@@ -34,8 +34,20 @@ OPTIONS = ("--chaos", "--probe-interval", "3s", "--probe-timeout", "3s", "--requ
 NODES = ("n1", "n2", "n3")
 COMMANDS = ("status", "ring", "top", "doctor")
 STALLED = ("replicator", "hint_queue", "ring_keeper")
+SECOND_NAMES = (
+    "access_unrestricted", "changes_told_total", "evicted_forgotten_total", "partitions_recovering",
+    "permissive_modes", "registers_given_up",
+)  # fmt: skip
 EXCEPTIONS = {
-    "5791e9e5": {},
+    "5791e9e5": {
+        **{f"*_dist_{each} is missing": "a metric has one name" for each in SECOND_NAMES},
+        "*/dist/report: *_possible_data_loss_total is missing": (
+            "the report's undocumented `stats` has only the metrics that `doctor` reads"
+        ),
+        "stalled replicator, /dist/large_keys: code *200* became *504*": (
+            "a quick search is repeated, where 0.9.0 answered from its last result for a minute"
+        ),
+    },
 }
 """For each release, patterns of the lines of `changes` that are intended, and why."""
 
@@ -216,7 +228,8 @@ def answers_of(tmp_path_factory):
 def test_only_intended_answers_have_changed(answers_of):
     lines = [*changes(answers_of(LAST_RELEASE), answers_of(TODAY))]
     patterns = EXCEPTIONS.get(LAST_RELEASE, {})
-    assert [x for x in lines if not any(fnmatchcase(x, each) for each in patterns)] == []
+    unexpected = [x for x in lines if not any(fnmatchcase(x, each) for each in patterns)]
+    assert not unexpected, "\n".join(unexpected)
     assert [each for each in patterns if not any(fnmatchcase(x, each) for x in lines)] == []
 
 
