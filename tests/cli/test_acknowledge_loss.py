@@ -9,8 +9,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.messages.operations import FailureCode
-from cluster.errors import Unavailable, error_for
+from cluster.errors import Unavailable
 from cluster.management.diagnosis.answers import time_text
 from tests.cli.backups.test_backup import run
 from tests.cli.commands.test_survey import three_nodes
@@ -46,16 +45,19 @@ async def test_finding_and_gauges_end_on_all_members():
 
 
 async def test_members_that_take_no_acknowledgement_are_named():
+    def at_n1(member="n1"):
+        if member == "n3":
+            raise Unavailable("n1 cannot reach n3")
+        return {"node": member, "loss": None}
+
     world = three_nodes()
-    world.nodes["n1:1"]["acknowledge_loss"] = {"node": "n1", "loss": None}
-    world.nodes["n2:1"]["acknowledge_loss"] = error_for(
-        FailureCode.INVALID, "unknown topic 'acknowledge_loss'"
-    )
+    world.nodes["n1:1"]["acknowledge_loss"] = at_n1
+    world.nodes["n2:1"]["acknowledge_loss"] = Unavailable("no route")
     world.nodes["n3:1"]["acknowledge_loss"] = Unavailable("no route")
     ran = await world.run("acknowledge-loss")
     assert ran.code == 3
     assert ran.out.decode().splitlines()[1:] == [
         "n1\treports no loss",
-        "n2\truns an earlier release, which reports a loss until it restarts",
+        "n2\treports no loss",
         "n3\tsilent: no route; other nodes see it alive",
     ]
