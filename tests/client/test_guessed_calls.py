@@ -103,6 +103,7 @@ def test_frameworks_recognize_the_methods_and_their_calls():
 def test_a_call_can_be_a_task_and_be_cancelled():
     async def main():
         slow = asyncio.create_task(double(1, lambda _: asyncio.sleep(60)))
+        assert "double()" in repr(slow)
         results = await asyncio.gather(double(1, asyncio.sleep), double(2, asyncio.sleep))
         slow.cancel()
         await asyncio.wait([slow])

@@ -8,7 +8,7 @@ import inspect
 import sys
 from collections.abc import Callable, Coroutine
 from types import CoroutineType
-from typing import Any, NoReturn, TypeVar, cast
+from typing import Any, TypeVar, cast
 
 F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 
@@ -24,7 +24,9 @@ class _Unawaited:
     def __getattr__(self, name: str) -> Any:
         return getattr(self.__await__.__self__, name)
 
-    def __bool__(self) -> NoReturn:
+    def __bool__(self) -> bool:
+        if sys._getframe(1).f_globals.get("__name__") == "asyncio.base_tasks":  # noqa: SLF001 - documented
+            return True  # since Python 3.12, the `repr` of a task tests its coroutine
         self.close()
         raise TypeError("this call was not awaited, so it has no result to test: add `await`")
 
