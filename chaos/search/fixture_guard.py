@@ -5,10 +5,8 @@ scope that was set up in that time is guarded again for its teardown, whenever t
 Fixtures that only other tests have set up are left alone.
 """
 
-import sys
-import threading
-import traceback
 from collections.abc import Generator
+from contextvars import ContextVar
 from typing import Final
 
 import pytest
@@ -17,12 +15,13 @@ from actors.testing import postponed_signals
 from chaos.search.fixture_redis import FixtureRedis
 from chaos.simulated.workers.boundary import Fixtures
 from chaos.simulated.workers.connections import guard_connections
+from chaos.simulated.workers.escapes import calling_modules
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.redis.addresses import Addresses
 from chaos.simulated.workers.redis.redis_py import simulate_redis_py
 from chaos.simulated.world import SimulatedWorld
 
-_IN_A_PHASE: Final = pytest.CallInfo.from_call.__code__
+_IS_REPORTING: Final = ContextVar("is_reporting", default=False)
 
 
 class FixtureGuard(Fixtures):
@@ -32,7 +31,6 @@ class FixtureGuard(Fixtures):
         super().__init__()
         self.redis: Final = redis
         self._has_finalizer = False
-        self._thread: Final = threading.current_thread()
         with postponed_signals(), Patches() as patches:
             guard_connections(patches)
             if redis is not None:
@@ -42,12 +40,8 @@ class FixtureGuard(Fixtures):
             self._patches: Final = patches.pop_all()
 
     def is_exempt(self) -> bool:
-        """Local nodes belong to the test. Between its phases, plugins report to other programs."""
-        frames = [frame for frame, _ in traceback.walk_stack(sys._getframe())]  # noqa: SLF001 - documented
-        if any(each.f_globals.get("__name__", "").startswith("cluster.local.") for each in frames):
-            return True
-        is_in_a_phase = any(each.f_code is _IN_A_PHASE for each in frames)
-        return threading.current_thread() is self._thread and not is_in_a_phase
+        """Local nodes belong to the test, and plugins send its reports to other programs."""
+        return _IS_REPORTING.get() or any(e.startswith("cluster.local.") for e in calling_modules())
 
     async def copy_to(self, world: SimulatedWorld) -> None:
         """Start a run: load what fixtures have written, and let its declarations apply to them."""
@@ -109,13 +103,20 @@ class _Hooks:
         if guard := _current():
             guard.end_with(item)
 
-    @pytest.hookimpl(tryfirst=True)
-    def pytest_runtest_makereport(self, call: "pytest.CallInfo[None]") -> None:
+    @pytest.hookimpl(hookwrapper=True, tryfirst=True)
+    def pytest_runtest_makereport(self, call: "pytest.CallInfo[None]") -> Generator[None]:
         error = guard.take_refusal() if (guard := _current()) else None
         if error and (call.excinfo is None or call.excinfo.errisinstance(pytest.skip.Exception)):
             call.excinfo = pytest.ExceptionInfo.from_exception(error)
         if guard and call.when == "teardown":  # the set-up has failed
             guard.close()
+        yield from self.pytest_runtest_logreport()
+
+    @pytest.hookimpl(hookwrapper=True, tryfirst=True)
+    def pytest_runtest_logreport(self) -> Generator[None]:
+        token = _IS_REPORTING.set(True)
+        yield
+        _IS_REPORTING.reset(token)
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionfinish(self) -> None:

@@ -194,12 +194,7 @@ class SimulatedWorld(World):
         return self.supervisor.start(function, *arguments, restart_on=restart_on)
 
     def allow_real(self, *services: str) -> None:
-        """Declare real services that the test and its workers use on purpose. Others fail the test.
-
-        Args:
-            services: each is a `host:port`, the path of a Unix socket, the name of a program,
-                `threads`, `locks` or `queues`. Declare them before the workers use them.
-        """
+        """See `World.allow_real`."""
         for service in services:
             declare(self.supervisor.simulation, service)
 

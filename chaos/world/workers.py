@@ -74,7 +74,7 @@ class Application:
         """Declare real services that workers use on purpose, so that they are not refused.
 
         Args:
-            services: each is a `host:port`, `host:*`, the path of a Unix socket, the name of a
+            services: each is a `host:port`, `host:*` (except Redis), the path of a Unix socket, a
                 program, `threads`, `locks` or `queues`. Declare them before the workers use them.
         """
         del services

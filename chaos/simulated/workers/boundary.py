@@ -15,26 +15,28 @@ import socket
 import sys
 import threading
 import traceback
-from collections.abc import Callable, Hashable, Iterator
-from concurrent.futures import ProcessPoolExecutor
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from contextvars import ContextVar
 from functools import cache
 from pathlib import PurePath
 from typing import Any, Final, TypeVar
 
 from chaos.errors import NotPossible, ScenarioError
 from chaos.simulated.workers.databases import django_databases
-from chaos.simulated.workers.escapes import ESCAPES_KEPT, Escape, is_in_redis_client
+from chaos.simulated.workers.escapes import (
+    ESCAPES_KEPT,
+    Escape,
+    calling_modules,
+    is_in_redis_client,
+)
 from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import is_importing, point_here, point_in
 from chaos.simulated.workers.process import Process, Simulation
+from chaos.simulated.workers.redis.addresses import PORT_DEFAULT
 
 T = TypeVar("T")
 
 THREADS: Final = "threads"
-IS_EXPECTED: Final = ContextVar("is_expected", default=False)
-"""While this is set, the services that a worker uses count as declared."""
 USE_SIMULATED_REDIS: Final = "Simulate it with chaos.test(redis=True) or REDIS = True in a scenario"
 USE_A_FAKE: Final = "Replace it with a fake"
 NO_FORK: Final = (
@@ -112,7 +114,8 @@ def allow_real(*services: str) -> Iterator[None]:
     Use it in a fixture, around the `yield`. In a test, call `world.allow_real` instead.
 
     Args:
-        services: each is a `host:port`, `host:*`, the path of a Unix socket or a program's name.
+        services: each is a `host:port`, `host:*` (except Redis), the path of a Unix socket or a
+            program's name.
     """
     _blocks.append(names := {name for each in services for name in _names_of(each)})
     try:
@@ -148,20 +151,45 @@ def name_of(address: Any) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
+def declarations(rules: Simulation | Fixtures) -> list[set[str]]:
+    """Return the services of the test, and those of each open `allow_real` block."""
+    return [rules.known_services, *_blocks]
+
+
 def is_allowed(host: Host, service: str) -> bool:
     """Whether the caller may use a real service. Names are resolved only for declared ports."""
-    known = rules_of(host).known_services
-    if service in known:
+    declared = declarations(rules_of(host))
+    if any(service in each for each in declared):
         return True
-    declared, databases = known.union(*_blocks), {*django_databases()}
-    ports, names = {service.rpartition(":")[2], "*"}, {service}
-    if any(each.rpartition(":")[2] in ports for each in declared | databases):
-        declared, names = declared.union(*map(_names_of, databases)), _names_of(service)
-    names |= {f"{each.rpartition(':')[0]}:*" for each in names}
-    if IS_EXPECTED.get() or not declared.isdisjoint(names):
-        known.add(service)
+    name, _, port = service.rpartition(":")
+    # `localhost:*` is meant for a test's own servers, and must not expose the developer's Redis.
+    is_redis = port == str(PORT_DEFAULT) or is_in_redis_client()
+    for form in [service] if is_redis else [f"{name}:*", service]:
+        for services in declared:
+            if form in services or _has_alias(services, form):
+                services.add(form)
+                return True
+    if any(_has_alias(_names_of(each), service) for each in _at_port(django_databases(), service)):
+        declared[0].add(service)
         return True
     return isinstance(host, Fixtures) and host.is_exempt()
+
+
+def _has_alias(services: set[str], service: str) -> bool:
+    return bool(_at_port(services, service)) and not services.isdisjoint(_names_of(service))
+
+
+def _at_port(services: Iterable[str], service: str) -> list[str]:
+    return [each for each in [*services] if each.rpartition(":")[2] == service.rpartition(":")[2]]
+
+
+def add_aliases(host: Host, service: str, addresses: list[str]) -> None:
+    """Extend a declaration to the addresses that its name resolves to now."""
+    name, _, port = service.rpartition(":")
+    for services in declarations(rules_of(host)):
+        for declared in (port, "*"):
+            if f"{name}:{declared}" in services:
+                services.update(name_of((each, declared)) for each in addresses)
 
 
 def refusal(host: Host, what: str, service: str, advice: str) -> Exception:
@@ -199,11 +227,9 @@ def has_redis(host: Host) -> bool:
 
 
 def detect_escapes(patches: Patches) -> None:
-    """Refuse new processes, and report raw threads."""
-    add_audit_hook()
-    patches.redirect(ProcessPoolExecutor, "submit", _submit)
-    patches.redirect(multiprocessing.util, "spawnv_passfds", _spawn_python)  # it is not audited
-    if sys.version_info < (3, 12):  # nor are threads
+    """Cover the new processes and raw threads that the audit hook does not see."""
+    patches.redirect(multiprocessing.util, "spawnv_passfds", _spawn_python)
+    if sys.version_info < (3, 12):
         patches.redirect_builtin(_thread, "start_new_thread", _start_unaudited_thread)
 
 
@@ -235,8 +261,7 @@ def _spawn(host: Host, program: Any, *_: object) -> None:
     __tracebackhide__ = True
     if not isinstance(host, Process) or host.environment is None or is_importing():
         return
-    stack = traceback.walk_stack(sys._getframe())  # noqa: SLF001 - documented
-    is_harmless = any(frame.f_globals.get("__name__") in _INSPECTORS for frame, _ in stack)
+    is_harmless = any(each in _INSPECTORS for each in calling_modules())
     if not is_harmless and not is_allowed(host, name := PurePath(os.fsdecode(program)).name):
         raise refusal(host, "the subprocess", name, "Replace it with a fake or a worker")
 
@@ -264,18 +289,13 @@ def _start_unaudited_thread(process: Process, start: Callable[..., int], *argume
     return start(*arguments)
 
 
-def _submit(process: Process, submit: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    __tracebackhide__ = True
-    record_real_thread(process)
-    return submit(*args, **kwargs)
-
-
 _AUDITED: Final[dict[str, Callable[..., None]]] = {
     "socket.connect": _send_to,
     "socket.sendto": _send_to,
     "socket.sendmsg": _send_to,
     "subprocess.Popen": lambda host, path, line, *_: _spawn(host, path or line.split()[0]),
     "os.posix_spawn": _spawn,
+    "os.exec": _spawn,
     "os.system": lambda host, _: _spawn(host, "sh"),
     "os.fork": _fork,
     "os.forkpty": _fork,
@@ -307,8 +327,7 @@ def is_ours() -> bool:
     hooks = {
         f"{__package__}.{each}" for each in ("boundary", "connections", "host_patches", "patches")
     }
-    for frame, _ in traceback.walk_stack(sys._getframe()):  # noqa: SLF001 - documented
-        module = frame.f_globals.get("__name__", "")
+    for module in calling_modules():
         if module not in hooks and module.partition(".")[0] not in sys.stdlib_module_names:
             return bool(module.startswith(("chaos.simulated.", "trio._core.")))
     return False

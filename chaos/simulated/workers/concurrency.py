@@ -132,6 +132,7 @@ def _submit_to_processes(
     __tracebackhide__ = True
     if process.environment is not None and not vars(pool)["_processes"]:
         raise process.cannot(_MULTIPROCESSING)
+    record_real_thread(process)
     return submit(pool, *args, **kwargs)
 
 

@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from chaos.simulated.workers.boundary import (
     Host,
+    add_aliases,
     add_audit_hook,
     check_connection,
     has_redis,
@@ -97,8 +98,7 @@ def _look_up(
         address = name_of(name), port
         return [(family or socket.AF_INET, type or socket.SOCK_STREAM, proto, "", address)]
     found = look_up(name, port, family, type, proto, flags)
-    if service in (known := rules_of(host).known_services):
-        known.update(name_of(each[-1]) for each in found)
+    add_aliases(host, service, [each[-1][0] for each in found])
     return found
 
 

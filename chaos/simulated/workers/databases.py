@@ -22,7 +22,9 @@ def django_databases() -> Iterator[str]:
     """Yield the servers in Django's settings. Its test runners use separate databases on them."""
     conf = sys.modules.get("django.conf")
     for each in conf.settings.DATABASES.values() if conf and conf.settings.configured else ():
-        engine, host, port = each.get("ENGINE", ""), each.get("HOST"), each.get("PORT")
+        engine, options = each.get("ENGINE", ""), each.get("OPTIONS", {})
+        host = each.get("HOST") or options.get("host") or options.get("unix_socket")
+        port = each.get("PORT") or options.get("port")
         if engine and not any(name in engine for name in ("sqlite", "spatialite", "dummy")):
             default = next((n for name, n in _DEFAULT_PORTS.items() if name in engine), None)
             yield from libpq_addresses({"host": host, "port": port or default})

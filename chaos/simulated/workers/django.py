@@ -12,12 +12,11 @@ from django.core.cache.backends.filebased import FileBasedCache
 from django.core.cache.backends.locmem import LocMemCache
 from django.core.signals import got_request_exception
 from django.db import connections
-from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from django.test.signals import template_rendered
 
 from chaos.errors import NotPossible
-from chaos.simulated.workers.boundary import IS_EXPECTED, record
+from chaos.simulated.workers.boundary import record
 from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import is_importing, point_here
 from chaos.simulated.workers.postgres import DatabaseDriver, PostgresSession, first_row
@@ -35,7 +34,6 @@ def simulate_django(patches: Patches) -> None:
         )
     connection_created.connect(_connected)
     patches.callback(connection_created.disconnect, _connected)
-    patches.redirect(BaseDatabaseWrapper, "connect", _connect_to_database)
     for signal in (got_request_exception, template_rendered):
         patches.redirect(signal, "connect", _connect_in_process)
     for backend in (DummyCache, FileBasedCache, LocMemCache):
@@ -48,16 +46,6 @@ def _use_local_cache(process: Process, validate: Callable[..., None], cache: Any
     kind = "Django's {}", "Configure the backend that you use in production"
     record(process, kind, type(cache).__name__)
     validate(cache, key)
-
-
-def _connect_to_database(_: Process, connect: Callable[[Any], None], connection: Any) -> None:
-    """Accept the database's address as a real service that the test uses on purpose."""
-    __tracebackhide__ = True
-    token = IS_EXPECTED.set(True)
-    try:
-        connect(connection)
-    finally:
-        IS_EXPECTED.reset(token)
 
 
 def _connect_in_process(

@@ -2,6 +2,7 @@
 
 import sys
 import traceback
+from collections.abc import Iterator
 from typing import Final
 
 import attrs
@@ -13,11 +14,15 @@ REDIS_CLIENTS: Final = ("redis", "valkey")
 """redis-py and its fork, which have the same modules and classes."""
 
 
+def calling_modules() -> Iterator[str]:
+    """Yield the module of each frame on the stack, starting with the caller's."""
+    stack = traceback.walk_stack(sys._getframe(1))  # noqa: SLF001 - documented
+    return (frame.f_globals.get("__name__", "") for frame, _ in stack)
+
+
 def is_in_redis_client() -> bool:
     """Whether redis-py or valkey-py is among the callers."""
-    stack = traceback.walk_stack(sys._getframe())  # noqa: SLF001 - documented
-    modules = (frame.f_globals.get("__name__", "") for frame, _ in stack)
-    return any(each.partition(".")[0] in REDIS_CLIENTS for each in modules)
+    return any(each.partition(".")[0] in REDIS_CLIENTS for each in calling_modules())
 
 
 @attrs.frozen

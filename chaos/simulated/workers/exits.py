@@ -22,6 +22,7 @@ from types import AsyncGeneratorType, CoroutineType, FrameType, FunctionType, Ge
 from typing import Any, Final
 
 from chaos.errors import NotPossible
+from chaos.simulated.workers.boundary import declarations
 from chaos.simulated.workers.patches import Patches, caller_frame
 from chaos.simulated.workers.points import NOT_THE_USERS, is_importing, is_users
 from chaos.simulated.workers.process import Process, Simulation
@@ -150,7 +151,7 @@ class Leftovers:
         with Patches() as patches:
             patches.callback(gc.callbacks.remove, self._note)
             patches.set(sys, "unraisablehook", lambda _: None)  # the requests of ended workers fail
-            if self._simulation.known_services:  # let garbage close its real connections
+            if any(declarations(self._simulation)):  # let garbage close its real connections
                 gc.collect()
             is_young = not self._new
             if not is_young:

@@ -17,7 +17,6 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from chaos.errors import NotPossible
-from chaos.simulated.workers.boundary import IS_EXPECTED
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.statements import Session
 from chaos.simulated.workers.threads import back_off, unsimulated
@@ -203,7 +202,6 @@ class _Probe(threading.Thread):
         self._pid = pid
 
     def run(self) -> None:
-        IS_EXPECTED.set(True)  # the worker was allowed to connect to the same server
         try:
             self._driver.aside(self._watch)
         except Exception as error:  # noqa: BLE001 - raised in the worker

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from importlib import import_module
 
+import greenlet
 import pytest
 
 import chaos
@@ -55,6 +56,19 @@ def flushed_in_a_thread():
 
 
 @pytest.fixture
+def flushed_in_a_greenlet():
+    greenlet.greenlet(flush).switch()  # as in the listeners of an async SQLAlchemy session
+
+
+@pytest.fixture
+def flushed_after_a_declaration():
+    with chaos.allow_real(f"localhost:{declared.getsockname()[1]}"):
+        socket.create_connection(declared.getsockname()).close()
+    with suppress(Exception):
+        socket.create_connection(declared.getsockname()).close()
+
+
+@pytest.fixture
 def reused():
     with suppress(Exception):
         opened_at_import.send(b"x")
@@ -96,6 +110,14 @@ async def test_refused_in_a_fixture(world, flushed): ...
 
 @forgetful
 async def test_refused_in_a_thread(world, flushed_in_a_thread): ...
+
+
+@forgetful
+async def test_refused_in_a_greenlet(world, flushed_in_a_greenlet): ...
+
+
+@forgetful
+async def test_refused_after_a_declaration(world, flushed_after_a_declaration): ...
 
 
 @forgetful

@@ -1,7 +1,9 @@
 """A real listener at the application's address receives nothing, whichever client it uses."""
 
 import re
+import select
 import shutil
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -31,6 +33,52 @@ def check_project(folder):
 @pytest.mark.slow
 def test_the_installed_client(tmp_path):
     check_project(tmp_path)
+
+
+INTERRUPTED = """
+import pytest, redis, chaos
+
+@pytest.fixture(scope="module")
+def shared():
+    yield
+    redis.Redis(*ADDRESS, socket_timeout=0.1).flushall()
+
+@pytest.fixture
+def own():
+    yield
+    redis.Redis(*ADDRESS, socket_timeout=0.1).flushall()
+
+@chaos.test(redis=True)
+async def test_it(world, shared, own):
+    raise KeyboardInterrupt
+"""
+PASSING = """
+import time, chaos
+
+@chaos.test(seeds=1, nodes=0)
+async def test_it(world):
+    await world.run_worker(lambda: time.sleep(1))
+"""
+REPORTER = """
+import socket
+
+def pytest_runtest_logreport():
+    socket.create_connection(ADDRESS).close()
+"""
+
+
+@pytest.mark.slow
+def test_teardowns_after_ctrl_c_are_guarded_but_reports_are_not(tmp_path):
+    with (
+        socket.create_server(("127.0.0.1", 0)) as store,
+        socket.create_server(("127.0.0.1", 0)) as dashboard,
+    ):
+        (tmp_path / "test_app.py").write_text(f"ADDRESS = {store.getsockname()}{INTERRUPTED}")
+        (tmp_path / "conftest.py").write_text(f"ADDRESS = {dashboard.getsockname()}{REPORTER}")
+        (tmp_path / "test_a.py").write_text(PASSING)
+        out = run_pytest(tmp_path)
+        assert ("1 passed" in out, "KeyboardInterrupt" in out) == (True, True), out
+        assert select.select([store, dashboard], [], [], 0)[0] == [dashboard], out
 
 
 @pytest.mark.nightly

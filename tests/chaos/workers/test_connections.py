@@ -4,6 +4,7 @@ import _socket
 import asyncio
 import gc
 import http.client
+import os
 import select
 import selectors
 import smtplib
@@ -142,6 +143,28 @@ def test_a_declaration_covers_only_its_port_and_its_block(server):
     with chaos.allow_real(f"{host}:{port}"):
         assert run(over_http, host, port).verdict is Verdict.HELD
     check_refused(run(over_http, host, port), f"{host}:{port}")
+
+
+@pytest.mark.parametrize("has_redis", [False, True])
+def test_a_declaration_of_all_ports_does_not_cover_redis(server, has_redis):
+    host, port = server.getsockname()
+
+    def work():
+        socket.create_connection((host, port)).close()  # a health check
+        redis.Redis(host, port, socket_timeout=0.1).flushall()
+
+    result = run(work, allowed=["localhost:*"], redis=has_redis)
+    if has_redis:
+        assert result.verdict is Verdict.HELD, result.error
+    else:
+        check_refused(result, f"{host}:{port}")
+    server.accept()[0].close()
+    assert is_silent(server)
+
+
+def test_a_worker_cannot_replace_the_test_process(tmp_path):
+    result = run(os.execv, tmp_path / "missing", ["missing"])
+    assert "refused the subprocess missing" in result.error
 
 
 @pytest.mark.parametrize("has_redis", [False, True])
