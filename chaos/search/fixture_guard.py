@@ -5,6 +5,7 @@ scope that was set up in that time is guarded again for its teardown, whenever t
 Fixtures that only other tests have set up are left alone.
 """
 
+import threading
 from collections.abc import Generator
 from contextvars import ContextVar
 from typing import Final
@@ -13,7 +14,7 @@ import pytest
 
 from actors.testing import postponed_signals
 from chaos.search.fixture_redis import FixtureRedis
-from chaos.simulated.workers.boundary import Fixtures
+from chaos.simulated.workers.boundary import LEFT_RUNNING, Fixtures
 from chaos.simulated.workers.connections import guard_connections
 from chaos.simulated.workers.escapes import calling_modules
 from chaos.simulated.workers.patches import Patches
@@ -53,7 +54,9 @@ class FixtureGuard(Fixtures):
         """Close after the test's own teardown. The first call comes before its own fixtures."""
         if not self._has_finalizer:
             self._has_finalizer = True
+            others = {*threading.enumerate()}
             item.addfinalizer(self.close)
+            item.addfinalizer(lambda: LEFT_RUNNING.update({*threading.enumerate()} - others))
             if self.redis is not None:
                 self.redis.is_shared = False
 

@@ -20,11 +20,13 @@ from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import PurePath
 from typing import Any, Final, TypeVar
+from weakref import WeakSet
 
 from chaos.errors import NotPossible, ScenarioError
 from chaos.simulated.workers.databases import django_databases
 from chaos.simulated.workers.escapes import (
     ESCAPES_KEPT,
+    REDIS_PORT,
     Escape,
     calling_modules,
     is_in_redis_client,
@@ -32,7 +34,6 @@ from chaos.simulated.workers.escapes import (
 from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import is_importing, point_here, point_in
 from chaos.simulated.workers.process import Process, Simulation
-from chaos.simulated.workers.redis.addresses import PORT_DEFAULT
 
 T = TypeVar("T")
 
@@ -42,6 +43,13 @@ USE_A_FAKE: Final = "Replace it with a fake"
 NO_FORK: Final = (
     "a forked process cannot use the simulated Redis: do the work in the worker itself, for "
     "example with RQ's SimpleWorker or Celery's solo pool"
+)
+
+LEFT_RUNNING: Final = WeakSet[threading.Thread]()
+"""The threads that a simulated test or its own fixtures have started and not stopped."""
+STOP_IT: Final = (
+    "refused a real connection to Redis from thread {}, which has outlived a simulated test. "
+    "Stop the thread in the fixture that starts it"
 )
 
 _THREAD: Final = "use of real {}", "Start them in the worker, with `threading`"
@@ -163,7 +171,7 @@ def is_allowed(host: Host, service: str) -> bool:
         return True
     name, _, port = service.rpartition(":")
     # `localhost:*` is meant for a test's own servers, and must not expose the developer's Redis.
-    is_redis = port == str(PORT_DEFAULT) or is_in_redis_client()
+    is_redis = port == str(REDIS_PORT) or is_in_redis_client()
     for form in [service] if is_redis else [f"{name}:*", service]:
         for services in declared:
             if form in services or _has_alias(services, form):
@@ -235,14 +243,24 @@ def detect_escapes(patches: Patches) -> None:
 
 @cache
 def add_audit_hook() -> None:
-    """Add the hook once. It cannot be removed, and does nothing outside a simulated test."""
+    """Add the hook once. It cannot be removed."""
     sys.addaudithook(_audit)
 
 
 def _audit(event: str, arguments: tuple[Any, ...]) -> None:
-    if event in _AUDITED and (host := current_host()) is not None:
-        __tracebackhide__ = True
+    if event not in _AUDITED:
+        return
+    __tracebackhide__ = True
+    if (host := current_host()) is not None:
         _AUDITED[event](host, *arguments)
+    elif event == "socket.connect" and _is_left_running() and is_in_redis_client():
+        raise NotPossible(STOP_IT.format(threading.current_thread().name))
+
+
+def _is_left_running() -> bool:
+    """The thread of a global pool does not count, since it runs the jobs of later tests too."""
+    is_left = threading.current_thread() in LEFT_RUNNING
+    return is_left and "concurrent.futures.thread" not in calling_modules()
 
 
 def _send_to(host: Host, _: object, address: object) -> None:

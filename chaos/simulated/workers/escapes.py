@@ -10,6 +10,7 @@ import attrs
 ESCAPES_KEPT: Final = 20
 NOT_SIMULATED: Final = "not simulated"
 NEVER_RETRIEVED: Final = "never retrieved"
+REDIS_PORT: Final = 6379
 REDIS_CLIENTS: Final = ("redis", "valkey")
 """redis-py and its fork, which have the same modules and classes."""
 

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import socket
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -181,6 +182,26 @@ async def test_passes_on_asyncio(world):
     async with world.random_faults("pause", max_ttl=1):
         await world.run_workers(lambda: asyncio.run(work()))
     assert await world.run_worker(store.get, "n") == b"2"
+
+
+left_running, may_flush = [], threading.Event()
+
+
+@pytest.fixture
+def scheduler():
+    left_running.append(threading.Thread(target=lambda: may_flush.wait() and flush(), daemon=True))
+    left_running[-1].start()
+
+
+@simulated
+async def test_passes_and_leaves_a_thread(world, scheduler):
+    await world.run_worker(store.ping)
+
+
+def test_passes_while_that_thread_connects():
+    may_flush.set()
+    for thread in left_running:
+        thread.join()
 
 
 def test_passes_if_nothing_has_arrived():

@@ -1,15 +1,14 @@
 """Interprets the `redis` argument of a test: how many servers there are, and where."""
 
 from collections.abc import Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any, TypeAlias
 from urllib.parse import urlsplit
 
 from chaos.errors import NotPossible
+from chaos.simulated.workers.escapes import REDIS_PORT
 
 Addresses: TypeAlias = bool | tuple[str, ...]
 """True for one server at every address, or each server's `host:port` or socket path."""
-
-PORT_DEFAULT: Final = 6379
 
 
 def checked_redis(redis: Any) -> Addresses:
@@ -49,4 +48,4 @@ def _normalized(address: str) -> str:
     if not (url.hostname or url.path):
         raise ValueError("a Redis address needs a host or the path of a socket")
     host = f"[{url.hostname}]" if ":" in (url.hostname or "") else url.hostname
-    return f"{host}:{url.port or PORT_DEFAULT}" if host else url.path
+    return f"{host}:{url.port or REDIS_PORT}" if host else url.path

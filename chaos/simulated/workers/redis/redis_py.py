@@ -8,12 +8,10 @@ from typing import Any
 
 from chaos.errors import NotPossible
 from chaos.simulated.workers.boundary import Host, rules_of
-from chaos.simulated.workers.escapes import REDIS_CLIENTS
+from chaos.simulated.workers.escapes import REDIS_CLIENTS, REDIS_PORT
 from chaos.simulated.workers.host_patches import SharedPatches, installed, intercept
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.redis.pools import separate_pools
-
-PORT = 6379
 
 
 @SharedPatches
@@ -46,7 +44,7 @@ async def _awaitable(value: object) -> object:
 
 
 def _find_master(wrap: Any, _: Host, _find: object, _sentinel: object, service_name: str) -> Any:
-    return wrap((service_name, PORT))
+    return wrap((service_name, REDIS_PORT))
 
 
 def _find_replicas(wrap: Any, *_: object, **__: object) -> Any:
