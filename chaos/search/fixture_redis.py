@@ -16,6 +16,7 @@ from chaos.search.fixture_cache import USE_A_WORKER
 from chaos.simulated.workers.points import point_here
 from chaos.simulated.workers.redis.addresses import Addresses, server_of
 from chaos.simulated.workers.redis.commands import SentCommand
+from chaos.simulated.workers.redis.memory_state import VALUE_MAX
 from chaos.simulated.workers.redis.sockets import RedisEndpoint
 from chaos.simulated.world import SimulatedWorld
 from cluster.core.globs import matcher
@@ -25,7 +26,6 @@ from cluster.redis.core.commands.calls import execute
 from cluster.redis.core.commands.cell import KeyCell
 from cluster.redis.core.commands.table import COMMANDS, Join
 
-VALUE_BYTES_MAX: Final = 512 << 20
 SHARED: Final = (
     "a fixture with a wider scope than the function cannot use Redis in a test with redis=True, "
     "because each seed starts with an empty Redis: make it function-scoped"
@@ -97,7 +97,7 @@ class FixtureRedis:
             self._writes.append((address, database, command.words))
         answers: list[Any] = []
         for key, call in row.calls_of(command.words):
-            empty = KeyCell(None, 0, int(time.time() * MS_PER_S), VALUE_BYTES_MAX)  # noqa: TID251 - simulated
+            empty = KeyCell(None, 0, int(time.time() * MS_PER_S), VALUE_MAX)  # noqa: TID251 - simulated
             cell = self._cells.setdefault((server, database, key), empty)
             answers += execute([call], cell).answers
         if row.join is Join.SUM:

@@ -64,10 +64,6 @@ class Observer:
         patches.callback(self._judge_all)
         for name in sys.modules.keys() & {"redis", "valkey"} if world.supervisor.redis else ():
             patches.redirect(sys.modules[name].DataError, "__init__", self._create_data_error)
-        if "django.db" in sys.modules:
-            from chaos.simulated.workers.queries import record_queries  # noqa: PLC0415 - optional
-
-            record_queries(patches)
 
     def random_faults(self, *args: Any, **kwargs: Any) -> AbstractAsyncContextManager[None]:
         """Like `RandomFaults.block`, but note which points the block covers."""

@@ -664,11 +664,6 @@ class SimulatedWorld(World):
         self.event("fault", text, node)
         self._forgetting.lost_disk(node, self.now_s(), self._majority)
 
-    async def disk_works(self, node: str) -> None:
-        """Wait until a node can acknowledge writes; by default that needs a working disk."""
-        while not self._fsync_interval_s and self.cluster.disks[node].failure:  # noqa: ASYNC110 - virtual
-            await trio.sleep(POLL_S)
-
     def _keeps_everything(self, node: str) -> bool:
         is_strict = self.has_disks and not self._fsync_interval_s
         return is_strict and node not in self._forgetting.without_disk

@@ -190,11 +190,6 @@ class World(Application, RedisFaults, OpenLoads, Changes, Settling):
         """Restore a stopped node's last disk snapshot, or an empty disk if there is none."""
         raise NotPossible(f"node {self.node(node)} has no simulated disk")
 
-    async def disk_works(self, node: str) -> None:
-        """Wait until a node can acknowledge writes; by default that needs a working disk."""
-        self.node(node)
-        await self.confirmed()
-
     async def add_node(self, node: str = "") -> str:
         """Start another node and return its name, by default the next free one.
 

@@ -1,9 +1,8 @@
 """The faults of the in-memory Redis servers that a test with `redis` has instead of nodes."""
 
-from typing import Final, Protocol
+from typing import Any, Final
 
 from chaos.errors import NotPossible, ScenarioError, UnknownName
-from chaos.world.base import Stop
 from chaos.world.faults import FaultHandle, Faults
 
 FIRST_SERVER: Final = "redis1"
@@ -14,20 +13,6 @@ NEEDS_SERVER: Final = (
     "failovers, evictions and OOM need an in-memory Redis: write `chaos.test(redis=True)` without "
     "`nodes` and `options`"
 )
-
-
-class FailingRedis(Protocol):
-    """What a world needs of a server; see `MemoryServer`."""
-
-    is_up: bool
-
-    def refuse(self, error: str) -> Stop: ...  # noqa: D102
-
-    def fail_over(self, lose_s: float) -> list[bytes]: ...  # noqa: D102
-
-    def evict(self, pattern: bytes, *, volatile: bool) -> list[bytes]: ...  # noqa: D102
-
-    def crash(self) -> None: ...  # noqa: D102
 
 
 class RedisFaults(Faults):
@@ -71,18 +56,19 @@ class RedisFaults(Faults):
         if not isinstance(pattern, str | bytes):
             raise ScenarioError(f"evict: expected a pattern such as 'cart:*', not {pattern!r:.80}")
         encoded = pattern.encode() if isinstance(pattern, str) else pattern
-        if keys := self._redis(server).evict(encoded, volatile=volatile):
+        keys: list[bytes] = self._redis(server).evict(encoded, volatile=volatile)
+        if keys:
             self.event("fault", f"evict {_listed(keys)} from {server}", server)
         return keys
 
-    def _redis(self, name: str) -> FailingRedis:
-        """Return a server that is up."""
+    def _redis(self, name: str) -> Any:
+        """Return a `MemoryServer` that is up."""
         if not self.redis_servers:
             raise NotPossible(NEEDS_SERVER)
         if str(name) not in self.redis_servers:
             known = ", ".join(self.redis_servers)
             raise UnknownName(f"unknown Redis server {name!r:.80}; choose from {known}")
-        server: FailingRedis = self.redis_servers[name]
+        server = self.redis_servers[name]
         if not server.is_up:
             raise NotPossible(f"{name} has crashed: restart it first")
         return server

@@ -6,7 +6,7 @@ INTERNAL_MEMBERS = {
     "cluster.launch.NodeProcess": {"free_ports"},
     "chaos.world.World": {
         "at_rest", "begins_readonly", "calls_so_far", "clock_error_ms", "clocks_apart_s",
-        "confirmed", "connect", "demand_transactions", "differing_leaves", "disk_works", "doubts",
+        "confirmed", "connect", "demand_transactions", "differing_leaves", "doubts",
         "event", "event_over", "evictions", "found", "has_disks", "has_redis", "hasten_sweeps",
         "held_pages", "led_databases", "majority_crashes", "may_evict", "members", "memory_samples",
         "moment_s", "node", "node_failed", "ordered_client", "planned", "product_failed",

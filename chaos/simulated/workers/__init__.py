@@ -50,5 +50,4 @@ django         schedules ORM queries, and rolls back the transactions of killed 
 sqlalchemy     does the same for SQLAlchemy, and gives each worker its own pool
 statements     makes statements fault points, and simulates the lock waits of SQLite
 postgres       simulates lock waits and deadlocks
-queries        records Django's queries for reports
 """

@@ -15,11 +15,11 @@ import socket
 import sys
 import threading
 import traceback
-from collections.abc import Callable, Hashable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import PurePath
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from weakref import WeakSet
 
 from chaos.errors import NotPossible, ScenarioError
@@ -33,9 +33,7 @@ from chaos.simulated.workers.escapes import (
 )
 from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import is_importing, point_here, point_in
-from chaos.simulated.workers.process import Process, Simulation
-
-T = TypeVar("T")
+from chaos.simulated.workers.process import Process, Rules, Simulation
 
 THREADS: Final = "threads"
 USE_SIMULATED_REDIS: Final = "Simulate it with chaos.test(redis=True) or REDIS = True in a scenario"
@@ -61,23 +59,19 @@ _blocks: Final[list[set[str]]] = []
 """The services of each open `allow_real` block."""
 
 
-class Fixtures:
+class Fixtures(Rules):
     """The code around a run. Like a process, it has its own connections.
 
     Attributes:
-        known_services: see `Simulation`.
-        refusal: the first error that `refuse` has returned.
         open_redis: with `redis=True`, connects to the Redis of fixtures.
     """
 
     current: "Fixtures | None" = None
 
     def __init__(self) -> None:
-        self.known_services = set[str]()
-        self.refusal: Exception | None = None
+        super().__init__()
         self.open_redis: Callable[[], Any] | None = None
         self._older_threads: Final = {*threading.enumerate()} - {threading.current_thread()}
-        self._locals: Final[dict[Hashable, Any]] = {}
 
     def covers_caller(self) -> bool:
         """Threads from before the test, such as a debugger's, are left alone."""
@@ -87,18 +81,6 @@ class Fixtures:
     def is_exempt(self) -> bool:
         """Whether the caller may make real connections without declaring them."""
         raise NotImplementedError
-
-    def local(self, key: Hashable, create: Callable[[], T]) -> T:
-        """See `Process.local`."""
-        if key not in self._locals:
-            self._locals[key] = create()
-        found: T = self._locals[key]
-        return found
-
-    def refuse(self, error: Exception) -> Exception:
-        """See `Simulation.refuse`."""
-        self.refusal = self.refusal or error
-        return error
 
 
 Host = Process | Fixtures
@@ -110,7 +92,7 @@ def current_host() -> Host | None:
     return current_process() or (fixtures if fixtures and fixtures.covers_caller() else None)
 
 
-def rules_of(host: Host) -> Simulation | Fixtures:
+def rules_of(host: Host) -> Rules:
     """Return the object that knows a host's declarations, and records its refusal."""
     return host.simulation if isinstance(host, Process) else host
 
@@ -159,7 +141,7 @@ def name_of(address: Any) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def declarations(rules: Simulation | Fixtures) -> list[set[str]]:
+def declarations(rules: Rules) -> list[set[str]]:
     """Return the services of the test, and those of each open `allow_real` block."""
     return [rules.known_services, *_blocks]
 

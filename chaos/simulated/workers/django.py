@@ -12,7 +12,9 @@ from django.core.cache.backends.filebased import FileBasedCache
 from django.core.cache.backends.locmem import LocMemCache
 from django.core.signals import got_request_exception
 from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
+from django.db.backends.utils import CursorWrapper
 from django.test.signals import template_rendered
 
 from chaos.errors import NotPossible
@@ -21,7 +23,7 @@ from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import is_importing, point_here
 from chaos.simulated.workers.postgres import DatabaseDriver, PostgresSession, first_row
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.statements import Session, before_query, close_sqlite
+from chaos.simulated.workers.statements import Session, before_query, close_sqlite, recorded
 from chaos.simulated.workers.threads import STEP_S, current_worker_thread, wait_at
 
 
@@ -34,10 +36,28 @@ def simulate_django(patches: Patches) -> None:
         )
     connection_created.connect(_connected)
     patches.callback(connection_created.disconnect, _connected)
+    for name in ("execute", "executemany"):
+        patches.redirect(CursorWrapper, name, _record_query)
+    for name in ("commit", "rollback"):
+        patches.redirect(BaseDatabaseWrapper, name, partial(_record_end, name.upper()))
     for signal in (got_request_exception, template_rendered):
         patches.redirect(signal, "connect", _connect_in_process)
     for backend in (DummyCache, FileBasedCache, LocMemCache):
         patches.redirect(backend, "validate_key", _use_local_cache)
+
+
+def _record_query(
+    process: Process, run: Any, cursor: Any, sql: Any, *args: Any, **kwargs: Any
+) -> Any:
+    __tracebackhide__ = True
+    with recorded(process, point_here(""), sql, (*args, *kwargs.values(), None)[0], cursor):
+        return run(cursor, sql, *args, **kwargs)
+
+
+def _record_end(sql: str, process: Process, end: Callable[[Any], None], connection: Any) -> None:
+    __tracebackhide__ = True
+    with recorded(process, point_here(""), sql, None, None):
+        end(connection)
 
 
 def _use_local_cache(process: Process, validate: Callable[..., None], cache: Any, key: Any) -> None:

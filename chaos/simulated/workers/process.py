@@ -40,14 +40,45 @@ OWNER: Final = ContextVar["Process | None"]("process", default=None)
 
 
 @attrs.define(eq=False)
-class Simulation:
+class Scope:
+    """Something that has its own instances of the state which applications keep in globals."""
+
+    _locals: dict[Hashable, Any] = attrs.field(factory=dict, init=False, repr=False)
+
+    def local(self, key: Hashable, create: Callable[[], T]) -> T:
+        """Return this scope's own instance of something, creating it on first use."""
+        if key not in self._locals:
+            self._locals[key] = create()
+        found: T = self._locals[key]
+        return found
+
+
+@attrs.define(eq=False)
+class Rules(Scope):
+    """What a run, or the fixtures around it, may use outside the simulation.
+
+    Attributes:
+        known_services: the services that the test has declared, or that have been reported.
+        refusal: the first error that `refuse` has returned.
+    """
+
+    known_services: set[str] = attrs.field(factory=set, init=False)
+    refusal: Exception | None = attrs.field(default=None, init=False)
+
+    def refuse(self, error: Exception) -> Exception:
+        """Return an error to raise. It fails the test even if the application catches it."""
+        self.refusal = self.refusal or error
+        return error
+
+
+@attrs.define(eq=False)
+class Simulation(Rules):
     """What the processes of one run share.
 
     Attributes:
         points: the first visits of fault points, each with its client's name.
         escapes: the first distinct real services and threads that workers have used undeclared.
         unread: the threads' futures that nobody has read, with their process and kind of work.
-        known_services: the services that the test has declared, or that are in `escapes`.
         blockers: for the PostgreSQL process of each waiting worker, those that block it.
         pauses: the number of worker pauses in progress.
         on_point: may inject a fault at a point, and returns whether it did.
@@ -63,32 +94,17 @@ class Simulation:
     points: list[tuple[str, Point]] = attrs.field(factory=list)
     escapes: list[Escape] = attrs.field(factory=list)
     unread: dict[Any, tuple["Process", str]] = attrs.field(factory=dict)
-    known_services: set[str] = attrs.field(factory=set)
     blockers: dict[int, list[int]] = attrs.field(factory=dict)
     pauses: int = 0
     on_point: Callable[[str, Point], bool] | None = None
     start_delay_s: Callable[[str], float] | None = None
     near_memories: dict[Hashable, PlainMemory] = attrs.field(factory=dict)
-    refusal: Exception | None = None
     read_s: float = -math.inf
     after_run: ExitStack = attrs.field(factory=ExitStack)
-    _locals: dict[Hashable, Any] = attrs.field(factory=dict)
-
-    def local(self, key: Hashable, create: Callable[[], T]) -> T:
-        """Return this run's own instance of something, creating it on first use."""
-        if key not in self._locals:
-            self._locals[key] = create()
-        found: T = self._locals[key]
-        return found
 
     def seen_s(self) -> float:
         """Return the time as workers see it, from which their waits count; see `clocks`."""
         return max(self.world.now_s(), self.read_s)
-
-    def refuse(self, error: Exception) -> Exception:
-        """Return an error to raise. It fails the run even if the application catches it."""
-        self.refusal = self.refusal or error
-        return error
 
     def warn_unretrieved(self, owner: str, error: BaseException, remedy: str) -> None:
         """Record an exception that the application has never seen."""
@@ -105,7 +121,7 @@ class Simulation:
         return self.on_point is not None and self.on_point(client, point)
 
 
-class Process:
+class Process(Scope):
     """One life of a worker. The scenario has a process too, without an `environment`.
 
     Attributes:
@@ -122,6 +138,7 @@ class Process:
     def __init__(
         self, simulation: Simulation, name: str, environment: SimulatedEnvironment | None = None
     ) -> None:
+        super().__init__()
         seed = simulation.world.seed if environment is None else environment.seed
         self.simulation: Final = simulation
         self.name: Final = name
@@ -142,14 +159,6 @@ class Process:
         self.is_stopped = False
         self.parked: Final[list[trio.lowlevel.Task]] = []
         self._pauses = 0
-        self._locals: Final[dict[Hashable, Any]] = {}
-
-    def local(self, key: Hashable, create: Callable[[], T]) -> T:
-        """Return this process's own instance of something, creating it on first use."""
-        if key not in self._locals:
-            self._locals[key] = create()
-        found: T = self._locals[key]
-        return found
 
     def spawn(
         self, function: Callable[[], Awaitable[object]], context: Context | None = None

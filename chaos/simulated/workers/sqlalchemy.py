@@ -33,8 +33,8 @@ from chaos.simulated.workers.statements import (
     before_query,
     close_sqlite,
     is_read,
-    query_result,
     record_query,
+    recorded,
 )
 from chaos.simulated.workers.threads import STEP_S, is_unwinding, unsimulated, visit, wait_at
 
@@ -224,18 +224,12 @@ def _session_of(process: Process, connection: Any) -> Session | None:
     return None if is_importing() else process.local(Session, dict[Any, Session]).get(raw)
 
 
-@contextmanager
-def _query(dialect: Any, session: Session, sql: str, params: Any, cursor: Any) -> Iterator[None]:
-    """Visit the fault point before a statement, and record its outcome."""
+def _query(dialect: Any, session: Session, sql: str, params: Any, cursor: Any) -> Any:
+    """Visit the fault point before a statement, and return the block that records its outcome."""
     __tracebackhide__ = True
     visit(session.process, before_query(here := _here(dialect), sql))
     session.sleep(STEP_S)
-    try:
-        yield
-    except Exception as error:
-        record_query(session.process, here, sql, params, type(error).__name__)
-        raise
-    record_query(session.process, here, sql, params, query_result(sql, cursor))
+    return recorded(session.process, here, sql, params, cursor)
 
 
 def _here(dialect: Any) -> Point:

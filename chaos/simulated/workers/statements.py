@@ -7,14 +7,14 @@ virtual time.
 
 import gc
 import sqlite3
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from typing import Any, Final
 
 import attrs
 
 from chaos.simulated.workers.descriptions import query_text
-from chaos.simulated.workers.points import AFTER_QUERY, BEFORE_QUERY, Point
+from chaos.simulated.workers.points import AFTER_QUERY, BEFORE_QUERY, Point, is_importing
 from chaos.simulated.workers.process import POINTS_KEPT, Process
 from chaos.simulated.workers.threads import back_off
 
@@ -82,16 +82,26 @@ def before_query(here: Point, sql: object) -> Point:
     return attrs.evolve(here, moment=BEFORE_QUERY, key=b"" if is_read(sql) else DATABASE)
 
 
-def query_result(sql: object, cursor: Any) -> str:
-    """Describe the outcome of a statement that has succeeded."""
+@contextmanager
+def recorded(
+    process: Process, here: Point, sql: object, params: Any, cursor: Any
+) -> Iterator[None]:
+    """Record the outcome of the statement in a block."""
+    __tracebackhide__ = True
+    try:
+        yield
+    except Exception as error:
+        record_query(process, here, sql, params, type(error).__name__)
+        raise
     has_count = str(sql).lstrip().upper().startswith(("UPDATE", "DELETE"))
-    return f"rows: {cursor.rowcount}" if has_count else "ok"
+    record_query(process, here, sql, params, f"rows: {cursor.rowcount}" if has_count else "ok")
 
 
 def record_query(process: Process, here: Point, sql: object, params: object, result: str) -> None:
     """Note a statement that has ended, for failure reports. No fault strikes there."""
     points, now_s = process.simulation.points, process.simulation.world.now_s()
-    if process.environment and process.is_alive and len(points) < POINTS_KEPT:
+    is_worker = process.environment and process.is_alive
+    if is_worker and len(points) < POINTS_KEPT and not is_importing():
         call, tables = query_text(sql, params)
         point = attrs.evolve(here, moment=AFTER_QUERY, call=call, subjects=tables, result=result)
         if not is_read(sql):

@@ -165,10 +165,6 @@ class RedisServer:
         self.command.silence_s = 0.0
         return "lost a reply (connection reset)"
 
-    def unsupported(self, what: str) -> Exception:
-        """Fail the run, even if the application catches the error."""
-        return self.simulation.refuse(NotPossible(f"the simulated Redis does not support {what}"))
-
     def _note_answer(
         self, _: Process, note: Callable[..., None], log: object, client: Any, *call: Any
     ) -> None:
@@ -191,7 +187,8 @@ class RedisServer:
             option = refusal.option.removeprefix("--").replace("-", "_")
             advice = f". Raise the node option {option}" if option else ""
             name = refusal.name.upper().replace("|", " ")
-            self.unsupported(f"this {name} command: {error:.200}{advice}")
+            text = f"the simulated Redis does not support this {name} command: {error:.200}{advice}"
+            self.simulation.refuse(NotPossible(text))
 
 
 class RelayedConnection(RedisEndpoint):
