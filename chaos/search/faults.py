@@ -459,9 +459,10 @@ class RandomFaults:
         await self._world.restart(name)
 
     async def _restart_after_exit(self, seconds: float, name: str) -> None:
-        await self._world.supervisor.workers[name].exited(GRACE_S)
+        await (worker := self._world.supervisor.workers[name]).exited(GRACE_S)
         self.ttls.forget(name)
-        await self._restart_after(seconds, name)
+        if worker.will_restart:  # otherwise the test has got its error
+            await self._restart_after(seconds, name)
 
     async def _crash_node(self, seconds: float, node: str) -> None:
         self.event_numbers.add(len(self._world.events))

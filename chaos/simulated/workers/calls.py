@@ -13,7 +13,7 @@ import trio
 from chaos.simulated.workers.descriptions import CHARS_MAX
 from chaos.simulated.workers.patches import current_process
 from chaos.simulated.workers.points import AFTER_CALL, BEFORE_CALL, is_importing, point_here
-from chaos.simulated.workers.process import Process
+from chaos.simulated.workers.process import Process, is_failed_check
 from chaos.simulated.workers.threads import STEP_S, block_on, current_worker_thread, wait_at
 
 P = ParamSpec("P")
@@ -141,8 +141,10 @@ class _Call:
         """Return what the caller gets, and the visit of the fault point after the call."""
         __tracebackhide__ = True
         has_raised = isinstance(result, outcome.Error)
-        if has_raised and not isinstance(result.error, Exception):  # such as a cancellation
-            result.unwrap()
+        if has_raised and (
+            is_failed_check(result.error) or not isinstance(result.error, Exception)
+        ):
+            result.unwrap()  # neither a check nor a cancellation is the service's reply
         text = type(result.error).__name__ if has_raised else f"{result.value!r:.{CHARS_MAX}}"
         if self._lost_at:
             result = outcome.Error(

@@ -22,7 +22,7 @@ from chaos.simulated.workers.locks import release_all, simulate_locks
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.points import is_importing
 from chaos.simulated.workers.pools import Pools
-from chaos.simulated.workers.process import Process
+from chaos.simulated.workers.process import Process, is_failed_check
 from chaos.simulated.workers.threads import (
     RunOver,
     WorkerThread,
@@ -155,7 +155,7 @@ def _run(process: Process, real: threading.Thread, run: Callable[[], None]) -> N
         if isinstance(error, SystemExit) or is_unwinding():
             return
         threading.excepthook(threading.ExceptHookArgs([*sys.exc_info(), real]))
-        is_check = isinstance(error, AssertionError) or not isinstance(error, Exception)
+        is_check = is_failed_check(error) or not isinstance(error, Exception)
         if is_check or real in process.local(_excepthook, list[object]):
             raise
 

@@ -25,7 +25,7 @@ from chaos.errors import NotPossible
 from chaos.simulated.workers.boundary import declarations
 from chaos.simulated.workers.patches import Patches, caller_frame
 from chaos.simulated.workers.points import NOT_THE_USERS, is_importing, is_users
-from chaos.simulated.workers.process import Process, Simulation
+from chaos.simulated.workers.process import Process, Simulation, is_failed_check
 from chaos.simulated.workers.threads import is_unwinding
 
 _FRAMES: Final = {
@@ -60,9 +60,9 @@ class ExitHandlers:
         for handler in reversed(finalizers + self.functions):
             try:
                 handler()
-            except AssertionError:
-                raise
-            except (Exception, SystemExit):  # noqa: BLE001 - printed
+            except (Exception, SystemExit) as error:
+                if is_failed_check(error):
+                    raise
                 traceback.print_exc()
 
 

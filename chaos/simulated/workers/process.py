@@ -235,6 +235,11 @@ class Process(Scope):
             self.at_exit.close()
 
 
+def is_failed_check(error: BaseException) -> bool:
+    """Whether an error contains an assertion, which no fault, hook or restart may hide."""
+    return BaseExceptionGroup("", [error]).subgroup(AssertionError) is not None
+
+
 def has_timeout(task: Any) -> bool:
     """Whether a task was started by `Process.spawn`, and is waiting with a deadline."""
     process = task.context.get(OWNER)

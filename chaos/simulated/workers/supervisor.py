@@ -24,7 +24,7 @@ from chaos.simulated.workers.exits import Leftovers, exit_handlers, simulate_exi
 from chaos.simulated.workers.patches import Patches, enter_simulation, simulate_runtime
 from chaos.simulated.workers.pools import simulate_pools
 from chaos.simulated.workers.private_names import check_support
-from chaos.simulated.workers.process import OWNER, Gates, Process, Simulation
+from chaos.simulated.workers.process import OWNER, Gates, Process, Simulation, is_failed_check
 from chaos.simulated.workers.redis.addresses import Addresses
 from chaos.simulated.workers.redis.redis_py import simulate_redis_py
 from chaos.simulated.workers.redis.server import RedisServer
@@ -86,7 +86,7 @@ class SimulatedWorker(Worker):
         self.unnoticed_exit_s = None
         if self._ended.is_set():
             self._ended = trio.Event()
-        process.is_declared = partial(_consists_of, kinds=self._restart_on)
+        process.is_declared = partial(_is_declared, kinds=self._restart_on)
         process.restarts_after = partial(self._restart_after, process)
         process.spawn(partial(self._live, process), self._new_context())
 
@@ -138,7 +138,7 @@ class SimulatedWorker(Worker):
                 self._explain(error)
                 if not self._ended.statistics().tasks_waiting:
                     raise
-                self._error = error
+                self._error, self.will_restart = error, False  # a restart would discard it
         self.unnoticed_exit_s = self._simulation.world.now_s()
         self.kill()  # background threads and tasks end with the process
 
@@ -235,11 +235,14 @@ def _is_exit(process: Process, error: BaseException) -> bool:
     return isinstance(error, SystemExit) and not error.code
 
 
+def _is_declared(error: BaseException, kinds: Errors) -> bool:
+    return _consists_of(error, kinds) and not is_failed_check(error)
+
+
 def _consists_of(error: BaseException, kinds: Errors) -> bool:
     if isinstance(error, BaseExceptionGroup) and not isinstance(error, kinds):
         return all(_consists_of(each, kinds) for each in error.exceptions)
-    # A failed check must fail the test, even with `restart_on=Exception`.
-    return isinstance(error, kinds) and not isinstance(error, AssertionError)
+    return isinstance(error, kinds)
 
 
 def _simulate_stateless(patches: Patches, world: type[World]) -> None:

@@ -97,6 +97,22 @@ def test_sigterm_ends_a_worker_and_restarts_it(is_graceful, monkeypatch):
     assert (len(jobs), "started" in jobs) == (10, not is_graceful)
 
 
+def test_an_error_during_a_graceful_shutdown_is_not_lost_in_the_restart():
+    def work():
+        stopping = []
+        signal.signal(signal.SIGTERM, lambda *_: stopping.append(1))
+        for _ in range(10):
+            time.sleep(1)
+            assert not stopping, "the job is unfinished"
+
+    async def scenario(world):
+        async with world.random_faults("sigterm"):
+            await world.run_worker(work)
+
+    results = (attempt(scenario, seed, nodes=0) for seed in range(1, 11))
+    assert "the job is unfinished" in next(each for each in results if each.faults).run.error
+
+
 @pytest.mark.parametrize("kinds", [(), ("kill",)])
 def test_an_empty_block_or_an_unknown_kind_is_refused(kinds):
     async def scenario(world):

@@ -82,6 +82,21 @@ def test_a_retry_needs_an_idempotency_key(style, kind):
 
 
 @pytest.mark.slow
+def test_a_lost_reply_does_not_hide_the_failed_check_of_a_mock():
+    def call():
+        with suppress(ConnectionError):
+            chaos.fault_point(Mock(side_effect=AssertionError("charged twice")))()
+
+    async def scenario(world):
+        async with world.random_faults("lose_replies"):
+            await world.run_worker(call)
+
+    results = (attempt(scenario, seed) for seed in SEEDS)
+    result = next(each for each in results if any("lost a reply" in f.text for f in each.faults))
+    assert "charged twice" in result.run.error
+
+
+@pytest.mark.slow
 def test_a_call_fails_before_or_after_its_effect():
     effects = set()
 

@@ -290,6 +290,7 @@ def test_a_declared_error_restarts_its_worker(call):
     [
         (KeyError, OSError, 1, 1, "KeyError"),
         (AssertionError, Exception, 1, 1, "AssertionError"),
+        (ExceptionGroup("tasks", [AssertionError()]), Exception, 1, 1, "AssertionError"),
         (OSError, OSError, 0, 1, "failed to start"),
         (OSError, OSError, 1, RESTARTS_MAX + 1, "restarted 50 times"),
         (OSError, "OSError", 1, 0, "restart_on must be"),
