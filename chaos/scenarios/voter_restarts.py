@@ -28,8 +28,10 @@ async def scenario(world: World) -> None:
         await world.crash("n2")
         await world.restart("n2")
         await world.sleep(DEAD_S)
-        try:
-            await world.change("remove", "n1", at="n3", patience_s=0.0, force=True)
+        try:  # without `accept_data_loss`, n3 would refuse before any vote, as n2 is recovering
+            await world.change(
+                "remove", "n1", at="n3", patience_s=0.0, force=True, accept_data_loss=True
+            )
         except ClusterError:
             await world.sleep(1)  # expected: n2 cannot vote until it has heard from n1
         for each in (*deaf, away):

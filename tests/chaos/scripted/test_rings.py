@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from chaos.history.violation import LIVENESS, OWNERS_ONLY, PLANNED_SHARES, REGULAR_READS
+from chaos.history.violation import OWNERS_ONLY, PLANNED_MOVES, PLANNED_SHARES, REGULAR_READS
 from chaos.scenarios import proposer_ends, voter_restarts
 from tests.chaos.planted import ring_bugs as bugs
 from tests.chaos.scripted.kit import NO_REPAIR, attempt, client_at, during, lose, shows
@@ -99,7 +99,7 @@ def without_load(world):
     return world
 
 
-@shows({left_out.who_starts_reads_first: LIVENESS})
+@shows({left_out.who_starts_reads_first: PLANNED_MOVES})
 async def test_a_voter_restarts(world):
     await voter_restarts.scenario(without_load(world))
 
