@@ -21,7 +21,7 @@ import chaos
 
 URL = "redis://127.0.0.1:1"
 store = redis.from_url(URL)
-settings = {"redis": True, "seeds": 3}
+settings = {"redis": True, "seeds": 3, "systematic_runs": None}
 quick = chaos.test(**settings)
 
 

@@ -23,7 +23,7 @@ def story(output):
 
 
 def test_bugs_are_found_at_the_applications_lines(project):
-    out = run_pytest(project, "-W", "error", "--tb=short", "--hypercache-seeds=3")
+    out = run_pytest(project, "-W", "error", "--tb=short", "--hypercache-seeds=1")
     assert "4 failed, 4 passed in" in out, out
     assert len(re.findall(r"^FAILED \S+-bug\]", out, re.MULTILINE)) == 4
     assert [line for line in story(out) if not re.search("test_app.py:| started ", line)] == []

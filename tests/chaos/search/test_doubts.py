@@ -18,8 +18,10 @@ pytestmark = pytest.mark.slow
 SOURCE = Path(__file__).with_name("doubt_tests.py").read_text()
 
 
-def test_useless_tests_fail_with_their_advice_and_valid_ones_pass(tmp_path):
-    (tmp_path / "test_app.py").write_text(SOURCE)
+@pytest.mark.parametrize("runs", [2, pytest.param(None, marks=pytest.mark.nightly)])
+def test_useless_tests_fail_with_their_advice_and_valid_ones_pass(tmp_path, runs):
+    source = SOURCE.replace('"systematic_runs": None', f'"systematic_runs": {runs}')
+    (tmp_path / "test_app.py").write_text(source)
     run_pytest(tmp_path, "--assert=plain", "--tb=short", "--junitxml=results.xml")
     advice = {
         node.name: ast.get_docstring(node)
