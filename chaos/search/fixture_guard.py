@@ -5,7 +5,6 @@ scope that was set up in that time is guarded again for its teardown, whenever t
 Fixtures that only other tests have set up are left alone.
 """
 
-import threading
 from collections.abc import Generator
 from contextvars import ContextVar
 from typing import Final
@@ -14,9 +13,8 @@ import pytest
 
 from actors.testing import postponed_signals
 from chaos.search.fixture_redis import FixtureRedis
-from chaos.simulated.workers.boundary import LEFT_RUNNING, Fixtures
+from chaos.simulated.workers.boundary import Fixtures, watch_new_threads
 from chaos.simulated.workers.connections import guard_connections
-from chaos.simulated.workers.escapes import calling_modules
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.redis.addresses import Addresses
 from chaos.simulated.workers.redis.redis_py import simulate_redis_py
@@ -41,8 +39,8 @@ class FixtureGuard(Fixtures):
             self._patches: Final = patches.pop_all()
 
     def is_exempt(self) -> bool:
-        """Local nodes belong to the test, and plugins send its reports to other programs."""
-        return _IS_REPORTING.get() or any(e.startswith("cluster.local.") for e in calling_modules())
+        """Plugins also send the test's reports to other programs."""
+        return _IS_REPORTING.get() or super().is_exempt()
 
     async def copy_to(self, world: SimulatedWorld) -> None:
         """Start a run: load what fixtures have written, and let its declarations apply to them."""
@@ -54,9 +52,8 @@ class FixtureGuard(Fixtures):
         """Close after the test's own teardown. The first call comes before its own fixtures."""
         if not self._has_finalizer:
             self._has_finalizer = True
-            others = {*threading.enumerate()}
             item.addfinalizer(self.close)
-            item.addfinalizer(lambda: LEFT_RUNNING.update({*threading.enumerate()} - others))
+            item.addfinalizer(watch_new_threads())
             if self.redis is not None:
                 self.redis.is_shared = False
 

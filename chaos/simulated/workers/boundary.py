@@ -43,8 +43,6 @@ NO_FORK: Final = (
     "example with RQ's SimpleWorker or Celery's solo pool"
 )
 
-LEFT_RUNNING: Final = WeakSet[threading.Thread]()
-"""The threads that a simulated test or its own fixtures have started and not stopped."""
 STOP_IT: Final = (
     "refused a real connection to Redis from thread {}, which has outlived a simulated test. "
     "Stop the thread in the fixture that starts it"
@@ -55,6 +53,8 @@ _INSPECTORS: Final = ("platform", "uuid", "ctypes.util")
 """These modules run programs such as `uname`, only to describe the machine."""
 _SOCKET_PAIR: Final = socket.socketpair.__code__
 _getaddrinfo: Final = _socket.getaddrinfo
+_left_running: Final = WeakSet[threading.Thread]()
+"""The threads that a simulated test or its own fixtures have started and not stopped."""
 _blocks: Final[list[set[str]]] = []
 """The services of each open `allow_real` block."""
 
@@ -79,11 +79,26 @@ class Fixtures(Rules):
         return not is_older or (self.open_redis is not None and is_in_redis_client())
 
     def is_exempt(self) -> bool:
-        """Whether the caller may make real connections without declaring them."""
-        raise NotImplementedError
+        """Whether the caller needs no declarations. Local nodes belong to the test."""
+        return any(each.startswith("cluster.local.") for each in calling_modules())
 
 
 Host = Process | Fixtures
+
+
+def guard_threads(patches: Patches, simulation: Simulation) -> None:
+    """Apply a run's rules to the scenario's real threads, unless pytest's fixtures are guarded."""
+    if Fixtures.current is None:
+        patches.set(Fixtures, "current", threads := Fixtures())
+        threads.known_services = simulation.known_services
+        patches.set(threads, "refuse", simulation.refuse)
+        patches.callback(watch_new_threads())
+
+
+def watch_new_threads() -> Callable[[], None]:
+    """Return a function that keeps the threads started until then from the real Redis for good."""
+    others = {*threading.enumerate()}
+    return lambda: _left_running.update({*threading.enumerate()} - others)
 
 
 def current_host() -> Host | None:
@@ -241,7 +256,7 @@ def _audit(event: str, arguments: tuple[Any, ...]) -> None:
 
 def _is_left_running() -> bool:
     """The thread of a global pool does not count, since it runs the jobs of later tests too."""
-    is_left = threading.current_thread() in LEFT_RUNNING
+    is_left = threading.current_thread() in _left_running
     return is_left and "concurrent.futures.thread" not in calling_modules()
 
 

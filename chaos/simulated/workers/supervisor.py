@@ -14,7 +14,7 @@ import trio
 
 from chaos.errors import ScenarioError
 from chaos.simulated.cluster import WALL_START_MS
-from chaos.simulated.workers.boundary import detect_escapes
+from chaos.simulated.workers.boundary import detect_escapes, guard_threads
 from chaos.simulated.workers.clients import simulate_clients
 from chaos.simulated.workers.clocks import simulate_clock
 from chaos.simulated.workers.concurrency import shut_down, simulate_threading, threads_to_join
@@ -277,6 +277,7 @@ class WorkerSupervisor:
             scenario = Process(self.simulation, "the scenario")
             self.patches.push(scenario.at_exit)
             trio.lowlevel.add_instrument(Gates(self.patches.enter_context(Watchdog())))
+            guard_threads(self.patches, self.simulation)
             enter_simulation(self.patches, scenario)
             simulate_clock(self.patches, self.simulation.seen_s)
             simulate_threading(self.patches)

@@ -237,6 +237,18 @@ def test_the_test_function_is_refused_too(server):
     assert is_silent(server)
 
 
+@pytest.mark.parametrize("has_redis", [False, True])
+def test_a_thread_of_a_scenario_is_refused_without_pytests_guard(server, has_redis):
+    async def scenario(world):
+        await world.run_worker(time.sleep, 1)
+        with ThreadPoolExecutor() as pool:
+            pool.submit(lambda: redis.Redis(*server.getsockname(), socket_timeout=0.1).flushall())
+
+    result = attempt(scenario, nodes=0, redis=has_redis).run
+    assert is_silent(server)
+    check_refused(result, "{}:{}".format(*server.getsockname()))
+
+
 def with_select(end, timeout_s):
     return stored_select([end], [], [], timeout_s)[0] == [end]
 
