@@ -170,8 +170,11 @@ def fields(name: str) -> Iterator[str]:
 
 
 def counters() -> Iterator[str]:
-    """Describe the counters of the replicator."""
-    yield from sorted(each for name in COUNTED for each in fields(name))
+    """Name the counters of the replicator, under links to the modules that describe them."""
+    for name in COUNTED:
+        path = Path(name.partition(":")[0].replace(".", "/") + ".py")
+        names = sorted(f"`{field}`" for field, _ in _fields(pkgutil.resolve_name(name)))
+        yield f"* [{'/'.join(path.parts[-2:])}](../../{path}): {', '.join(names)}"
 
 
 def messages(senders: str) -> Iterator[str]:

@@ -41,7 +41,7 @@ async def test_the_page_lists_every_counter_of_the_replicator():
     async with memory_cluster(1) as cluster:
         stats = await cluster.ask(cluster.names[0], "stats")
     table = {name for name in stats["replicator"] if name.startswith("records_")}
-    assert {CODE.search(each)[1] for each in counters()} == set(stats["replicator"]) - table
+    assert set(CODE.findall("".join(counters()))) == set(stats["replicator"]) - table
     assert "records_bytes" in table
 
 
