@@ -308,7 +308,7 @@ _ROWS = (
     Incident(
         crashed_replicator,
         Cause(
-            {"actors are healthy", "actor_crashed replicator", "crash"},
+            {"actors are healthy", "actor_crashed replicator", "exits_after_a_crash", "crash"},
             {*OUTAGE, "starts", "notes_an_unclean_restart_of", "nodes keep running"},
         ),
         ("--defect", "crashing_replicator"),
@@ -341,7 +341,7 @@ _ROWS = (
     ),
     Incident(
         failing_disk,
-        Cause({*DISK, "finds_its_disk_failing"}, {"saves_to_its_disk_again"}, slow_s=1.0),
+        Cause({*DISK, "finds_its_disk_failing"}, {*OUTAGE, "saves_to_its_disk_again"}, slow_s=1.0),
         (*DISKS, "--defect", "failing_disk"),
         silent=("traces",),  # the other two disks form the quorums
     ),
