@@ -58,7 +58,8 @@ def test_a_healthy_cluster_decides_nothing_after_its_start(tmp_path, capsys):
         async with world.workload(clients=1, rate=5):
             await world.sleep(15)
 
-    lines = story_of(scenario, tmp_path, capsys, sync_interval="3s")
+    *lines, end = story_of(scenario, tmp_path, capsys, sync_interval="3s")
+    assert end["kind"] == "stops"
     assert [each for each in lines if each["until_s"] > lines[0]["since_s"] + 2] == []
 
 

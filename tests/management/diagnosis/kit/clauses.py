@@ -5,7 +5,7 @@ import re
 _NAME = re.compile(r"\b[nx]\d\b")
 
 CLAUSES = {
-    r"fix the network (between .*): check firewalls.*": "mend_network",
+    r"fix the network (between .*): check .*firewalls.*": "mend_network",
     r"do not restart (.*): check the network from here.*": "unhide",
     r"do not restart (.*): check the network from ([nx]\d) .*": "mend_links",
     r"do not stop .*, which may hold the last replicas of writes": None,
@@ -37,8 +37,8 @@ CLAUSES = {
     r"check (\w+): save its /actors page and its log, then restart that node \(.*": "end_stall",
     r"nodes refuse each other: give (.*) the secret of .*": "correct_secret",
     r"if this persists, give .* in the secret_file .*": None,
-    r"look for packet loss or a lack of bandwidth (?:at|between) (.*)": "end_delays",
-    r"if this lasts, check the network from the clients to (.*) \(.*": "admit_clients",
+    r"look for packet loss, .* or a lack of bandwidth (?:at|between) (.*)": "end_delays",
+    r"unless .*, check the network from the clients to (.*) \(.*": "admit_clients",
     r"run a time service .* on (.*)": "set_clocks",
     r"give (.*) the --memory-max of the other nodes": "raise_memory",
     r"to lower it on all nodes, reduce it by at most half per rolling restart": None,
