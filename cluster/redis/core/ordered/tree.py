@@ -263,7 +263,7 @@ class TreeRewrite:
         changes: the new value of each key; None deletes it.
         page_bytes: about the most bytes of a page near a key, unless a row has more.
         new_id: returns an unused id for a page of so many bytes.
-        garbage: from `PageCache.leaves_within`. These leaves are dropped, with their changes.
+        garbage: from `PageCache.leaves_within`. The rows of these leaves are dropped.
 
     Attributes:
         root: of the new tree.
@@ -321,8 +321,8 @@ class TreeRewrite:
             return self._changed_leaf({}, keys)
         self.replaced.append(page_id)
         self.growth_bytes -= self._cache.stored_bytes(page_id)
-        if page_id in self._garbage:
-            return []
+        if page_id in self._garbage:  # its changes count: the first leaf also gets all lower keys
+            return self._changed_leaf({}, [key for key in keys if key in self._changes])
         page = self._cache.page(page_id)
         before = [*zip(page.keys, page.values, strict=True)]
         if not page.height:

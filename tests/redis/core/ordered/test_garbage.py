@@ -2,13 +2,15 @@
 
 import pytest
 
+from cluster.redis.core.commands.table import COMMANDS
 from cluster.redis.core.ordered.commands import layout
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
-from cluster.redis.core.ordered.tree import PageCache
+from cluster.redis.core.ordered.tree import PageCache, TreeRewrite
 from tests.redis.core.ordered import test_hostile_store as hostile
 from tests.redis.core.ordered.commands.run import Store
 from tests.redis.core.ordered.commands.test_growth import filled, names
 from tests.redis.core.ordered.test_late_batches import calm
+from tests.redis.core.ordered.test_rows import Stored
 
 
 def answer(world, line, *words):
@@ -100,3 +102,35 @@ def test_a_large_xtrim_equals_many_small_ones(size, kept, by):
     assert at_once.rows.count(layout.GARBAGE, layout.after(layout.GARBAGE)) >= 1
     for line in ("XINFO STREAM x FULL", "XADD x 1 f v", "XPENDING x group", "XACK x group 1"):
         assert at_once(line) == in_steps(line)
+
+
+def test_a_dropped_first_leaf_keeps_the_changes_of_lower_keys():
+    stored = Stored(100)
+    for name in names(range(100)):
+        stored.rows.put(b"m" + name, b"garbage")
+    stored.checkpoint()
+    root, changes = stored.rows.root, {b"a": b"live"}
+    garbage = [*stored.cache.leaves_within(root, b"m", b"n")]
+    new = TreeRewrite(
+        stored.cache, root, changes, lambda _: 100, lambda _: b"n%d" % next(stored.ids), garbage
+    )
+    assert stored.cache.get_many(new.root, [b"a", b"m000000"]) == [b"live", None]
+
+
+@pytest.mark.parametrize("size", [600, pytest.param(6_000, marks=pytest.mark.slow)])
+def test_removing_most_of_a_sorted_set_writes_only_the_rest(size):
+    store, top = filled(size), names(range(size - 10, size))
+    store.view().call(COMMANDS["zremrangebyrank"], [b"zremrangebyrank", b"z", b"0", b"-11"])
+    assert store.rows.mark() < 30
+    assert store("ZRANGE z 0 -1") == top
+    assert [store(line, top[3]) for line in ("ZRANK z", "ZREM z", "ZREM z")] == [3, 1, 0]
+    assert store("ZREMRANGEBYSCORE a -inf +inf") == size
+    assert store("EXISTS a") == 0
+
+
+@pytest.mark.parametrize(("first", "removed"), [(5, 595), (500, 100)])
+def test_hdel_of_many_fields_counts_only_those_that_exist(first, removed):
+    store = filled(600)
+    assert store("HDEL h", *names(range(first, first + 700)) * 2) == removed
+    assert store("HGETALL h") == dict.fromkeys(names(range(first)), b"v")
+    assert store("HLEN h") == first

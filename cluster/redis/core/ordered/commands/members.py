@@ -2,8 +2,8 @@
 
 import random
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, islice
+from collections.abc import Container, Iterable, Iterator, Sequence
+from itertools import chain, compress, islice, repeat
 from math import inf
 from operator import indexOf, itemgetter
 from typing import Final, Generic, TypeVar
@@ -21,6 +21,7 @@ from cluster.redis.core.ordered.commands.layout import (
 )
 from cluster.redis.core.ordered.pages import Columns
 from cluster.redis.core.ordered.rows import batches
+from cluster.redis.core.ordered.tree import Row
 
 ONE_PAGE_MAX: Final = 128
 """A scan returns a collection of up to this many members at once, as in Redis."""
@@ -69,7 +70,15 @@ class _RowNames(RowCollection, ABC, Generic[_V]):
 
     def remove(self, names: Iterable[bytes], /) -> None:
         """Remove names."""
-        for some in batches(names):
+        gone = dict.fromkeys(names)
+        if self._is_mostly_removed(self._length - len(gone)):
+            kept = [*self._rows_without(gone)]
+            if self._is_mostly_removed(len(kept)):  # else many of the names were absent
+                entries = self._entries(row for _, row in kept)
+                self._keep_only([*kept, *zip(entries, repeat(b""))])
+                self._length = len(kept)
+                return
+        for some in batches(gone):
             stored = self._stored(self._keys_of(some))
             self._rows.change_many(dict.fromkeys([*stored, *self._entries(stored.values())]))
             self._length -= len(stored)
@@ -128,6 +137,11 @@ class _RowNames(RowCollection, ABC, Generic[_V]):
 
     def _by_name(self) -> Iterator[Columns]:
         return self._blocks(BY_NAME, after(BY_NAME))
+
+    def _rows_without(self, names: Container[bytes]) -> Iterator[Row]:
+        for keys, rows in self._by_name():
+            is_kept = [name not in names for name in layout.first_parts(rows)]
+            yield from compress(zip(keys, rows, strict=True), is_kept)
 
     def _keys_of(self, names: Iterable[bytes]) -> list[bytes]:
         prefix = self._prefix + BY_NAME
