@@ -10,7 +10,7 @@ import itertools
 import math
 from bisect import bisect, bisect_left
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import cache
 from typing import Final, NamedTuple
 
@@ -61,18 +61,28 @@ class _Leg(NamedTuple):
 
 
 class Explanation(NamedTuple):
-    """One line about a call, and the code, places and duration of its longest part."""
+    """One line about a call, and the code, places, duration and text of its longest part.
+
+    `faults` are the injected faults that the line names, beginning with those of that part.
+    """
 
     why: str
     cause: Cause = Cause.UNKNOWN
     places: tuple[str, ...] = ()
     seconds: float = 0.0
+    longest: str = ""
+    faults: tuple[str, ...] = ()
 
 
 def fault_text(fault: CallEvent, length: str = "") -> str:
     """Describe the effect of a fault, and name the fault."""
     verb, _, name = fault.record.outcome.partition(": ")
     return f"{verb}{length} (fault: {name})"
+
+
+def _names_of(outcomes: Iterable[str]) -> tuple[str, ...]:
+    """The names of faults, given the outcomes of their records."""
+    return tuple(dict.fromkeys(each.partition(": ")[2] for each in outcomes if each))
 
 
 def _blame_fault(place: str, fault: CallEvent, actor: str = "") -> Blame:
@@ -91,13 +101,16 @@ def explanation_of(call: CallStructure) -> Explanation:
     if end is None:
         return Explanation("the end of this call is not in the trace")
     if call.reason and end.record.took < QUICK_S:
-        return Explanation(call.reason + _concurrent_faults(call, end, []), Cause.ERROR)
+        around, faults = _concurrent_faults(call, end, [])
+        return Explanation(call.reason + around, Cause.ERROR, faults=_names_of(faults))
     found, named = _where_time_went(call, end)
-    line = found.why + _concurrent_faults(call, end, named) + _stalls_around(call, end, named)
+    around, faults = _concurrent_faults(call, end, named)
+    line = found.why + around + _stalls_around(call, end, named)
     is_refused = end.record.outcome in call.vocabulary.refusals
     if is_refused and found.cause in {Cause.WAIT, Cause.UNKNOWN}:
         found = Explanation(line, Cause.ERROR)
-    return found._replace(why=f"{call.reason}. It {line}" if call.reason else line)
+    names = _names_of([*(each.fault for each in named), *faults])
+    return found._replace(why=f"{call.reason}. It {line}" if call.reason else line, faults=names)
 
 
 def _where_time_went(call: CallStructure, end: CallEvent) -> tuple[Explanation, list[Blame]]:
@@ -132,7 +145,7 @@ def _where_time_went(call: CallStructure, end: CallEvent) -> tuple[Explanation, 
     cause = min((each.cause for each in parts[0]), key=list(Cause).index)
     places = sorted({place for each in parts[0] if each.cause is cause for place in each.places})
     line = f"{size}waited {'; '.join(texts)}"
-    return Explanation(line, cause, (*places,), seconds[parts[0]]), named
+    return Explanation(line, cause, (*places,), seconds[parts[0]], texts[0]), named
 
 
 def _part_text(part: tuple[Blame, ...], took_s: float, lost_frames: set[Blame]) -> str:
@@ -178,13 +191,15 @@ def _stalls_around(call: CallStructure, end: CallEvent, named: list[Blame]) -> s
     return ""
 
 
-def _concurrent_faults(call: CallStructure, end: CallEvent, named: list[Blame]) -> str:
-    """Describe the faults that were active when a call timed out or was refused.
+def _concurrent_faults(
+    call: CallStructure, end: CallEvent, named: list[Blame]
+) -> tuple[str, list[str]]:
+    """Describe the faults that were active when a call timed out or was refused, and list them.
 
     Such faults may be off the critical path, because nodes send nothing to unreachable owners.
     """
     if end.record.outcome not in ("timeout", *call.vocabulary.refusals):
-        return ""
+        return "", []
     places = {each.place for each in call.works.values()}
     faults = {}
     for hold in call.holds:
@@ -192,10 +207,10 @@ def _concurrent_faults(call: CallStructure, end: CallEvent, named: list[Blame]) 
         if not _covers(hold, end.end_s) or any(x.fault == hold.record.outcome for x in named):
             continue
         if hold.record.outcome.startswith(HALTS):
-            faults[text] = f"{hold.place} was {text}"
+            faults[hold.record.outcome] = f"{hold.place} was {text}"
         elif ">" in hold.place and places.intersection(hold.place.split(">")):
-            faults[text] = f"other frames were {text}"
-    return f"; around that time {', '.join(faults.values())}" if faults else ""
+            faults[hold.record.outcome] = f"other frames were {text}"
+    return f"; around that time {', '.join(faults.values())}" if faults else "", [*faults]
 
 
 def _covers(span: CallEvent | _Leg, at_s: float) -> bool:

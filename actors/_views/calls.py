@@ -193,26 +193,28 @@ def listed_calls(
     """Return the slowest or the last failed calls.
 
     Each has the fields of its end record, and `seconds`, `caller`, `key`, `reason`, `why`, `cause`,
-    `cause_at` and `cause_s`.
+    `cause_at`, `cause_s`, `cause_text` and `faults`.
     """
     ends = worst_calls(source, count, wanted or Filter(), failed=failed)
     calls = calls_in(source, [end[RECORD][CHAIN_ID] for end in ends])
     rows = []
     for end, call in zip(ends, calls, strict=True):
         begin_s, _ = span_of(end)
-        why, cause, places, cause_s = explanation_of(call)
+        explanation = explanation_of(call)
         row = {
             "slow": "call",
             "seconds": end[RECORD][TOOK],
             "since": time_text(begin_s),
             "caller": CallEvent.of(end).place,
-            "why": why,
+            "why": explanation.why,
             **json.loads(as_json(end)),
             "key": call.key,
             "reason": call.reason,
-            "cause": cause.value,
-            "cause_at": sorted(places),
-            "cause_s": cause_s,
+            "cause": explanation.cause.value,
+            "cause_at": sorted(explanation.places),
+            "cause_s": explanation.seconds,
+            "cause_text": explanation.longest,
+            "faults": [*explanation.faults],
         }
         rows.append(row)
     return rows

@@ -1,7 +1,7 @@
 """The failed and the slowest calls of a run, grouped by their causes.
 
 The cause of a failed call is the reason of its error. That of any other call is what it has waited
-for longest. Texts that differ only in their measurements, operation or advice name the same cause.
+for longest. Texts that differ only in their measurements or operation name the same cause.
 Neither kind of text has a key or a value.
 """
 
@@ -22,10 +22,7 @@ EXAMPLES_MAX: Final = 3
 """Most calls of one cause that are shown with their steps."""
 TREE_LINES_MAX: Final = 200
 
-_MEASUREMENT: Final = re.compile(r"(?<![\w.])(\d[\d,]*(?:\.\d+)?)(?= (?:ms|s|MB|frames?)\b)")
-_OPERATION: Final = re.compile(r"^\w+(?= at [A-Z]+\b)")
-"""The first word of a reason such as `set at ALL needs 3 of 3 owners`."""
-_ADVICE: Final = re.compile(r"[:;] (?:nothing was done|try again|whether it took effect).*")
+_MEASUREMENT: Final = re.compile(r"(?<![\w.])(\d[\d,]*(?:\.\d+)?)(?= (?:ms|s|MB)\b)")
 
 ListedCall: TypeAlias = dict[str, Any]
 """A row of `listed_calls`."""
@@ -35,14 +32,12 @@ def causes_of(run: Run) -> dict[str, dict[str, Any]]:
     """Return the causes of the `failed` and of the `slow` calls, by the traces of a run."""
     files = sorted(Path(run.trace_dir).glob("*.trace")) if run.trace_dir else []
     source = files_as_source(files, [])
-    faults = list(dict.fromkeys(each.text for each in run.faults))
     failed = listed_calls(source, FAILED_MAX + 1, failed=True)
     slowest = listed_calls(source, SLOW_MAX + len(failed))
     slow = [call for call in slowest if call["outcome"] == "ok"][:SLOW_MAX]
     lists = {
-        "failed": _count_and_causes(failed[:FAILED_MAX], faults)
-        | {"has_more": len(failed) > FAILED_MAX},
-        "slow": _count_and_causes(slow, faults),
+        "failed": _count_and_causes(failed[:FAILED_MAX]) | {"has_more": len(failed) > FAILED_MAX},
+        "slow": _count_and_causes(slow),
     }
     causes = [cause for each in lists.values() for cause in each["causes"]]
     examples = [example for cause in causes for example in cause["examples"]]
@@ -54,22 +49,20 @@ def causes_of(run: Run) -> dict[str, dict[str, Any]]:
     return lists
 
 
-def _count_and_causes(calls: Sequence[ListedCall], faults: Sequence[str]) -> dict[str, Any]:
-    return {"calls": len(calls), "causes": grouped(calls, faults)[:CAUSES_MAX]}
+def _count_and_causes(calls: Sequence[ListedCall]) -> dict[str, Any]:
+    return {"calls": len(calls), "causes": grouped(calls)[:CAUSES_MAX]}
 
 
-def grouped(calls: Sequence[ListedCall], faults: Sequence[str]) -> list[dict[str, Any]]:
+def grouped(calls: Sequence[ListedCall]) -> list[dict[str, Any]]:
     """Return an entry for each cause. The most frequent failure, or slowest call, comes first.
 
-    Args:
-        calls: the calls; the first ones of a cause become its examples.
-        faults: the descriptions of the run's faults.
+    The first calls of a cause become its examples.
     """
     groups: dict[tuple[str, str], list[ListedCall]] = {}
     for call in calls:
-        pattern = _MEASUREMENT.sub("0", _cause_of(call, faults)).replace(" frames", " frame")
+        pattern = _MEASUREMENT.sub("0", _cause_of(call))
         groups.setdefault((call["outcome"], pattern), []).append(call)
-    entries = [_entry(group, faults) for group in groups.values()]
+    entries = map(_entry, groups.values())
     return sorted(entries, key=_weight, reverse=True)
 
 
@@ -78,24 +71,22 @@ def _weight(entry: dict[str, Any]) -> float:
     return weight
 
 
-def _cause_of(call: ListedCall, faults: Sequence[str]) -> str:
+def _cause_of(call: ListedCall) -> str:
     """Return the reason of the call's error, or else the fault or step that took longest."""
-    if call["reason"]:
-        return _ADVICE.sub("", _OPERATION.sub("a call", call["reason"]))
-    longest: str = call["why"].partition("; ")[0]
-    if named := _faults_in(longest, faults):
-        return f"delayed by a fault: {named[0]}"
-    return "the traces show no cause of delay" if call["cause"] == Cause.UNKNOWN else longest
+    reason: str = call["reason"]
+    if reason:
+        return re.sub(rf"^{re.escape(call['type'])}\b", "a call", reason)
+    if call["cause"] == Cause.FAULT and call["faults"]:
+        return f"delayed by a fault: {call['faults'][0]}"
+    if call["cause"] == Cause.UNKNOWN:
+        return "the traces show no cause of delay"
+    return f"waited {call['cause_text']}"
 
 
-def _faults_in(explanation: str, faults: Sequence[str]) -> list[str]:
-    return [fault for fault in faults if f"(fault: {fault})" in explanation]
-
-
-def _entry(calls: Sequence[ListedCall], faults: Sequence[str]) -> dict[str, Any]:
+def _entry(calls: Sequence[ListedCall]) -> dict[str, Any]:
     times_s = [call["seconds"] for call in calls]
-    text = _merged([_cause_of(call, faults) for call in calls])
-    named = _faults_in("\n".join(call["why"] for call in calls), faults)
+    text = _merged([*map(_cause_of, calls)])
+    named = dict.fromkeys(fault for call in calls for fault in call["faults"])
     return {
         "text": text,
         "faults": [fault for fault in named if fault not in text],
@@ -112,8 +103,7 @@ def _merged(texts: Sequence[str]) -> str:
     """Return one text for those of a cause, with a range where their measurements differ."""
     columns = zip(*map(_MEASUREMENT.findall, texts), strict=True)
     ranges = (_range(column) for column in columns)
-    with_most_plurals = max(texts, key=lambda text: text.count(" frames"))
-    return _MEASUREMENT.sub(lambda _: next(ranges), with_most_plurals)
+    return _MEASUREMENT.sub(lambda _: next(ranges), texts[0])
 
 
 def _range(numbers: Sequence[str]) -> str:

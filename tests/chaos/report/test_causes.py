@@ -13,30 +13,25 @@ DELAY = "delay frames by 20 to 40 ms (uniform) n* -> c*"
 NO_QUORUM = "at ALL needs 3 of 3 owners and 2 can be reached (not {})"
 
 
-def call(why, *, outcome="ok", reason="", method="get", seconds=0.1):
+def call(text="", *, outcome="ok", reason="", method="get", seconds=0.1, faults=()):
     return {
-        "why": why, "outcome": outcome, "reason": reason, "type": method, "seconds": seconds,
-        "caller": "c1", "key": "cart", "chain_id": "1", "cause": Cause.FAULT,
+        "why": "any wording", "outcome": outcome, "reason": reason, "type": method,
+        "seconds": seconds, "caller": "c1", "key": "cart", "chain_id": "1", "faults": faults,
+        "cause": Cause.FAULT if faults else Cause.NETWORK, "cause_text": text,
     }  # fmt: skip
 
 
-def refused(method, node, advice):
-    reason = f"{method} {NO_QUORUM.format(node)}: {advice}"
-    why = f"{reason}; around that time {node} was killed (fault: crash {node})"
-    return call(why, outcome="unavailable", reason=reason, method=method)
+def refused(method, node):
+    reason = f"{method} {NO_QUORUM.format(node)}"
+    return call(outcome="unavailable", reason=reason, method=method, faults=[f"crash {node}"])
 
 
 def counts(causes):
     return [(cause["count"], cause["text"]) for cause in causes]
 
 
-def test_failures_are_grouped_by_their_reason_whatever_the_operation_and_the_advice():
-    calls = [
-        refused("get", "n2", "try again later"),
-        refused("get", "n1", "try again later"),
-        refused("set", "n1", "nothing was done, try again later"),
-    ]
-    causes = grouped(calls, ["crash n1", "crash n2"])
+def test_failures_are_grouped_by_their_reason_whatever_the_operation():
+    causes = grouped([refused("get", "n2"), refused("get", "n1"), refused("set", "n1")])
     assert counts(causes) == [
         (2, f"a call {NO_QUORUM.format('n1')}"),
         (1, f"a call {NO_QUORUM.format('n2')}"),
@@ -45,21 +40,15 @@ def test_failures_are_grouped_by_their_reason_whatever_the_operation_and_the_adv
 
 
 def test_measurements_that_differ_become_ranges_and_names_of_nodes_stay_apart():
-    whys = [
-        "waited 95.5 ms for n1: 1 frame lost",
-        "waited 1,200 ms for n1: 3 frames lost; 20 ms in shorter steps",
-        "waited 95.5 ms for n2: 1 frame lost",
-    ]
-    calls = [call(why, seconds=seconds) for why, seconds in zip(whys, (0.1, 1.2, 2.0), strict=True)]
-    assert counts(grouped(calls, [])) == [
-        (1, whys[2]),
-        (2, "waited 95.5 to 1,200 ms for n1: 1 to 3 frames lost"),
+    seconds = {"95.5 ms for n1": 0.1, "1,200 ms for n1": 1.2, "95.5 ms for n2": 2.0}
+    assert counts(grouped([call(text, seconds=each) for text, each in seconds.items()])) == [
+        (1, "waited 95.5 ms for n2"),
+        (2, "waited 95.5 to 1,200 ms for n1"),
     ]
 
 
 def test_calls_that_one_fault_has_held_up_are_one_cause_at_whichever_node():
-    calls = [call(f"waited 30 ms for n{node}: delayed (fault: {DELAY})") for node in range(1, 6)]
-    [cause] = grouped(calls, [DELAY])
+    [cause] = grouped([call(f"30 ms for n{node}", faults=[DELAY]) for node in range(1, 6)])
     assert (cause["count"], cause["text"]) == (5, f"delayed by a fault: {DELAY}")
     assert len(cause["examples"]) == EXAMPLES_MAX
 
@@ -78,6 +67,7 @@ def test_the_failures_of_a_run_are_grouped_without_their_keys(tmp_path):
     assert (causes["failed"]["calls"], causes["slow"]["calls"]) == (3, 1), "3 gets, 1 set"
     [cause] = causes["failed"]["causes"]
     assert cause["text"].startswith("a call at QUORUM: the deadline passed")
+    assert cause["faults"] == ["cut n1 -> c1"]
     assert "secret" not in cause["text"]
     last = cause["examples"][0]
     assert (last["key"], last["tree"][-1]) == ("secret-2", last["why"])
