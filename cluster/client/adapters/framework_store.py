@@ -221,7 +221,10 @@ class FrameworkStore:
         try:
             step = self._calls._decide(key, AtomicKind.DELETE, timeout=self.left_s / 2)  # noqa: SLF001 - of this package
             stamp, _ = result_of(step)
-        except PASSING:
+        except PASSING as error:
+            if error.effect is Effect.NONE and self._deciding_level is Consistency.ONE:
+                self.client.delete(key, timeout=self.left_s)  # a logout needs no majority then
+                raise
             # Another node may answer. The condition spares a value that was written after the first
             # attempt took effect, and only success shows that this call removed one.
             if not (stamp := self.client.delete(key, expected=seen, timeout=self.left_s) or b""):

@@ -11,7 +11,7 @@ pytest.importorskip("cachelib")
 import chaos
 from cluster.client import flask
 from cluster.client.blocking import connect
-from cluster.errors import TransientError
+from cluster.errors import TransientError, Unavailable
 
 pytestmark = pytest.mark.slow
 
@@ -63,3 +63,18 @@ async def test_a_delete_succeeds_while_any_one_node_hangs(world):
         paused.append(world.pause(node))
         assert [await worker.wait() for worker in workers] == [(True, None)] * len(workers)
         world.resume(node)
+
+
+@chaos.test(seeds=1)
+async def test_a_delete_at_level_one_removes_the_value_without_a_majority(world):
+    def log_out():
+        backend = flask.Cache("cache:7946", consistency="ONE")
+        backend.set("session", "ann")
+        with pytest.raises(Unavailable):  # only a majority can tell who has deleted it
+            backend.delete("session")
+        return backend.get("session")
+
+    await world.crash("n2")
+    await world.crash("n3")
+    await world.sleep(10)
+    assert await world.run_worker(log_out) is None
