@@ -141,11 +141,13 @@ class SortedSet(_Names[float]):
             if name in self and not isnan(self[name]):
                 del self._order[bisect_left(self._order, (self[name], name))]
 
+    def _rows(self) -> Iterator[Ranked]:
+        scores = self.values()  # the SDK can store NaN, which has no place in the order
+        return compress(zip(scores, self, strict=True), map(eq, scores, scores))
+
     def _sorted(self) -> list[Ranked]:
         if self._order is None:
-            scores = self.values()  # the SDK can store NaN, which has no place in the order
-            rows = compress(zip(scores, self, strict=True), map(eq, scores, scores))
-            self._order = sorted(sorted(rows, key=_SCORE))  # floats compare faster than pairs
+            self._order = sorted(sorted(self._rows(), key=_SCORE))  # floats compare faster
         return self._order
 
     def _should_scan(self) -> bool:
@@ -183,7 +185,7 @@ class SortedSet(_Names[float]):
         self, start: bytes, stop: bytes | None, *, is_reversed: bool, skip: int = 0
     ) -> list[Ranked]:
         """The members within a range of names."""
-        rows = zip(self.values(), self, strict=True) if self._should_scan() else self._sorted()
+        rows = self._rows() if self._should_scan() else self._sorted()
         found = [row for row in rows if start <= row[1] and (stop is None or row[1] < stop)]
         return sorted(found, reverse=is_reversed)[skip:]
 

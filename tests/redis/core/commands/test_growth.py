@@ -126,6 +126,11 @@ def test_a_score_of_the_sdk_that_is_no_number_does_not_disturb_the_others():
     assert answers == [2, 3, 2, 0, [b"a", b"y", b"c"]]
 
 
+def test_the_first_query_of_a_sorted_set_skips_the_same_members_as_later_ones():
+    key = Key(b"\3" + msgpack.packb({b"a": 0.0, b"x": nan}))
+    assert execute([[b"zrangebylex", b"-", b"+"]] * 2, key.cell).answers == [[b"a"], [b"a"]]
+
+
 def test_keys_with_equal_values_do_not_share_changes():
     body = body_of("set", 300)
     one, other = (KeyCell(body, 0, WALL_MS, 1 << 20) for _ in range(2))
