@@ -231,7 +231,7 @@ def is_plausible(told: Compared, shared: frozenset[int], wall_ms: int, offset_ma
     """
     if told.at_ms > wall_ms + offset_max_ms:
         return False
-    leaves = [*told.except_leaves, *(told.lacking_leaves or ())]
+    leaves = [*told.except_leaves, *told.lacking_leaves]
     return shared.issuperset(told.partitions) and shared.issuperset(
         leaf // LEAVES for leaf in leaves
     )

@@ -113,8 +113,7 @@ class Compared:
         at_ms: the sender's wall clock before the comparison began, in milliseconds.
         partitions: the partitions that were compared completely.
         except_leaves: the leaves of these partitions that differed.
-        lacking_leaves: the leaves in which either node lacks a deleted or expired register; None if
-            the sender did not check.
+        lacking_leaves: the leaves in which either node lacks a deleted or expired register.
         root: the common sum of the roots, if all shared partitions were equal. Each node then
             starts the next comparison when its own sum changes. None if the receiver must not rely
             on that.
@@ -125,7 +124,7 @@ class Compared:
     at_ms: int
     partitions: list[int]
     except_leaves: list[int]
-    lacking_leaves: list[int] | None = None
+    lacking_leaves: list[int] = attrs.field(factory=list)
     root: int | None = None
     purges_early: bool = False
     flushes: int | None = None

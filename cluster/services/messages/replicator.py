@@ -247,8 +247,7 @@ class ComparedEqual:
             purged (see `core.replicator.purging.tombstone_gc`).
         boot: the other owner's boot, or 0 if unknown.
         told_ms: the latest known reading of the other owner's clock, or 0.
-        lacking_leaves: the equal leaves in which either node lacks a deleted or expired register,
-            or None if this was not checked.
+        lacking_leaves: the equal leaves in which either node lacks a deleted or expired register.
         purges_early: whether both nodes purge tombstones early.
         flushes: the highest `DigestReply.flushes` that the other owner reported.
     """
@@ -258,7 +257,7 @@ class ComparedEqual:
     partitions: list[int]
     except_leaves: list[int]
     boot: int = 0
-    lacking_leaves: list[int] | None = None
+    lacking_leaves: list[int] = attrs.field(factory=list)
     told_ms: int = 0
     purges_early: bool = False
     flushes: int | None = None

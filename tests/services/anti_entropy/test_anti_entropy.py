@@ -302,7 +302,7 @@ def test_a_report_is_proof_and_no_later_than_now(world):
             partitions=[1, 2],
             except_leaves=[300],
             boot=22,
-            lacking_leaves=None,
+            lacking_leaves=[],
             told_ms=WALL_MS,
         ),
     ]

@@ -259,7 +259,7 @@ class TombstoneGc:
         except_leaves: Sequence[int],
         wall_ms: int,
         boot: BootId = 0,
-        lacking_leaves: Sequence[int] | None = None,
+        lacking_leaves: Sequence[int] = (),
         *,
         purges_early: bool = False,
         flushes: int = UNNUMBERED,
@@ -274,7 +274,7 @@ class TombstoneGc:
             wall_ms: this node's wall clock.
             boot: the other owner's boot.
             lacking_leaves: the leaves in which one of the two nodes lacked a register past its age
-                limit, or None if the comparison did not check for that.
+                limit.
             purges_early: whether both nodes purge early.
             flushes: the numbered flushes that the other owner has saved in this boot.
         """
@@ -287,7 +287,7 @@ class TombstoneGc:
         began_ms = at_ms - self._offset_ms  # a lower bound on any node's clock
         position = JournalPosition(boot, flushes)
         is_proof = began_ms >= self._since_ms  # otherwise it may predate the current ring
-        if is_proof and lacking_leaves is not None:
+        if is_proof:
             leaves = (*except_leaves, *lacking_leaves)
             self._retired_gc.compared(node_id, position, began_ms, wall_ms, partitions, leaves)
         differed: dict[int, set[int]] = {}

@@ -130,19 +130,6 @@ def test_a_restarted_owner_is_compared_again_before_registers_are_removed():
     assert stage.retired() == [False] * 3
 
 
-def test_an_owner_of_an_older_release_does_not_say_who_lacks_it():
-    stage = Stage()
-    stage.prove()
-    stage.work()
-    purge = stage.owners["n1"].purge
-    for _ in range(5):
-        stage.wall_ms += 70_000
-        for other in NAMES[1:]:
-            purge.compared(other, stage.wall_ms, range(256), [], stage.wall_ms)
-        stage.work("n1")
-    assert stage.retired()[0]
-
-
 def test_a_copy_that_comes_late_meets_no_acknowledged_write():
     """A reader has sent the replica to `n3` just before the others retired the register."""
     stage = Stage()
