@@ -228,6 +228,14 @@ class Client(RecordingClient):
             stamp = await self.cache.delete(key, expected=seen, timeout=call.timeout_s)
             return self._record_conditional(call, key, None, stamp)
 
+    async def pop(self, key: str) -> None:
+        """Take a key's value. The history gets a read, and a delete that says what it found."""
+        with self._calls(Action.GET, [key], ATOMIC) as read:
+            with self._calls(Action.DELETE, [key], ATOMIC) as delete:
+                value = text_of(await self.cache.pop(key, timeout=delete.timeout_s))
+                delete.ok(key, existed=value is not None)
+            read.ok(key, value=value)
+
     async def incr(
         self, key: str, amount: int = 1, ttl_s: float | None = None, *, timeout_s: float = 0.0
     ) -> int:

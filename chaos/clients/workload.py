@@ -29,7 +29,7 @@ from cluster.errors import ClusterError
 AnyClient = Client | RedisClient
 
 DEFAULT_MIX: Final[Mapping[str, float]] = {"get": 5, "set": 4, "delete": 1}
-ATOMIC_KINDS: Final = ("add", "add_ttl", "replace", "keep_ttl", "incr", "incr_ttl", "hit")
+ATOMIC_KINDS: Final = ("add", "add_ttl", "replace", "keep_ttl", "incr", "incr_ttl", "hit", "pop")
 """Kinds of operations at level LINEARIZABLE, whatever the level of the client."""
 KINDS: Final = (
     "get", "set", "set_ttl", "delete", "touch", "expire", "get_many", "set_many", "delete_many",
@@ -64,7 +64,7 @@ class WorkloadPlan:
         rate: operations per second, all clients together.
         mix: kinds of operations and their relative frequency: get, set, set_ttl, delete, touch,
             expire, get_many, set_many, delete_many, add, add_ttl, replace, keep_ttl, incr,
-            incr_ttl, fill (for a single client), and hit, which counts against a rate limit.
+            incr_ttl, pop, fill (for a single client), and hit, which counts against a rate limit.
         levels: assigned to clients in turn; `ONE+QUORUM` picks one at random per operation. Adds,
             replaces and increments are always LINEARIZABLE.
         ttl_s: lowest and highest ttl in seconds. Counters and rate limits get the highest.
@@ -78,7 +78,7 @@ class WorkloadPlan:
         tasks: how many operations each client performs at a time.
         burst_s: aligns operations to multiples of this interval so that they coincide; 0: off.
         redis: whether they are Redis clients; see `chaos.clients.redis.client`. These have no
-            levels, near cache, tasks, touch or hit.
+            levels, near cache, tasks, touch, pop or hit.
         subscribers: number of additional Redis clients that subscribe to published messages.
         readonly: whether Redis clients mostly use READONLY, often reading a key just after writing
             it.
@@ -115,10 +115,8 @@ class WorkloadPlan:
                 f"workload: levels are {LEVELS} or {MIXED.join(('ONE', 'QUORUM'))}, "
                 f"not {self.levels!r:.80}"
             )
-        if self.redis and (self.near_s or self.tasks > 1 or "touch" in self.mix):
-            raise ScenarioError("workload: Redis clients have no near_s, tasks or touch")
-        if self.redis and "hit" in self.mix:
-            raise ScenarioError("workload: Redis clients have no hit; use incr_ttl")
+        if self.redis and (self.near_s or self.tasks > 1 or {"touch", "pop", "hit"} & {*self.mix}):
+            raise ScenarioError("workload: Redis clients have no near_s, tasks, touch, pop or hit")
         if "fill" in self.mix and (self.redis or self.clients * self.tasks > 1):
             raise ScenarioError("workload: fill needs a single Python client with one task")
         if self.hosts and not (self.near_s and 0 < self.hosts <= self.clients):
@@ -368,6 +366,9 @@ async def _perform_atomic(
             assert isinstance(client, Client), "checked by the plan"
             _, longest_ttl_s = plan.ttl_s
             await client.hit(key, HITS_MAX, longest_ttl_s)
+        case "pop":
+            assert isinstance(client, Client), "checked by the plan"
+            await client.pop(key)
         case "add_ttl":
             await client.add(key, plan.new_value(client), plan.draw_ttl_s(choices))
         case "keep_ttl":

@@ -41,6 +41,14 @@ async def test_an_add_after_an_updated_value_has_expired(world):
         await client.add("key", "next")
 
 
+@shows({bugs.conditional_deletes_keep_the_value: LINEARIZABLE})
+async def test_a_code_is_popped_twice(world):
+    async with world.client() as client:
+        await client.set("code", "valid", 60)
+        await client.pop("code")
+        await client.pop("code")
+
+
 @shows({bugs.expire_changes_nothing: LINEARIZABLE})
 async def test_an_add_meets_a_renewed_lease(world):
     async with world.client(level="LINEARIZABLE") as client:

@@ -152,7 +152,7 @@ def test_in_half_of_the_plans_locks_counters_and_sessions_expire():
     loads = [load.options for seed in range(100) for load in draw(seed).loads]
     assert 35 < sum(load.get("lock") == "job" for load in loads) < 65
     kinds = {(kind, load.get("redis", False)) for load in loads for kind in load.get("mix", ())}
-    assert ("hit", False) in kinds
+    assert {("hit", False), ("pop", False)} <= kinds
     for kind in ("add_ttl", "keep_ttl", "incr_ttl", "expire", "delete"):
         assert {(kind, False), (kind, True)} <= kinds
 
@@ -194,7 +194,7 @@ def test_in_the_other_plans_all_levels_meet_on_the_same_keys():
     assert levels == {"ONE", "QUORUM", "ALL", "LINEARIZABLE"}
     assert 0.4 < sum("incr" in load["mix"] for load in mixed) / len(mixed) < 0.6
     unused = set(KINDS_OF_OPERATIONS) - {kind for load in mixed for kind in load["mix"]}
-    assert unused == {"add_ttl", "keep_ttl", "incr_ttl", "hit", "fill"}, "they have their own loads"
+    assert unused == {"add_ttl", "keep_ttl", "incr_ttl", "hit", "pop", "fill"}, "in other loads"
 
 
 @pytest.mark.slow

@@ -16,7 +16,7 @@ LATE_RENEWALS: Final = "late_renewals"
 TOKENS: Final = {"lock": "token", "clients": 1, "rate": 4}
 """The load of all plans with disks: a lock that is mostly free, so tokens follow each power cut."""
 
-MIXES: Final = {
+MIXES: Final[dict[str, dict[str, float]]] = {
     "session": {"get": 6, "set_ttl": 2, "expire": 3, "delete": 1},
     "lease": {"get": 3, "add_ttl": 4, "expire": 2, "keep_ttl": 2, "delete": 1},
     "window": {"get": 4, "incr_ttl": 8, "expire": 1, "delete": 0.5},
@@ -45,5 +45,6 @@ def expiring_loads(rng: random.Random, *, has_redis: bool) -> list[dict[str, Any
     prefix = rng.choice(list(MIXES))
     values = common | {"key_prefix": prefix, "keys": 6, "rate": 12, "mix": MIXES[prefix]}
     levels = rng.choice(("QUORUM", "LINEARIZABLE", "QUORUM+LINEARIZABLE"))
+    native = values | {"levels": (levels,), "mix": MIXES[prefix] | {"pop": 1}}
     django = {"lock": "django", "django": True, "clients": 2, "rate": 3}
-    return [lock, limits, values | {"levels": (levels,)}, values | {"redis": has_redis}, django]
+    return [lock, limits, native, values | {"redis": has_redis}, django]

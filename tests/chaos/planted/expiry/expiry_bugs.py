@@ -50,6 +50,19 @@ def renewals_keep_the_expiry():
     return _with_steps(Act.REPLACE, act=Act.UPDATE)
 
 
+def conditional_deletes_keep_the_value():
+    """A conditional delete succeeds, but writes the value again, so `pop` returns it twice."""
+    after = atomic._after
+
+    def kept(step, held, stamp, wall_ms):
+        record, problem = after(step, held, stamp, wall_ms)
+        if step.act is Act.REMOVE and record is not held:
+            record = rec.make(stamp, rec.body_of(held), rec.expiry_of(held))
+        return record, problem
+
+    return patch.object(atomic, "_after", kept)
+
+
 def expire_changes_nothing():
     """An expire of a register is answered, but not written."""
     return patch.object(atomic, "_with_end", lambda _step, held, _stamp: held)
