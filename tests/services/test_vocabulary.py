@@ -58,6 +58,7 @@ def test_rewording_changes_only_the_text(tmp_path, capsys):
         assert [each.as_row() for each in live] == rows
         call, *_ = shown(capsys, tmp_path / "n1", "--slow")
         texts = [row.pop("what") for row in rows], call.pop("why")
+        assert call.pop("cause_text") in texts[1]
         results.append((rows, call, texts))
     (rows, call, texts), (new_rows, new_call, new_texts) = results
     assert (new_rows, new_call) == (rows, call)
