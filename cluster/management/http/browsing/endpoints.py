@@ -98,7 +98,7 @@ class BrowsingEndpoints:
             for record in await self._databases.records(unread[:keys_per_read]):
                 if isinstance(record, bytes):
                     room_bytes -= len(record)
-                    results.append(self._summary(record))
+                    results.append(self._summary(keys[len(results)], record))
                     await trio.lowlevel.checkpoint()  # reading a collection takes milliseconds
                 else:
                     results.append(None if record is None else error_body(record))
@@ -118,7 +118,7 @@ class BrowsingEndpoints:
         record = await self._record(key)
         return JSONResponse(
             {
-                **self._summary(record),
+                **self._summary(key, record),
                 **content_of(record),
                 "stamp": stamp_text(rec.value_stamp_of(record)),
                 "written_ms": Stamp(rec.value_stamp_of(record)).wall_ms,
@@ -185,8 +185,8 @@ class BrowsingEndpoints:
             raise _absent()
         return record
 
-    def _summary(self, record: bytes) -> dict[str, Any]:
-        return {**summary_of(record), "ttl": self._left_s(rec.expiry_of(record))}
+    def _summary(self, key: bytes, record: bytes) -> dict[str, Any]:
+        return {**summary_of(key, record), "ttl": self._left_s(rec.expiry_of(record))}
 
     def _piece_summary(self, piece: KeyPiece) -> dict[str, Any]:
         return {**summary_of_piece(piece), "ttl": self._left_s(piece.expiry_ms)}

@@ -11,7 +11,7 @@ from cluster.management.http.browsing.readable import SHOWN_BYTES_MAX, content_o
 from cluster.management.http.key_patterns import matching
 from cluster.redis.core.commands.packed import Collection, Hash, Set, SortedSet, body_of_collection
 from cluster.redis.core.ordered.pieces import STREAM, STRING, KeyPiece
-from cluster.redis.core.ordered.snapshots import Loading, Snapshot
+from cluster.redis.core.ordered.snapshots import Loading, Snapshot, stored_bytes
 from cluster.redis.topics.reading import OrderedTopics, cursor_in, seen_by
 
 SAMPLE_WEIGHT: Final = 2048
@@ -70,10 +70,10 @@ class BrowsedOrdered:
 
 def summary_of_piece(piece: KeyPiece) -> dict[str, Any]:
     """Return type and size of an ordered key; members that the piece lacks are estimated."""
-    size = sum(len(word) for each in piece.members for word in each)
+    size = sum(stored_bytes(piece.type_name, each) for each in piece.members)
     return {
         "type": "sorted set" if piece.type_name == "zset" else piece.type_name,
-        "bytes": size * piece.length // max(1, len(piece.members)),
+        "bytes": len(piece.key) + size * piece.length // max(1, len(piece.members)),
         "is_estimate": not piece.is_whole,
         "members": None if piece.type_name == STRING else piece.length,
     }

@@ -51,12 +51,12 @@ _CONTROL: Final = re.compile(r"[\x00-\x08\x0e-\x1f]")
 _CODEC: Final = ValueCodec()
 
 
-def summary_of(record: bytes) -> dict[str, Any]:
-    """The type and size of a value; `members` is None unless it is a collection of Redis."""
+def summary_of(key: bytes, record: bytes) -> dict[str, Any]:
+    """The type, and the size as in `large_keys`; `members` is None except for Redis collections."""
     members = _collection(record)
     return {
         "type": _type_of(record, members),
-        "bytes": len(rec.value_of(record)),
+        "bytes": len(key) + len(record),
         "members": None if members is None else len(members),
     }
 

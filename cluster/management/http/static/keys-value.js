@@ -213,7 +213,7 @@ function facts(reading, database) {
   const when = (ms) => new Date(ms).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
   const texts = [
     ...(members === null ? [] : [counted(members, "member")]),
-    isEstimate ? `≈ ${bytes(size)} if all are like the first` : bytes(size),
+    isEstimate ? `≈ ${bytes(size)} with its key, if all are like the first` : `${bytes(size)} with its key`,
     ttl === null ? "never expires" : `${ttl > 0 ? `expires in ${span(ttl)},` : "expired"} at ${when(Date.now() + 1000 * ttl)}`,
     ...(written ? [`written ${when(written)}`] : []),
     ...(database ? [`database ${databaseText(database)}`] : []),

@@ -167,7 +167,7 @@ const HOT = [
   { label: "Writes/s", means: "Writes per second, estimated in the same way.", number: true, of: (row) => estimate(row.writes) },
 ];
 
-const LARGE = [KEY, { label: "Size", means: "The size of the key and its value in one replica.", number: true, of: (row) => bytes(row.size) }];
+const LARGE = [KEY, { label: "Size", means: "The key and its encoded value in one replica. MEMORY USAGE also counts indexes and overhead.", number: true, of: (row) => bytes(row.size) }];
 
 const SLOW = [
   { label: "Request", means: "The operation. The link shows its path through the cluster.", of: requestLink },

@@ -306,6 +306,16 @@ def _piece_of(row: bytes) -> KeyPiece:
     return KeyPiece(key_in(row), kind, (), length, 0, expiry_ms, last_id)
 
 
+def stored_bytes(kind: str, member: Member) -> int:
+    """The bytes that `Snapshot.sizes` counts for a member: those from which `_member_of` reads."""
+    if kind == STREAM:
+        return sum(len(layout.sized(word)) for word in member[1:])
+    if kind == "zset":
+        return len(layout.sized(member[1])) + layout.DOUBLE.size
+    name, *rest = member
+    return len(name if kind in {"list", STRING} else layout.sized(name)) + sum(map(len, rest))
+
+
 def _member_of(kind: str, place: bytes, value: bytes) -> Member:
     if kind == "list":
         return [value]

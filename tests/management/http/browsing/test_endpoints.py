@@ -73,7 +73,7 @@ async def test_keys_are_described_until_their_values_are_too_many_bytes():
     async with asked() as (_, cache, ask):
         await cache.set("redis-db1:h", {b"a": b"b"}, 60)
         status, answer = await ask(DESCRIBE, {"database": 1, "keys": ["h", "absent"]})
-        described = {"type": "hash", "bytes": 7, "members": 1, "ttl": pytest.approx(60, abs=1)}
+        described = {"type": "hash", "bytes": 43, "members": 1, "ttl": pytest.approx(60, abs=1)}
         assert (status, answer) == (200, {"results": [described, None]})
         large = [f"large{number}" for number in range(10)]
         for key in large:
@@ -219,3 +219,25 @@ async def test_keys_of_ordered_databases_are_listed_and_shown_but_not_changed():
         ]
         assert (await ask(CHANGE, {"database": 16, "key": "job", "delete": True}))[0] == 400
         assert (await ask("/v1/browse/value?database=16&key=none"))[0] == 404
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_key_has_the_same_size_as_among_the_large_keys():
+    async with asked(1) as (cluster, cache, ask):
+        await cache.set("cached", "value")
+        await call(
+            cluster,
+            ["set", "string", "value"],
+            ["rpush", "list", "a", "bc"],
+            ["hset", "hash", "field", "value"],
+            ["sadd", "set", "a", "bc"],
+            ["zadd", "zset", 1, "a", 2.5, "bc"],
+            ["xadd", "stream", "*", "field", "value"],
+        )
+        rows = (await cluster.ask("n1", "large_keys"))["keys"]
+        assert len(rows) == 7
+        for row in rows:
+            prefix, _, key = row["key"].rpartition(":")
+            _, value = await ask(f"/v1/browse/value?database={16 if prefix else 0}&key={key}")
+            assert value["bytes"] == row["bytes"], key

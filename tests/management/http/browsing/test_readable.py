@@ -40,7 +40,7 @@ def after_edit(value, text):
 )
 def test_a_value_is_readable_and_an_edit_without_a_change_keeps_it(value, kind, shown):
     record = record_of(value)
-    assert summary_of(record)["type"] == kind
+    assert summary_of(b"key", record)["type"] == kind
     content = content_of(record)
     source = content.pop("source")
     assert content == {**shown, "is_cut": False}
