@@ -37,6 +37,8 @@ LOSS_TOLD_S: Final = DAY_S
 warning."""
 EVICTED_SHARE_MAX: Final = 0.1
 """Share of all keys that may be evicted in an hour; if more are, memory is too small."""
+EVICTED_FEW: Final = 100
+"""Fewer evictions are not given as a share of the keys."""
 MEMORY_SHARE_MAX: Final = 0.9
 """Share of `--memory-max` in use above which there is a warning."""
 EXPIRY_LOOK_S: Final = 7 * DAY_S
@@ -133,13 +135,17 @@ def _memory(situation: Situation) -> Finding:
         headline = "Writes are refused because memory is full"
         seen.insert(0, f"nodes refuse writes, {refused_per_hour:.0f} per hour")
     if evicted:
-        seen.insert(
-            0, f"{evicted:.0f} values were evicted so far, {share_text(evicted_share)} per hour"
-        )
+        rate = f", {share_text(evicted_share)} per hour" if evicted >= EVICTED_FEW else ""
+        seen.insert(0, f"{evicted:.0f} values were evicted so far{rate}")
     more_memory = "add nodes (hypercache plan join), or raise --memory-max on all nodes"
     if any(map(_marker_bytes, full)):
         more_memory += ", or --tombstone-bytes-max"
     advice = f"use shorter TTLs; {with_restarts(situation, more_memory)}"
+    if any(each.status.get("ordered_records", 0) > each.status["keys"] for each in full):
+        advice = (
+            "ordered databases are never evicted: let their queues drain, or delete keys "
+            f"(hypercache large-keys); otherwise {with_restarts(situation, more_memory)}"
+        )
     if any(map(_marker_bytes, full)):
         advice = (
             f"tombstones are purged within minutes while all owners are running; otherwise {advice}"
@@ -167,6 +173,8 @@ def _memory(situation: Situation) -> Finding:
 def _memory_use_text(node: NodeAnswers) -> str:
     used = size_text(node.status["memory_bytes"])
     text = f"{node.id} uses {used} of {size_text(int(node.memory_size_bytes))}"
+    if node.status.get("ordered_records"):
+        text += f" for ordered databases and {node.status['keys']:,} other keys"
     if gone_bytes := _marker_bytes(node):
         text += f", {size_text(gone_bytes)} of it for tombstones"
     if protected_bytes := _protected_bytes(node):

@@ -179,8 +179,8 @@ def test_disks():
     [
         (50, {}, 60, "ok", "within --memory-max"),
         (95, {}, 60, "LOOK", "n2 uses 95.0 MiB of 100.0 MiB"),
-        (95, {"evicted_total": 36}, 60, "WRONG", "36 values were evicted so far, 36 % of the keys"),
-        (95, {"evicted_total": 6}, 60, "LOOK", "6 values were evicted so far, 9 % of the keys"),
+        (95, {"evicted_total": 36}, 60, "WRONG", "36 values were evicted so far; n2 uses"),
+        (95, {"evicted_total": 6}, 60, "LOOK", "6 values were evicted so far; n2 uses"),
         (50, {"evicted_total": 360}, 10 * DAY_S, "LOOK", "360 values were evicted so far, 2 % of"),
         (95, {"full_refusals_total": 3}, 60, "WRONG", "nodes refuse writes, 3 per hour; n2 uses"),
         (95, {"full_refusals_total": 3}, 10 * DAY_S, "LOOK", "n2 uses 95.0 MiB of 100.0 MiB"),
@@ -275,3 +275,13 @@ def test_a_wrong_clock_is_found_by_the_nodes_though_their_answers_are_slow():
     slow = [attrs.evolve(each, took_s=2.0) for each in asked.statuses]
     [clocks] = [each for each in diagnose(attrs.evolve(asked, statuses=slow)) if not each.ok]
     assert (clocks.check, clocks.seen) == ("clocks agree", "n2 is 400 ms behind most others")
+
+
+@pytest.mark.parametrize(("keys", "is_ordered"), [(3, True), (50_000, False)])
+def test_ordered_databases_that_fill_the_memory_are_named(keys, is_ordered):
+    sizes = {"memory_max": 20 * MIB, "memory_bytes": 19 * MIB, "ordered_records": 900}
+    [(_, seen, advice)] = found(seen_by("n1", keys=keys, metrics=[("evicted_total", 3)], **sizes))
+    assert seen.startswith("3 values were evicted so far; ")
+    assert seen.endswith(f"for ordered databases and {keys:,} other keys")
+    assert advice.startswith("ordered databases are never evicted") == is_ordered
+    assert ("TTLs" in advice) != is_ordered
