@@ -87,6 +87,8 @@ class FailureDetail(enum.IntEnum):
     """A request could not be relayed, because nothing is listening at the member's address."""
     ACTOR_STALLED = 9
     """A status topic needs an actor that is stuck or slow. It may accept the argument `partial`."""
+    FAILED_LOGINS = 10
+    """Too many attempts to authenticate from the client's address have failed."""
 
 
 class Effect(enum.IntEnum):

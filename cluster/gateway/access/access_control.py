@@ -30,6 +30,7 @@ from cluster.core.identity.identity_resolver import (
     Shown,
 )
 from cluster.core.identity.proofs import SESSION_SECRET_BYTES, Transcript, seal_of, session_covered
+from cluster.core.messages.operations import FailureDetail
 from cluster.core.scheduling.usage import Usages
 from cluster.core.telemetry.busiest_clients import BusiestClients
 from cluster.core.telemetry.large_writes import LargeWrites
@@ -454,7 +455,7 @@ def _too_many(pause_s: float) -> Overloaded:
         f"too many attempts from your address have failed: wait {pause_s:.0f} s; a token that "
         "this node knows is always accepted",
         pause_s,
-    )
+    ).with_detail(FailureDetail.FAILED_LOGINS)
 
 
 def _unsealed(welcome: Welcome) -> Welcome:

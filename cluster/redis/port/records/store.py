@@ -78,7 +78,9 @@ def problem_of(error: ClusterError) -> Problem:
         )
     text = f"{CODES.get(type(error), 'ERR')} {error}"
     if isinstance(error, Timeout | Unavailable | Overloaded) and call is not None:
-        chain = call.fail(type(error).__name__.lower(), reason_for_trace(error))
+        is_throttled = error.detail == FailureDetail.FAILED_LOGINS
+        outcome = "throttled" if is_throttled else type(error).__name__.lower()
+        chain = call.fail(outcome, reason_for_trace(error))
         text += f" (chain {chain:x})"
     return Problem(text, error.effect, cause=_cause_of(error))
 

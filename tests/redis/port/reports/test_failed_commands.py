@@ -9,6 +9,7 @@ from actors.calls import listed_calls, memory_as_source
 from actors.testing import virtual
 from cluster.net.tcp.counters import TcpCounters
 from cluster.redis.port import actor, command_log
+from tests.gateway.kit.identities import rules
 from tests.redis.port.talk import RESP_PORTS, redis_cluster, talker
 
 
@@ -105,3 +106,13 @@ async def test_a_large_command_counts_for_its_key():
             await trio.sleep(0.1)
         top = await cluster.ask("n1", "large_writes")
     assert (top["key"], top["key_share"]) == ("redis-db16:report", 1)
+
+
+@virtual()
+async def test_a_login_after_many_failed_ones_is_throttled_not_overloaded():
+    async with redis_cluster(1, rules()) as cluster:
+        say = await talker(cluster)
+        for _ in range(15):
+            answer = await say("AUTH nonsense")
+        assert answer.startswith("-TRYAGAIN too many attempts")
+        assert {each["outcome"] for each in failed(cluster)} == {"wrongpass", "throttled"}
