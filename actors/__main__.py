@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from actors._calls.handlers import handlers_of
-from actors._calls.search import Source, files_as_source
+from actors._calls.search import Source, files_as_source, for_calls
 from actors._errors import TraceFormatError
 from actors._key_log import OUTCOME_SEPARATOR
 from actors._old_phrases import combined
@@ -86,11 +86,11 @@ def _of_calls(
 ) -> list[str]:
     """Return the lines of a view of calls; empty if none was requested or no call matches."""
     if args.failed:
-        return _of_failed_calls(source, wanted, args, warnings)
+        return _of_failed_calls(for_calls(source), wanted, args, warnings)
     if args.slow and args.actor is None:
-        return _listed(calls_view.listed_calls(source, args.slow, wanted=wanted), args)
+        return _listed(calls_view.listed_calls(for_calls(source), args.slow, wanted=wanted), args)
     if (args.tree or args.sequence) and wanted.chain and not (args.actor or args.type or args.node):
-        (call,) = calls_view.calls_in(source, [wanted.chain])
+        (call,) = calls_view.calls_in(for_calls(source), [wanted.chain])
         if call.is_call:
             tree = calls_view.tree_as_json if args.json else calls_view.tree
             return list(tree(call) if args.tree else calls_view.call_diagram(call))

@@ -80,6 +80,7 @@ class Vocabulary:
         requests: The messages in which a client's request reaches its coordinator.
         direct_requests: Those in which it reaches a replica without a coordinator.
         hedged_requests: Those that a client may send to a second node while it awaits the first.
+        own_requests: The ends of requests that no client sent, which are not listed as calls.
         idle_waits: The waits that a caller asks for, so that they do not make its call slow.
         contention_waits: Those which show that all earlier attempts lost to competing calls.
         resource_waits: Those for a resource of the node, which its other calls may wait for too.
@@ -96,6 +97,7 @@ class Vocabulary:
     requests: tuple[str, ...] = attrs.field(default=(), converter=_names)
     direct_requests: tuple[str, ...] = attrs.field(default=(), converter=_names)
     hedged_requests: tuple[str, ...] = attrs.field(default=(), converter=_names)
+    own_requests: tuple[str, ...] = attrs.field(default=(), converter=_names)
     idle_waits: tuple[str, ...] = attrs.field(default=(), converter=_names)
     contention_waits: tuple[str, ...] = attrs.field(default=(), converter=_names)
     resource_waits: tuple[str, ...] = attrs.field(default=(), converter=_names)

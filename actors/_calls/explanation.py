@@ -35,6 +35,7 @@ NEXT_ROUND_S: Final = 0.02
 QUICK_S: Final = 0.01
 SHARE_MIN: Final = 0.1
 PARTS_MAX: Final = 3
+MOMENTS_MAX: Final = 200  # a call with more is examined in this many steps, to bound the work
 # Shorter round trips are not blamed on the network, because clients can miss stalls that short.
 NETWORK_MIN_S: Final = 0.1
 LASTING_NOTES: Final = 4  # `RoundTrip` notes around a wait that show a steady delay
@@ -45,7 +46,7 @@ INSIDE: Final = "inside that node"
 CONNECTION_LOST: Final = "the connection was lost"
 MISSING: Final = "its records are missing"
 OUTAGES: Final = frozenset({Cause.FAULT, Cause.STALL, Cause.CLIENT, Cause.NO_ANSWER, Cause.CRASH})
-VAGUE: Final = frozenset({Cause.WAIT, Cause.BUSY, Cause.NO_ANSWER, Cause.UNKNOWN})
+VAGUE: Final = frozenset({Cause.WAIT, Cause.BUSY, Cause.NETWORK, Cause.NO_ANSWER, Cause.UNKNOWN})
 """Causes that may be effects of a long script."""
 HOLD_UPS: Final = frozenset({Cause.STALL, Cause.BUSY, Cause.SCRIPT})
 """Causes that account for a stall of their node."""
@@ -121,7 +122,11 @@ def _where_time_went(call: CallStructure, end: CallEvent) -> tuple[Explanation, 
     path = _CriticalPath(call, end.end_s)
     seconds: dict[tuple[Blame, ...], float] = defaultdict(float)
     frames: dict[object, set[Blame]] = defaultdict(set)
-    for begin_s, end_s in itertools.pairwise(sorted(path.moments)):
+    moments = sorted(path.moments)
+    if len(moments) > MOMENTS_MAX:
+        step_s = max(SAME_S, end.record.took / MOMENTS_MAX)
+        moments = sorted({end.begin_s, end.end_s, *{x // step_s: x for x in moments}.values()})
+    for begin_s, end_s in itertools.pairwise(moments):
         if blames := path.at_work(call.roots[0], (begin_s + end_s) / 2, set()):
             distinct = {each._replace(frame=None) for each in blames}
             part = tuple(sorted(distinct, key=lambda each: (each.whom, each.why, each.places)))
@@ -323,6 +328,7 @@ class _CriticalPath:
 
     def __init__(self, call: CallStructure, end_s: float) -> None:
         self._scripts = Intervals(x for x in call.holds if x.record.type == "Execution")
+        self._sends = sorted((x.sends[0].record.actor, x.sends[0].end_s) for x in call.exchanges)
         self._crashes = Intervals(x for x in call.holds if x.record.kind == "fail")
         self._network = cache(self._blame_network)
         self._vocabulary = call.vocabulary
@@ -363,8 +369,15 @@ class _CriticalPath:
         return [
             Blame.on(each.place, Cause.SCRIPT, f"it was executing a long {each.record.outcome}")
             for each in self._scripts.during(at_s, at_s)
-            if _name_of(each.record.actor) in names and _explains(each, at_s, until_s)
+            if _name_of(each.record.actor) in names
+            and _explains(each, at_s, min(until_s, self._next_request_s(each)))
         ]
+
+    def _next_request_s(self, execution: CallEvent) -> float:
+        """Return when the actor of an execution went on with this call, or else infinity."""
+        at = bisect(self._sends, (execution.record.actor, execution.end_s))
+        actor, sent_s = self._sends[at] if at < len(self._sends) else ("", 0.0)
+        return sent_s if actor == execution.record.actor else math.inf
 
     def _in_leg(self, work: PlaceWork, leg: _Leg, at_s: float, seen: set[PlaceWork]) -> list[Blame]:
         if not leg.wait and self._is_blocked(work.place, at_s, leg.end_s):
@@ -581,6 +594,9 @@ def _resent(exchange: PeerExchange, at_s: float, leg: _Leg) -> Blame | None:
     resends = [each.end_s for each in exchange.sends if leg.begin_s < each.end_s < leg.end_s]
     if not (resends and at_s < resends[-1] and exchange.is_answered and sender != exchange.peer):
         return None
+    requests = exchange.work.exchanges.values() if exchange.work else ()
+    if {each.sends[0].end_s < at_s for each in requests} == {True, False}:
+        return Blame.somewhere(exchange.peer, INSIDE)  # it was between two requests of its own
     times = "once" if len(resends) == 1 else f"{len(resends)} times"
     why = f"no answer until {sender} had resent the request {times}"
     return Blame(Cause.NO_ANSWER, (sender, exchange.peer), exchange.peer, why)

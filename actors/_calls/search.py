@@ -10,6 +10,7 @@ KIND is "note", TYPE is "Silence", TOOK is the gap, and the other nine fields ar
 """
 
 import heapq
+import itertools
 import math
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
@@ -42,6 +43,7 @@ from actors._vocabulary import Vocabulary
 RECORDS_MAX: Final = 20_000  # records kept per call; the rest are only counted
 HOLDS_MAX: Final = 2_000  # holds kept per call
 PASSES_MAX: Final = 10
+CACHED_MAX: Final = 200_000  # entries that `for_calls` keeps in memory
 AROUND_S: Final = 0.2  # a hold may be recorded this long after the records that it delayed
 SILENCE_S: Final = 0.02
 LOST_PROBE_S: Final = 2.0  # how long a lost probe or handshake may keep a peer unreachable
@@ -116,6 +118,24 @@ def files_as_source(
             yield from entries if reader.header.is_sampled else with_silences(entries)
 
     return Source(read, combined(each.header.vocabulary for each in readers()))
+
+
+def for_calls(source: Source) -> Source:
+    """Omit the messages that explain no call. If few entries remain, read the files only once."""
+
+    def read() -> Iterator[Entry]:
+        in_hand: dict[str, Entry] = {}  # matters only if a note of that actor follows
+        for entry in source():
+            record = entry[RECORD]
+            if record[KIND] in {"deliver", "handle"} and not is_hold(record):
+                in_hand[record[ACTOR]] = entry
+            elif record[KIND] not in {"send", "timer"}:
+                if record[KIND] in {"note", "handle"} and record[ACTOR] in in_hand:
+                    yield in_hand.pop(record[ACTOR])
+                yield entry
+
+    cached = list(itertools.islice(read(), CACHED_MAX))
+    return Source(cached.copy if len(cached) < CACHED_MAX else read, source.vocabulary)
 
 
 def memory_as_source(trace: TraceLog, chains: Iterable[int]) -> Source:
@@ -233,7 +253,7 @@ def worst_calls(source: Source, count: int, wanted: Filter, *, failed: bool) -> 
             _, node, record = entry
             if record[TYPE] in source.vocabulary.idle_waits:
                 blocked[record[CHAIN_ID]] = blocked.get(record[CHAIN_ID], 0.0) + record[TOOK]
-            elif is_end(record):
+            elif is_end(record) and record[TYPE] not in source.vocabulary.own_requests:
                 took_s = record[TOOK] - blocked.pop(record[CHAIN_ID], 0.0)
                 if failed and record[OUTCOME] == "ok":
                     continue

@@ -1,4 +1,4 @@
-"""Writes client calls to traces, in the format described in `docs/reference/traces.md`."""
+"""Writes client calls to traces (see `docs/reference/traces.md`), and counts their failures."""
 
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
@@ -7,6 +7,7 @@ from actors.calls import REASON
 from actors.tracing import TraceLog
 from cluster.core.messages.operations import DirectRead, DirectWrite
 from cluster.core.telemetry.calls import NO_NODE, OK, SLOW_S, Call
+from cluster.core.telemetry.metrics import Counter, MetricFamily, Registry
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.core.types import Level
 from cluster.services.decisions import record_decision
@@ -37,6 +38,15 @@ class RefusedConnections:
             record_call(node.trace, self._path, call, now)
         elif self._count == REFUSALS_PER_S + 1:
             record_decision(node.trace, self._path, Decision.REFUSES_MANY_CONNECTIONS)
+
+
+def quorum_failures(registry: Registry) -> MetricFamily[Counter]:
+    """Return the counters of failures, to which ordered databases add their transactions."""
+    return registry.counter(
+        "hypercache_dist_quorum_failures_total",
+        "Client requests whose outcome is unavailable or timeout.",
+        ("op", "level"),
+    )
 
 
 def note_call(node: NodeContext, actor: str, call: Call, now: float, client: str = "") -> None:

@@ -127,6 +127,7 @@ class ProblemCode(_Code):
     OFTEN_STALLS = Term("often stalls")
     OVERLOADED = Term("refuses requests")
     LONG_SCRIPT = Term("runs a long script")
+    LONG_COMMAND = Term("runs a long command")
     NO_LUA = Term("refuses scripts")
     WRONG_CLOCK = Term("has a wrong clock")
     PLUGIN_FAILS = Term("has a failing plug-in")
@@ -167,11 +168,15 @@ _OBJECTIONS: Final = {
     "expired": Term("not answered: too late, or the replica is not ready"),
 }
 
+OWN_REQUEST: Final = "internal"
+"""Replaces the operation in the end record of a request that the node made for itself."""
+
 VOCABULARY: Final = Vocabulary(
     {each.code: each.value for each in (*Decision, *ProblemCode)} | _WAITS | _OBJECTIONS,
     entry_actors=["front_door", "replicator"],
     peer_actors=["peers"],
     requests=["ClientRequest"],
+    own_requests=[OWN_REQUEST],
     direct_requests=["DirectRead", "DirectWrite"],
     hedged_requests=["Read"],
     idle_waits=["blocked"],

@@ -365,6 +365,7 @@ class ControlApi(ControlAccess):
         standby = Standby(health, lambda: self)
         super().__init__(node, config, events, access_control, faults, standby=standby)
         self._system = system
+        self._searching: Final = trio.Lock()
         self.actor_health: Final[ActorHealth] = health
         self.http_address: Final = http_address
         self._resp_addresses: Final = resp_addresses or {}
@@ -648,7 +649,8 @@ class ControlApi(ControlAccess):
         belong to no chain. `related` has linked requests, waits and faults, and `holds` the times
         in which this node did no work. Keys are left out.
         """
-        return trace_body(self._system.trace, given)
+        async with self._searching:  # other work gets a turn between searches
+            return trace_body(self._system.trace, given)
 
     async def _story(self, _: Arguments, _timeout_s: float) -> Any:
         """The trace records of the latest decisions of this node, with its stalls and restarts."""

@@ -113,7 +113,9 @@ class SequenceTopic:
             ids = list(given.ids("chain"))
         search = _TraceSearch(self._node, self._answer, members, timeout_s)
         call = await search.find_any(ids)
+        await trio.lowlevel.checkpoint()
         why = explain(call) if call.end else ""
+        await trio.lowlevel.checkpoint()
         return {
             "chain": f"{call.chain:x}",
             "mermaid": [*call_diagram(call)],
@@ -174,9 +176,16 @@ class _TraceSearch:
             async with trio.open_nursery() as nursery:
                 for member in self._addresses:
                     nursery.start_soon(self._ask, member, {"chain": f"0x{asked}"})
-            rows = [row for body in self._traces for row in body["records"]]
-            links = {row["message_id"] for row in rows if row["kind"] in {"call", "attempt"}}
-            chains += sorted(links - {"0", *chains})[: LINKS_MAX - len(chains)]
+            links = {
+                row["message_id"]: row["outcome"] == body["node"]
+                for body in self._traces
+                for row in (*body["records"], *body["related"])
+                if row["kind"] in {"call", "attempt"}
+            }
+            # A node has already sent its records of the requests that it coordinated itself.
+            is_many = sum(links.values()) > ROUNDS_MAX
+            wanted = {link for link, is_own in links.items() if not (is_own and is_many)}
+            chains += sorted(wanted - {"0", *chains})[: LINKS_MAX - len(chains)]
         await self._ask_owners(call_of(int(chain, 16), self._traces))
         return call_of(int(chain, 16), self._traces)
 
@@ -189,7 +198,9 @@ class _TraceSearch:
             "until_ms": int(call.end.end_s * 1000),
         }
         one_per_peer = {each.peer: each for each in call.exchanges}.values()
-        unrecorded = [each for each in call.exchanges if each.work is None][:ROUNDS_MAX]
+        unrecorded = [each for each in call.exchanges if each.work is None]
+        # A few of very many rounds explain little, and each costs its owner a search.
+        del unrecorded[ROUNDS_MAX if len(unrecorded) <= LINKS_MAX else 0 :]
         async with trio.open_nursery() as nursery:
             for each in dict.fromkeys([*one_per_peer, *unrecorded]):
                 nursery.start_soon(self._ask, each.peer, {"chain": f"{each.id:#x}", **span})

@@ -58,10 +58,10 @@ def _long_scripts(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
     if long := {node: took_s for node, took_s in longest_s.items() if took_s >= LONG_SCRIPT_S}:
         yield judged(
             "scripts are short",
-            named(f"a script has run for {took_s:.1f} s on {x}" for x, took_s in long.items()),
-            "split the script, or lower --ordered-steps-max: all other commands of its database "
+            named(f"one has run for {took_s:.1f} s on {x}" for x, took_s in long.items()),
+            "split it, or lower --ordered-steps-max: all other commands of its database "
             "wait for it (hypercache slow-requests names its keys once it has ended)",
-            headline=nodes_that(long, "has run a long script", "have run long scripts"),
+            headline=nodes_that(long, "has run", "have run") + " a long script or command",
             is_warning=True,
         ).about(long)
 

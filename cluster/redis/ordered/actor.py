@@ -78,6 +78,7 @@ from cluster.redis.ordered import metrics
 from cluster.redis.ordered.coroutine import as_coroutine
 from cluster.redis.ordered.waiting_events import WaitingEvents
 from cluster.services.asking import ask
+from cluster.services.call_records import quorum_failures
 from cluster.services.decisions import NodeProblem, record_decision, record_problem
 from cluster.services.key_events import CHANGE, EXECUTED, trace_changes
 from cluster.services.messages.failure_detector import DegradedAlone
@@ -269,12 +270,11 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
     def _note_execution(self, what: str, took_s: float) -> None:
         if took_s >= SLOW_S:
             self._node.trace.add("note", self._path, "Execution", outcome=what, took=took_s)
-        if what == "script":
-            self._longest_script.add(took_s)
-            if took_s >= LONG_SCRIPT_S:
-                detail = f"its database has waited {took_s:.1f} s"
-                problem = NodeProblem(ProblemCode.LONG_SCRIPT, detail, (), "ordered", took_s)
-                record_problem(self._node.trace, problem)
+        self._longest_script.add(took_s)
+        if took_s >= LONG_SCRIPT_S:
+            code = ProblemCode.LONG_SCRIPT if what == "script" else ProblemCode.LONG_COMMAND
+            detail = f"its database has waited {took_s:.1f} s"
+            record_problem(self._node.trace, NodeProblem(code, detail, (), "ordered", took_s))
 
     def _emit_commit(self, parent: bytes, started: float) -> None:
         if (spans := self._node.spans) is not None:
@@ -437,6 +437,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         result = _error_of(run.database, outcome) or TransactionOutcome(
             outcome.ending, tuple(outcome.answers), tuple(outcome.messages), outcome.expected
         )
+        if isinstance(result, Timeout | Unavailable):
+            quorum_failures(self._node.registry).labels("ordered", "LINEARIZABLE").add()
         ended = EndedTransaction(run.chain, result, outcome.ending.word, blocked_s)
         if outcome.ending is Ending.HELD:
             ended.held_pop = (run.database, run.transaction.ticket)

@@ -100,14 +100,14 @@ _ROWS: Final[Mapping[str, CounterRow]] = {
 
 
 class LongestScript:
-    """A gauge of the longest recent script, which may still be running."""
+    """A gauge of the longest recent script or command, which may still be running."""
 
     def __init__(self, registry: Registry, now: Callable[[], float]) -> None:
         self._now: Final = now
         self._took_s = self._until = 0.0
         registry.gauge(
             "hypercache_dist_ordered_script_seconds",
-            "Duration of the longest script in the last minute, including one that is running.",
+            "Duration of the longest script or command in the last minute, even if it still runs.",
         ).follow(self._seconds)
 
     def add(self, took_s: float) -> None:

@@ -11,7 +11,7 @@ from cluster.core.storage.record import is_visible
 from cluster.core.telemetry.calls import LARGE_BYTES, OK, SLOW_S
 from cluster.core.telemetry.metrics import Counter, Histogram, MetricFamily, Registry
 from cluster.core.telemetry.slow_requests import KEPT_KEYS_MAX, SlowRequest, SlowRequests
-from cluster.services.call_records import key_text
+from cluster.services.call_records import key_text, quorum_failures
 from cluster.services.node_context import NodeContext
 
 OPERATION_SECONDS: Final = "hypercache_dist_operation_seconds"
@@ -110,11 +110,7 @@ class ReplicatorMetrics:
             "Latency at the coordinator, from reading a request to answering it.",
             ("op",),
         )
-        self._failures: Final = registry.counter(
-            "hypercache_dist_quorum_failures_total",
-            "Client requests whose outcome is unavailable or timeout.",
-            ("op", "level"),
-        )
+        self._failures: Final = quorum_failures(registry)
         registry.follow(counters, _COUNTERS)
         self.slow: Final = SlowRequests(node.trace.kept)
         read = keys_read(registry)
@@ -158,11 +154,11 @@ class ReplicatorMetrics:
             self._note_failure(done, outcome)
 
     def _note_failure(self, done: PendingRequest, outcome: str) -> None:
-        """Trace the reason for a failure, and count timeouts and unavailability."""
+        """Trace the reason for a failure, and count clients' timeouts and unavailability."""
         if done.took_s <= SLOW_S:
             self._note_key(done)
         self._trace.add("note", self._path, REASON, chain=done.chain, outcome=done.reason)
-        if outcome in ("timeout", "unavailable"):
+        if outcome in ("timeout", "unavailable") and not done.keys[0].startswith(RESERVED_PREFIX):
             self._failures.labels(done.op, done.level_name).value += 1
 
     def _note_key(self, done: PendingRequest) -> None:

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from actors._calls import explanation, search
 from tests.actors.kit.trace_files import CHAIN, run
 from tests.actors.views.test_calls import ROUND, Story
 
@@ -196,3 +197,56 @@ def test_a_stall_after_the_quorum_is_not_blamed_on_the_last_replica(story):
     story.trip("n3", 0)
     note(story, 130, "n1", "Stall", 0.12)
     assert main_cause(story, 200)[1:] == ("n1",)
+
+
+def long_commit(story):
+    """Add a transaction that n1 resends while its leader n2 executes it and saves 200 pages."""
+    ordered_call(story, answered_ms=999)
+    batch = {"chain": ROUND, "outcome": "n2", "message_id": BATCH}
+    for ms in range(100, 1000, 100):
+        story.add(ms, "n1", "attempt", "LeaderBatch", "/n1/ordered", **batch)
+    of_batch = {"chain": BATCH, "outcome": "n2"}
+    for page, ms in enumerate([2, *range(550, 950, 2)], 0x1000):
+        story.add(ms, "n2", "attempt", "SavePages", "/n2/ordered", message_id=page, **of_batch)
+        story.add(ms + 1, "n2", "answer", "ok", "/n2/ordered", cause=page, **of_batch)
+
+
+def test_resends_to_a_leader_that_works_on_the_call_are_no_network_fault(story):
+    long_commit(story)
+    assert cause_of_call(story) == ("unknown", "n2")
+    note(story, 549, "n2", "Execution", 0.545, "/n2/ordered", outcome="command")
+    assert cause_of_call(story) == ("script", "n2")
+
+
+def test_the_work_to_explain_a_call_is_bounded(story, monkeypatch):
+    monkeypatch.setattr(explanation, "MOMENTS_MAX", 20)
+    at_work, moments = explanation._CriticalPath.at_work, set()
+    monkeypatch.setattr(
+        explanation._CriticalPath,
+        "at_work",
+        lambda path, work, at_s, seen: moments.add(at_s) or at_work(path, work, at_s, seen),
+    )
+    long_commit(story)
+    note(story, 549, "n2", "Execution", 0.545, "/n2/ordered", outcome="command")
+    assert cause_of_call(story) == ("script", "n2")
+    assert len(moments) <= 23
+
+
+@pytest.mark.parametrize("cached_max", [1, 1000])
+def test_files_are_read_once_if_the_records_of_calls_fit(story, monkeypatch, cached_max):
+    monkeypatch.setattr(search, "CACHED_MAX", cached_max)
+    entries_of, nodes = search.entries_of, []
+    monkeypatch.setattr(
+        search, "entries_of", lambda x, *rest: nodes.append(x.header.node) or entries_of(x, *rest)
+    )
+    long_commit(story)
+    assert cause_of_call(story) == ("unknown", "n2")
+    assert (nodes.count("n1") == 1) == (cached_max > 1)
+
+
+def test_a_long_command_explains_a_wait_better_than_a_network_without_symptoms(story):
+    ordered_call(story, answered_ms=999)
+    watch(story)
+    assert cause_of_call(story) == ("network", "n1", "n2")
+    note(story, 990, "n2", "Execution", 0.98, "/n2/ordered", outcome="command")
+    assert cause_of_call(story) == ("script", "n2")

@@ -11,6 +11,7 @@ from actors import Context
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.output import Effects, NodeReply, NodeRequest, Output
 from cluster.core.replicator.requests.reply_cache import without_values
+from cluster.core.reserved_keys import PREFIX as RESERVED_PREFIX
 from cluster.services.hops import carry_to_client, lead_to_writes
 from cluster.services.key_events import trace_effects
 from cluster.services.messages.front_door import CloseSlowClient, Replies
@@ -26,6 +27,7 @@ from cluster.services.replicator.held_replies import HeldReplies, ReplyBatch
 from cluster.services.replicator.metrics import ReplicatorMetrics
 from cluster.services.replicator.pushes import Pushes, record_missed
 from cluster.services.replicator.request_spans import RequestSpans
+from cluster.services.vocabulary import OWN_REQUEST
 from cluster.wire.client_messages import FrameHeader
 
 
@@ -175,6 +177,5 @@ class ReplicatorOutbox:
             outcome = done.outcome
             keys = len(done.keys)  # traced in the field `bytes`
             self._metrics.finished(done, outcome, self._time.wall_ms)
-            ctx.note(
-                done.op, chain=chain, cause=chain, outcome=outcome, took=done.took_s, bytes=keys
-            )
+            name = OWN_REQUEST if done.keys[0].startswith(RESERVED_PREFIX) else done.op
+            ctx.note(name, chain=chain, cause=chain, outcome=outcome, took=done.took_s, bytes=keys)

@@ -1,14 +1,21 @@
 """Long commands and scripts: they end, or do nothing, and only their own database waits."""
 
 import threading
+from unittest.mock import patch
 
 import pytest
 import trio
 
+from actors._fields import TYPE
+from actors._views.calls import listed_calls
+from actors.calls import memory_as_source
 from actors.testing import virtual
+from cluster.management.control import api
+from cluster.redis.core.ordered.leading.checkpoints import Checkpoints
 from cluster.redis.core.ordered.runtime import scheduler
 from cluster.redis.core.ordered.sending import deadlines
 from cluster.redis.core.ordered.storing import DatabaseStore, StoreFailedError
+from cluster.services.call_records import quorum_failures
 from tests.redis.port.ordered.kit import ask, counted, ordered
 from tests.redis.port.ports import say
 
@@ -187,3 +194,66 @@ async def test_a_write_that_was_postponed_behind_a_long_script_needs_its_client(
             await writer.close()
         await scripter.receive()
         assert await say(first, "GET k") == ("0" if leaves else "1")
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_long_command_is_reported_until_its_changes_are_saved(monkeypatch):
+    async with ordered() as (cluster, connect):
+        link = await connect("n1")
+        for first in range(0, 3000, 100):
+            await ask(link, "RPUSH", "q", *(f"{x:0200}" for x in range(first, first + 100)))
+        monkeypatch.setattr(scheduler, "PAUSE_S", 0.5)
+        checkpoint = Checkpoints._checkpoint
+
+        def slowly(tree):
+            yield from checkpoint(tree)
+            until = tree._scheduler.now + 2
+            while tree._scheduler.now < until:
+                yield until
+
+        monkeypatch.setattr(Checkpoints, "_checkpoint", slowly)
+        began = trio.current_time()
+        assert await ask(link, "COPY", "q", "copy") == 1
+        took_s = trio.current_time() - began
+        assert counted(cluster, "script_seconds") == pytest.approx(took_s, abs=0.6)
+        assert took_s > 2.5
+        assert "long_command" in {each[TYPE] for each in cluster["n1"].node.system.trace.raw()}
+
+
+@pytest.mark.slow
+@virtual()
+async def test_the_own_requests_of_a_database_are_not_failures_of_clients():
+    async with ordered() as (cluster, connect):
+        link = await connect("n1")
+        await say(link, "SET n 0")
+        cluster.kill("n2")
+        cluster.kill("n3")
+        await trio.sleep(15)
+        node = cluster["n1"].node
+        failures = quorum_failures(node.registry)
+
+        def listed():
+            source = memory_as_source(node.system.trace, [])
+            return [each["type"] for each in listed_calls(source, 9, failed=True)]
+
+        await ask(link, "GET", "n")
+        assert listed() == ["GET"]
+        assert failures.labels("get", "LINEARIZABLE").value == 0
+        assert failures.labels("ordered", "LINEARIZABLE").value == 1
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_call_that_saves_many_pages_is_explained_with_few_searches(monkeypatch):
+    monkeypatch.setattr(scheduler, "PAUSE_S", 0.1)
+    async with ordered() as (cluster, connect):
+        link = await connect("n1")
+        for _ in range(20):
+            await ask(link, "RPUSH", "q", *["x" * 2000] * 100)
+        await ask(link, "COPY", "q", "copy")
+        rows = (await cluster.ask("n1", "slow_requests"))["requests"]
+        [chain] = [row["chain"] for row in rows if row["op"] == "COPY"]
+        with patch.object(api, "trace_body", wraps=api.trace_body) as search:
+            assert (await cluster.ask("n1", "sequence", chain=f"0x{chain}"))["why"]
+        assert search.call_count < 12

@@ -81,6 +81,8 @@ class LoadedTree:
         self.rows: Final = Rows(self._cache, head.root, head.tail)
         self._loaders = 0
         self._counted_bytes = 0
+        self.long_execution: tuple[str, float] | None = None
+        """The kind and start of a long transaction whose changes are not saved yet."""
         self.is_in_use = False
 
     def loading(self, read: Callable[[], T], *, needs_all: bool = False) -> Flow[T]:
@@ -284,11 +286,15 @@ class Checkpoints(LoadedTree):
 
     def shorten_tail(self, bytes_max: int) -> Flow[None]:
         """Wait until the tail has at most so many bytes; raises `StoreFailedError`."""
+        execution, self.long_execution = self.long_execution, None
         while self.rows.tail_bytes > bytes_max:
             if self.is_running:
                 yield inf
             else:
                 yield from self._checkpoint()
+            if execution:  # its database still waits for it
+                what, began = execution
+                self._host.note_execution(what, self._host.clock() - began)
 
     def run(self) -> Flow[None]:
         """Make a checkpoint whenever the tail is long or old."""

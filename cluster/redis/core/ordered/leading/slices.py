@@ -9,6 +9,7 @@ from contextlib import closing, suppress
 from math import inf
 from typing import Final
 
+from cluster.core.telemetry.recent import LONG_SCRIPT_S
 from cluster.redis.core.ordered.leading.calls import SCRIPTS
 from cluster.redis.core.ordered.leading.checkpoints import Checkpoints
 from cluster.redis.core.ordered.leading.execution import NeedsSlicesError
@@ -84,6 +85,8 @@ def _sliced(
             if not tree.rows.is_held or host.clock() >= reported_at + REPORT_S:
                 reported_at = host.clock()
                 host.note_execution(what, reported_at - began)
+    if reported_at - began >= LONG_SCRIPT_S:
+        tree.long_execution = what, began
     scheduler.nudge()
     if failures:
         raise failures[0]
