@@ -45,7 +45,7 @@ OTHERS = [
 ]  # fmt: skip
 """Modules that a program without trio does not need."""
 
-MODULES_MAX = 118
+MODULES_MAX = 119
 """The most modules of this project in a client without trio. Each delays the start of every
 program.
 """

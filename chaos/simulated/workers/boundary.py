@@ -33,7 +33,7 @@ from chaos.simulated.workers.escapes import (
 )
 from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import is_importing, point_here, point_in
-from chaos.simulated.workers.process import Process, Rules, Simulation
+from chaos.simulated.workers.process import OutsideRules, Process, Simulation
 
 THREADS: Final = "threads"
 USE_SIMULATED_REDIS: Final = "Simulate it with chaos.test(redis=True) or REDIS = True in a scenario"
@@ -59,7 +59,7 @@ _blocks: Final[list[set[str]]] = []
 """The services of each open `allow_real` block."""
 
 
-class Fixtures(Rules):
+class Fixtures(OutsideRules):
     """The code around a run. Like a process, it has its own connections.
 
     Attributes:
@@ -107,7 +107,7 @@ def current_host() -> Host | None:
     return current_process() or (fixtures if fixtures and fixtures.covers_caller() else None)
 
 
-def rules_of(host: Host) -> Rules:
+def rules_of(host: Host) -> OutsideRules:
     """Return the object that knows a host's declarations, and records its refusal."""
     return host.simulation if isinstance(host, Process) else host
 
@@ -156,7 +156,7 @@ def name_of(address: Any) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def declarations(rules: Rules) -> list[set[str]]:
+def declarations(rules: OutsideRules) -> list[set[str]]:
     """Return the services of the test, and those of each open `allow_real` block."""
     return [rules.known_services, *_blocks]
 

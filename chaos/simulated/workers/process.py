@@ -40,7 +40,7 @@ OWNER: Final = ContextVar["Process | None"]("process", default=None)
 
 
 @attrs.define(eq=False)
-class Scope:
+class LocalState:
     """Something that has its own instances of the state which applications keep in globals."""
 
     _locals: dict[Hashable, Any] = attrs.field(factory=dict, init=False, repr=False)
@@ -54,7 +54,7 @@ class Scope:
 
 
 @attrs.define(eq=False)
-class Rules(Scope):
+class OutsideRules(LocalState):
     """What a run, or the fixtures around it, may use outside the simulation.
 
     Attributes:
@@ -72,7 +72,7 @@ class Rules(Scope):
 
 
 @attrs.define(eq=False)
-class Simulation(Rules):
+class Simulation(OutsideRules):
     """What the processes of one run share.
 
     Attributes:
@@ -121,7 +121,7 @@ class Simulation(Rules):
         return self.on_point is not None and self.on_point(client, point)
 
 
-class Process(Scope):
+class Process(LocalState):
     """One life of a worker. The scenario has a process too, without an `environment`.
 
     Attributes:

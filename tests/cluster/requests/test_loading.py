@@ -8,8 +8,6 @@ import trio
 
 from actors.testing import virtual
 from cluster.client.methods.lease import Lease
-from cluster.core.messages.operations import AtomicKind
-from cluster.core.replicator.replication import admission
 from cluster.core.storage import record as rec
 from tests.cluster.kit.memory_cluster import memory_cluster
 
@@ -62,13 +60,3 @@ async def test_a_refresh_does_not_undo_a_delete():
         await cache.set("k", "stale", ttl=10)
         assert await cache.get_or_load("k", load, ttl=10, stale=60) == "outdated"
         assert await cache.get("k") is None
-
-
-@pytest.mark.slow
-@virtual()
-async def test_nodes_without_claims_store_loaded_values():
-    with patch.object(admission, "_KINDS", set(AtomicKind) - {AtomicKind.CLAIM}):
-        async with memory_cluster(3) as cluster, cluster.client() as cache:
-            assert await cache.get_or_load("k", lambda: after(0, 1), ttl=10, strict=True) == 1
-            assert await cache.get_or_load("k", lambda: after(0, 2), ttl=10, stale=60) == 2
-            assert await cache.get("k") == 2

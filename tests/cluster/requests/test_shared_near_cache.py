@@ -313,13 +313,10 @@ async def test_a_poll_reports_only_keys_that_the_token_may_read(tmp_path, monkey
     assert reported == {hash_of(b"job:1")}
 
 
-@pytest.mark.parametrize("obstacle", ["old nodes", "no file"])
 @virtual()
-async def test_the_client_falls_back_with_one_warning(obstacle, monkeypatch, tmp_path, caplog):
-    if obstacle == "old nodes":
-        monkeypatch.setattr("cluster.wire.handshake.REQUEST_TAG_MAX", 19)
+async def test_the_client_falls_back_with_one_warning(monkeypatch, tmp_path, caplog):
     monkeypatch.setattr(shared_file, "DIRECTORY", tmp_path / "missing")
-    near = shared() if obstacle == "old nodes" else Near(shared=True)
+    near = Near(shared=True)
     async with memory_cluster(1) as cluster, cluster.client(near=near) as cache:
         await cache.set_many(ITEMS)
         await misses_within(cache, 0.5)

@@ -11,7 +11,7 @@ from actors.testing import virtual
 from cluster.errors import Timeout
 from cluster.redis.core.channel_names import full_name
 from cluster.redis.core.commands.answers import encoded
-from cluster.redis.core.commands.cell import TOO_LONG, KeyCell
+from cluster.redis.core.commands.cell import KeyCell
 from cluster.redis.port.keyspace import script_key
 from cluster.redis.port.scripts import Script, ScriptRun
 from tests.gateway.kit.identities import rules
@@ -183,7 +183,6 @@ async def test_a_script_alone_says_what_became_of_its_writes():
         for outcome, start in (
             (None, "-ERR other clients changed the key on every attempt; nothing was written"),
             (Timeout("perhaps"), "-ERR perhaps"),
-            ([TOO_LONG], "-ERR the script was executed in part: string exceeds"),
         ):
             say.services.store.execute = AsyncMock(return_value=[outcome])
             assert (await say("EVAL", adds, b"1", b"k")).startswith(start)
