@@ -134,3 +134,13 @@ def test_hdel_of_many_fields_counts_only_those_that_exist(first, removed):
     assert store("HDEL h", *names(range(first, first + 700)) * 2) == removed
     assert store("HGETALL h") == dict.fromkeys(names(range(first)), b"v")
     assert store("HLEN h") == first
+
+
+def test_the_copied_rest_of_a_sorted_set_keeps_its_long_names_in_order():
+    store = filled(600)
+    longs = [b"x" * layout.SHORT_BYTES + name for name in names(range(5))]
+    store("ZADD z", *(word for name in longs for word in (b"1000", name)))
+    assert store("ZREMRANGEBYSCORE z 0 999") == 600
+    store.stored.checkpoint()
+    assert store("ZRANGE z 0 -1") == longs
+    assert [store("ZRANK z", name) for name in longs] == [*range(5)]

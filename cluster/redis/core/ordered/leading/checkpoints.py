@@ -56,6 +56,8 @@ LOADED_KEYS: Final = 64
 """Keys whose pages a checkpoint loads at a time."""
 CACHES_MAX: Final = 8
 """One transaction or checkpoint loads at most so many times the size of the cache."""
+LOADABLE_BYTES_MIN: Final = 256 << 20
+"""It may load this much even if a small budget has shrunk the cache."""
 
 
 class LoadedTree:
@@ -131,9 +133,10 @@ class LoadedTree:
 
     def _load(self, ids: Sequence[PageId]) -> Flow[None]:
         """Load the first of these pages, and about as many others as the cache holds."""
-        if self._cache.memory_bytes > CACHES_MAX * self._host.limits.cache_bytes:
-            raise StoreFailedError("it needs more pages at a time than a node loads")
         cache_bytes = self._cache_bytes
+        least_bytes = min(LOADABLE_BYTES_MIN, CACHES_MAX * self._host.limits.cache_bytes)
+        if self._cache.memory_bytes > max(least_bytes, CACHES_MAX * cache_bytes):
+            raise StoreFailedError("it needs more pages at a time than a node loads")
         total_bytes = [*accumulate(map(self._store.least_bytes, ids))]
         count = max(bisect_right(total_bytes, cache_bytes), 1)
         if total_bytes[count - 1] >= LARGE_WORK_BYTES:
