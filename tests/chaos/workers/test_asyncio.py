@@ -173,9 +173,10 @@ def test_tasks_are_paused_and_killed_with_their_worker_and_end_with_the_run():
         gc.collect()
         assert log == ["tick"] * 4
 
-    log, threads = [], threading.active_count()
+    log, before = [], set(threading.enumerate())
     holds(scenario)
-    assert (log[4:], threading.active_count()) == (["finally"] * 2, threads)
+    assert log[4:] == ["finally"] * 2
+    assert set(threading.enumerate()) <= before  # threads of earlier tests may have ended
 
 
 def test_a_task_that_waits_for_ever_is_reported_with_its_stack():
