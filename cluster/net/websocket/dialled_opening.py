@@ -55,7 +55,7 @@ class ClientWebSocket(WebSocketProtocol):
         """Parse the upgrade response, and return the offset at which its headers end.
 
         Return 0 if it is incomplete or not HTTP. Status 101 opens the connection. A node refuses it
-        with status 503, and gives the reason in the body.
+        with status 503, and gives the reason in the body. It adds `Retry-After` only if it is full.
         """
         if not _HTTP.startswith(data[: len(_HTTP)]):
             self.ended = "the response is not HTTP; check that this is a node's --bind port"
@@ -78,7 +78,7 @@ class ClientWebSocket(WebSocketProtocol):
             return 0
         elif status == b"503" and body:
             reason = body[:SAID_BYTES_MAX].decode(errors="replace").strip()
-            self.lacks_room = True
+            self.lacks_room = b"retry-after" in headers
             self.ended = f"refused: {reason.removesuffix('.')}"
         else:
             code = status.decode(errors="replace")

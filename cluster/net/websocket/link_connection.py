@@ -46,7 +46,7 @@ REASON_SHOWN_BYTES: Final = 200
 RESOURCE: Final = "/"
 
 _ABNORMAL: Final = 1006
-_NO_ROOM: Final = 503
+_REFUSED: Final = 503
 _MASKS: Final = random.Random()  # noqa: S311 - no secret, but what proxies must not take for HTTP
 
 
@@ -165,8 +165,8 @@ async def open_link(
     except BaseException:
         reader.stop()
         raise
-    is_full = getattr(reader.failure, "status_code", 0) == _NO_ROOM
-    raise (NoRoom if is_full else ConnectionLost)(stream.trouble or _why_not_open(reader.failure))
+    kind = NoRoom if _is_full(reader.failure) else ConnectionLost
+    raise kind(stream.trouble or _why_not_open(reader.failure))
 
 
 class LinkConnection:
@@ -321,11 +321,20 @@ class LinkConnection:
         return f"{name} ({closed.code})" + (f": {closed.reason}" if closed.reason else "")
 
 
+def _is_full(failure: Exception | None) -> bool:
+    """Return whether a node has no room. Its other refusals have no `Retry-After` header."""
+    return (
+        isinstance(failure, trio_websocket.ConnectionRejected)
+        and failure.status_code == _REFUSED
+        and b"retry-after" in dict(failure.headers)
+    )
+
+
 def _why_not_open(failure: Exception | None) -> str:
     """Describe why the websocket handshake failed."""
     if isinstance(failure, trio_websocket.ConnectionRejected):
         reason = (failure.body or b"")[:REASON_SHOWN_BYTES].decode(errors="replace").strip()
-        if failure.status_code == _NO_ROOM and reason:
+        if failure.status_code == _REFUSED and reason:
             return f"refused: {reason.removesuffix('.')}"
         return f"got HTTP status {failure.status_code}; check that this is a node's --bind port"
     if failure is None:
