@@ -68,7 +68,8 @@ class DialFailures:
         elif now - self._one_way_since >= ONE_WAY_MAX_S:
             reason = (
                 f"it is the address of this node, and {', '.join(one_way)} cannot connect to it: "
-                "check --advertise and firewalls"
+                "if the log here shows a refused handshake, fix that; otherwise check --advertise "
+                "and firewalls"
             )
             self._unheard = {members.address: reason}
             self._log("warning", f"no connection to {members.address}: {reason}")

@@ -211,6 +211,7 @@ async def test_a_node_that_nobody_can_dial_back_is_told_so():
         told = f"no connection to nowhere:{PORT}: it is the address of this node, and n1 cannot"
         assert told in await cluster["n4"].node.control.readiness(1.0)
         assert sum(told in line for line in cluster.log) == 1
+        assert cluster.logged("n4 warning", told, "refused handshake")
         assert cluster.logged("n1 warning", f"no node answers at nowhere:{PORT}")
 
 
