@@ -21,8 +21,8 @@ STARTUP_WAIT_S: Final = 3.0
 is no node to ask, or the nodes asked lack that ring. It is `peers.link.REDIAL_MAX_S` plus 2 s."""
 
 FIRST_STARTUP_WAIT_S: Final = 1.5
-"""How long a first node with an empty disk waits for others to send it the latest ring. Its clients
-are blocked meanwhile, and most time out after 2 s."""
+"""How long a first node without a saved ring waits for others to send it the latest one. Its
+clients are blocked meanwhile, and most time out after 2 s."""
 
 
 @attrs.frozen(kw_only=True)
@@ -58,9 +58,8 @@ class FoundingOptions:
 
     @property
     def may_have_had_peers(self) -> bool:
-        """Whether this is a first node that accepts joins, and would forget them with its disk."""
-        is_first = self.bootstrap_expect is None and not self.has_seeds
-        return is_first and self.has_fixed_port and self.has_disk
+        """Whether this may be a restarted member, whose address other nodes still know."""
+        return self.bootstrap_expect is None and not self.has_seeds and self.has_fixed_port
 
 
 @attrs.frozen(kw_only=True)

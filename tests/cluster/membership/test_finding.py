@@ -312,14 +312,30 @@ async def test_a_first_node_on_a_new_disk_finds_its_peers_before_it_serves():
             assert await one.get("key", timeout=5) == "value"
 
 
+@pytest.mark.slow
 @virtual()
-async def test_a_single_node_serves_at_once():
-    async with empty_cluster() as cluster:
+async def test_a_member_restarted_without_a_disk_or_seeds_finds_its_peers_before_it_serves():
+    async with memory_cluster(3) as cluster:
+        async with cluster.client("n2") as cache:
+            await cache.set("key", "value", consistency=ALL)
+        cluster.kill("n1")
+        await trio.sleep(5)
         await cluster.start("n1")
+        async with cluster.only("n1") as one:
+            assert await one.get("key", timeout=5) == "value"
+
+
+@virtual()
+@pytest.mark.parametrize(
+    ("options", "within_s"), [({}, 2), ({"bootstrap_expect": 1}, 0.5)], ids=str
+)
+async def test_a_single_node_serves_a_client_that_connects_at_once(options, within_s):
+    async with empty_cluster() as cluster:
+        await cluster.start("n1", **options)
         async with cluster.client("n1") as cache:
             await cache.set("key", "value")
             assert await cache.get("key") == "value"
-        assert trio.current_time() < 0.5
+        assert trio.current_time() < within_s
 
 
 @pytest.mark.slow

@@ -15,9 +15,10 @@ OPTIONS = st.builds(
     has_fixed_port=st.booleans(),
     has_disk=st.booleans(),
 )
-FIRST_WITH_DISK = FoundingOptions(
-    bootstrap_expect=None, has_seeds=False, has_fixed_port=True, has_disk=True
-)
+FIRST_NODES = [
+    FoundingOptions(bootstrap_expect=None, has_seeds=False, has_fixed_port=True, has_disk=has_disk)
+    for has_disk in (False, True)
+]
 RINGS = st.integers(1, 4).map(lambda epoch: attrs.evolve(founded("abc"), epoch=epoch))
 
 
@@ -35,4 +36,4 @@ def test_a_node_founds_unasked_only_without_seeds(options):
     expected = unasked if options.bootstrap_expect is None else options.bootstrap_expect
     plan = plan_start(options)
     assert (1 if plan.founds_after_wait else plan.founders) == expected
-    assert plan.founds_after_wait == (options == FIRST_WITH_DISK)
+    assert plan.founds_after_wait == (options in FIRST_NODES)
