@@ -359,7 +359,7 @@ def check_ownership(situation: Situation) -> Finding:
         seen = f"no keys are stored on {named(idle, ', ')}, so each key has only {replicas}"
     joining = when_settled(situation, f"run hypercache plan join {' '.join(idle)} --commit")
     for each in situation.with_ring:
-        if idle and each.status.get("founds_alone") and len(each.ring["nodes"]) == 1:
+        if idle and each.status.get("founds_alone") and len(each.ring.get("nodes", ())) == 1:
             joining = lone_founder_advice(each.id, idle[0])
     if not (lacks_replicas or situation.absent):
         draining = " and ".join(f"hypercache drain {each}" for each in idle)

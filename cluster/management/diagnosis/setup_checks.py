@@ -86,7 +86,7 @@ def _event_options(situation: Situation) -> Iterator[Finding]:
 def _founders(situation: Situation) -> Iterator[Finding]:
     """Check for a first node that was joined under an earlier release, which allowed that."""
     founders = (each for each in situation.with_ring if each.status.get("founds_alone"))
-    if alone := [each.id for each in founders if len(each.ring["nodes"]) > 1]:
+    if alone := [each.id for each in founders if len(each.ring.get("nodes", ())) > 1]:
         advice = "give it another member as --seed, and remove any --bootstrap-expect 1"
         yield judged(
             "restarted nodes find the cluster",

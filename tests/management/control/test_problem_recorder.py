@@ -27,7 +27,7 @@ from cluster.management.diagnosis.node_answers import NodeAnswers
 from cluster.redis.messages import GetQueues
 from cluster.services.messages.replicator import GetRecovery
 from tests.cli.kit.simulated_shell import SimulatedShell
-from tests.cluster.kit.memory_cluster import memory_cluster
+from tests.cluster.kit.memory_cluster import empty_cluster, memory_cluster
 from tests.management.diagnosis.test_network_checks import warnings
 
 pytestmark = pytest.mark.slow
@@ -84,6 +84,17 @@ async def test_a_healthy_cluster_records_nothing():
             await cache.set("key", number)
             await trio.sleep(1)
         assert await story(cluster, "--since", "18s") == []
+
+
+@virtual()
+async def test_a_peer_that_would_restart_alone_does_not_break_the_review():
+    async with empty_cluster() as cluster:
+        await cluster.start("n1")
+        await cluster.start("n2", seeds=("n1",), value_max_bytes=2 << 20)
+        async with reviewing(cluster):
+            await trio.sleep(2 * STEP_S + 1)
+            rows = await rows_of(cluster, "options_differ")
+    assert {node for row in rows for node in row["nodes"]} == {"n1", "n2"}
 
 
 @pytest.mark.parametrize("actor", ["ordered", "replicator", "control"])
