@@ -41,6 +41,8 @@ from cluster.errors import (
     ValueTooLarge,
     WrongValue,
 )
+from cluster.gateway.topics import NUMBER_MAX
+from cluster.management.diagnosis.node_answers import NodeAnswers
 from cluster.management.exports.export_file import ExportPart
 from cluster.redis.core.ordered.pieces import name_of
 
@@ -170,8 +172,11 @@ class Importer:
 
     async def begin(self, retry: Retry) -> None:
         """Read the cluster's clock and eviction counts. Call it before the first write."""
-        status = await retry(partial(self._control, "status"))
-        self._clock_ahead_ms = self.wall_ms() - status["wall_ms"]
+        report = await retry(partial(self._control, "report", after=NUMBER_MAX))
+        node = NodeAnswers("", report["status"], {}, {}, report["stats"])
+        # The status has the clock of that node's machine, which the cluster may have overruled.
+        cluster_ms = node.status["wall_ms"] - round(1000 * node.metric("clock_offset_seconds"))
+        self._clock_ahead_ms = self.wall_ms() - cluster_ms
         await retry(self._evictions.begin)
 
     async def finish(self, retry: Retry) -> None:

@@ -217,10 +217,10 @@ async def _export_to_stream(shell: Shell, arguments: argparse.Namespace, kind: s
         raise ConfigError("export: --force and --resume need a FILE, not standard output")
     if shell.output.for_people and kind != LINES:
         raise ConfigError("export: a terminal cannot show this; name a FILE, or use a pipe")
-    if shell.output.is_mixed:
+    if shell.output.is_mixed and not shell.output.for_people:  # there, messages spoil no line
         raise ConfigError(
             "export: messages on standard error would end up among the keys; name a FILE, or "
-            "redirect only standard output (without 2>&1, or the -t of ssh, docker and kubectl)"
+            "redirect only standard output (without 2>&1)"
         )
     try:
         await _write_keys(shell, arguments, shell.output.data, kind, place := Place())
@@ -506,6 +506,8 @@ def _read(shell: Shell, name: str) -> Iterator[tuple[Stored, bool]]:
 
     def is_lines(start: bytes) -> bool:
         """Recognise the format by the content, and else by the name."""
+        if not start:
+            raise CoreError("it is empty: the export failed or had no keys; check its exit code")
         if not is_export(start) and (is_json_lines(start) or format_of(name).startswith(LINES)):
             return True
         if not is_export(start):

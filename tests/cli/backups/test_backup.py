@@ -215,7 +215,7 @@ async def test_a_damaged_or_truncated_file_gives_what_is_whole(tmp_path, monkeyp
             "the end of the file is missing, and with it all keys after the first 1000" in ran.err
         )
         for wrong, text in (
-            (b"", "does not look like"),
+            (b"", "it is empty"),
             (b"some text", "does not look like"),
             (b"hypercache export \0\0\0\3\n", "it has format 3"),
         ):
@@ -501,10 +501,10 @@ async def test_a_compressed_file_gives_what_is_readable(tmp_path):
         ran = await run(cluster, "import", "-", "--overwrite", stdin=packed[:-8] + bytes(8))
         assert (ran.code, ran.out) == (0, b"9 written\n"), "each frame has its own digest"
         assert "the compressed data is damaged" in ran.err
-        for wrong in (gzip.compress(b""), gzip.compress(bytes(99)), packed[:2]):
+        for wrong, text in ((gzip.compress(bytes(99)), "does not look"), (packed[:2], "is empty")):
             ran = await run(cluster, "import", "-", stdin=wrong)
             assert (ran.code, ran.out) == (2, b"")
-            assert "does not look like" in ran.err
+            assert text in ran.err
 
 
 @pytest.mark.slow

@@ -197,8 +197,6 @@ async def test_an_import_counts_bad_lines_and_refuses_damaged_compression(tmp_pa
         assert (ran.code, ran.out) == (1, b"3 written, 1 left out\n")
         assert ran.err.startswith("hypercache: line 1 is skipped: ")
         assert await cache.get("b") == 2
-        file.write_bytes(b"")
-        assert (await run(cluster, "import", file, "--overwrite")).code == 0
 
 
 @pytest.mark.slow

@@ -1,5 +1,6 @@
 """Imports replace no keys unless asked to, and neither command reports success after a loss."""
 
+import gzip
 import io
 import json
 import os
@@ -18,7 +19,8 @@ from tests.cli.backups.test_from_redis import URL, Redis
 from tests.cli.backups.test_ordered import call
 from tests.cli.backups.test_restore import set_aside, states, value
 from tests.cli.kit.simulated_shell import SimulatedShell
-from tests.cluster.kit.memory_cluster import memory_cluster
+from tests.cluster.kit.memory_cluster import empty_cluster, memory_cluster
+from tests.cluster.membership.test_clocks import start_with_skews
 
 pytestmark = pytest.mark.slow
 
@@ -117,6 +119,30 @@ async def test_a_wrong_local_clock_loses_no_keys(tmp_path):
         assert await cache.get("session") == 1
 
 
+@pytest.mark.parametrize("skew_ms", [3_600_000, -3_600_000])
+@virtual()
+async def test_a_wrong_clock_of_the_asked_node_loses_no_keys(skew_ms):
+    async with empty_cluster() as cluster:
+        await start_with_skews(cluster, {"n1": skew_ms, "n2": 0, "n3": 0})
+        end_s = cluster["n2"].node.wall_ms() / 1000 + 600
+        rows = [{"key": "a", "value": 1, "expires_at": end_s}, {"key": "b", "value": 1, "ttl": 600}]
+        lines = "\n".join(map(json.dumps, rows)).encode()
+        ran = await run(cluster, "import", "-", "--target", cluster._address_of("n1"), stdin=lines)
+        assert (ran.code, ran.out) == (0, b"2 written\n")
+        async with cluster.client() as cache:
+            for key in "ab":
+                assert (await cache.get_entry(key)).expires_at == pytest.approx(end_s, abs=5)
+
+
+@pytest.mark.parametrize("name", ["a.jsonl", "a.jsonl.gz"])
+@virtual()
+async def test_an_empty_file_is_refused(name, tmp_path):
+    (tmp_path / name).write_bytes(gzip.compress(b"") if name.endswith(".gz") else b"")
+    async with memory_cluster(1) as cluster:
+        ran = await run(cluster, "import", tmp_path / name)
+    assert (ran.code, "it is empty" in ran.err) == (2, True)
+
+
 @virtual()
 async def test_an_export_to_a_stream_is_whole_or_fails(monkeypatch):
     monkeypatch.setenv("TERM", "xterm")
@@ -126,7 +152,8 @@ async def test_an_export_to_a_stream_is_whole_or_fails(monkeypatch):
         await cache.set("a", 1)
         assert await run_with(cluster, *export, data=ClosedPipe()) == 3
         assert await run_with(cluster, *export, data=data, is_mixed=True) == 2
-        assert await run_with(cluster, *export, data=data, remarks=terminal) == 0
+        shown = {"data": data, "remarks": terminal, "is_mixed": True, "for_people": True}
+        assert await run_with(cluster, *export, **shown) == 0
     assert (json.loads(data.getvalue()), terminal.getvalue()) == ({"key": "a", "value": 1}, "")
 
 
