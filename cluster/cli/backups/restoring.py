@@ -48,6 +48,8 @@ class RestoredRecords:
 
     Attributes:
         journals: those that were read.
+        until_ms: the latest time that they record. It decides which keys had expired, because
+            this machine's clock may be wrong. An import drops those that have expired since.
         cluster: name of their cluster; empty if none is readable.
         prefix: with which all keys begin.
         records: the newest record of each key that is neither deleted nor a lock.
@@ -57,6 +59,7 @@ class RestoredRecords:
     """
 
     journals: Sequence[OfflineJournal]
+    until_ms: int
     cluster: str
     prefix: bytes
     records: dict[bytes, bytes]
@@ -77,18 +80,17 @@ class RestoredRecords:
                 text += "; parts are damaged or missing, so keys may be absent or out of date"
             yield harmless(f"{each.file}: {text}")
 
-    def export(self, writer: ExportWriter, wall_ms: int) -> dict[str, int]:
-        """Write the values that have not expired by now as an export; returns the counts."""
-        until_ms = max(each.until_ms for each in self.journals)
-        writer.put(wall_ms=until_ms, prefix=self.prefix, has_ordered=bool(self.ordered))
-        visible = [each for each in self.records.items() if is_visible(each[1], wall_ms)]
+    def export(self, writer: ExportWriter) -> dict[str, int]:
+        """Write the values that had not expired as an export; returns the counts."""
+        writer.put(wall_ms=self.until_ms, prefix=self.prefix, has_ordered=bool(self.ordered))
+        visible = [each for each in self.records.items() if is_visible(each[1], self.until_ms)]
         total = sum(map(writer.put_part, (*self.ordered, *parts_with(visible))))
         writer.put(total=total)
         return {"keys": total, "expired": len(self.records) - len(visible)}
 
 
 async def read_offline_journals(
-    directories: Sequence[str], prefix: bytes, wall_ms: int, *, snapshots: bool = False
+    directories: Sequence[str], prefix: bytes, *, snapshots: bool = False
 ) -> RestoredRecords:
     """Read the quarantined journals in these directories, or with `snapshots` the active ones.
 
@@ -124,6 +126,7 @@ async def read_offline_journals(
             "files of one into another directory; python -m cluster.journal FILE names their "
             "cluster"
         )
+    wall_ms = max(each.until_ms for each in journals)
     locks = [key for key, record in newest.items() if is_client_lease(key, record)]
     unwanted = [
         key for key, record in newest.items() if is_tombstone(record) or not key.startswith(prefix)
@@ -141,7 +144,7 @@ async def read_offline_journals(
         del newest[key]
     locks_left_out = sum(key.startswith(prefix) for key in locks)
     return RestoredRecords(
-        journals, "".join(clusters), prefix, newest, locks_left_out, ordered, lacking
+        journals, wall_ms, "".join(clusters), prefix, newest, locks_left_out, ordered, lacking
     )
 
 

@@ -558,9 +558,8 @@ async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
         require_unix("restore: --to-file", "run it on the machine of the node")
     if name is not None and (name == STREAM or await trio.Path(name).exists()):
         raise ConfigError(f"restore: --to-file needs the name of a new file, not {name}")
-    wall_ms = int(shell.wall_s() * 1000)
     found = await read_offline_journals(
-        arguments.directories, arguments.prefix, wall_ms, snapshots=arguments.snapshots
+        arguments.directories, arguments.prefix, snapshots=arguments.snapshots
     )
     if not shell.output.as_json:
         for line in found.lines():
@@ -572,7 +571,7 @@ async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
         with _written(Path(name), lambda: Path(name)) as (file, _):
             file.truncate()
             writer = ExportWriter(partial(write, file), format_of(name))
-            counts, has_lost_keys = found.export(writer, wall_ms), False
+            counts, has_lost_keys = found.export(writer), False
     counts["locks_left_out"] = found.locks
     shown = attrs.filters.exclude("cluster_ids")
     _print_counts(shell, counts, journals=[attrs.asdict(x, filter=shown) for x in found.journals])

@@ -8,12 +8,14 @@ import sys
 
 import attrs
 import pytest
+import trio
 
 from actors.testing import virtual
 from cluster.cli import running
 from cluster.cli.main import parse_line, run_command
 from cluster.cli.shell import client_options
 from cluster.core.identity.proofs import digest_of
+from cluster.services.journal.files import old_ending
 from tests.cli.backups.test_backup import export_of, record_of, run
 from tests.cli.backups.test_from_redis import URL, Redis
 from tests.cli.backups.test_ordered import call
@@ -21,6 +23,7 @@ from tests.cli.backups.test_restore import set_aside, states, value
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import empty_cluster, memory_cluster
 from tests.cluster.membership.test_clocks import start_with_skews
+from tests.cluster.storage.test_disk import start
 
 pytestmark = pytest.mark.slow
 
@@ -117,6 +120,32 @@ async def test_a_wrong_local_clock_loses_no_keys(tmp_path):
         await cache.delete("session")
         assert await run_with(cluster, "import", tmp_path / "a", clock_ahead_s=3600) == 0
         assert await cache.get("session") == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("through_file", [False, True])
+@virtual()
+async def test_only_the_clock_of_the_cluster_expires_restored_keys(tmp_path, through_file):
+    async with empty_cluster() as cluster:
+        await start(cluster)
+        async with cluster.client() as cache:
+            for key, ttl in (("live", 600), ("over", 30)):
+                await cache.set(key, "v", ttl=ttl)
+                await call(cluster, ["set", key, "v", "ex", ttl])
+        await trio.sleep(2)
+        for number, _ in await cluster.disks["n1"].sizes():
+            file = tmp_path / f"journal-{number:010}.{old_ending(7)}"
+            file.write_bytes(await cluster.disks["n1"].read(number))
+    await trio.sleep(60)
+    async with memory_cluster(1) as cluster, cluster.client() as cache:
+        commands = [("restore", tmp_path)]
+        if through_file:
+            file = tmp_path / "look.hc"
+            commands = [("restore", tmp_path, "--to-file", file), ("import", file)]
+        for command in commands:
+            assert await run_with(cluster, *command, clock_ahead_s=3600) == 0
+        assert await cache.get_many(["live", "over"]) == {"live": "v"}
+        assert await call(cluster, ["get", "live"], ["get", "over"]) == [b"v", None]
 
 
 @pytest.mark.parametrize("skew_ms", [3_600_000, -3_600_000])

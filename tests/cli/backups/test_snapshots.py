@@ -34,7 +34,7 @@ async def snapshot(world, home, *nodes):
 
 def restored(home, *nodes):
     directories = [str(home / node) for node in nodes]
-    found = trio.run(lambda: read_offline_journals(directories, b"", 0, snapshots=True))
+    found = trio.run(lambda: read_offline_journals(directories, b"", snapshots=True))
     values = {k.decode(): value_of(x).decode() for k, x in found.records.items() if has_value(x)}
     return values, found
 
