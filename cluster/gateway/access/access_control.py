@@ -191,7 +191,6 @@ class AccessControl:
         large_writes: the recent large values that clients wrote.
         kept: the memory budget for client buffers.
         busiest_clients: the recent requests of each client, across all ports.
-        large_writes: the recent large values that clients wrote.
         turns: schedules the requests of all connections.
 
     Args:

@@ -272,9 +272,8 @@ class CommandLog:
             command, keys = command_and_keys(words)
             if command is None:
                 continue
-            if command.name == "select" and not isinstance(
-                words, TooLarge
-            ):  # in a transaction, it applies to the following commands
+            # In a transaction, SELECT applies to the following commands.
+            if command.name == "select" and not isinstance(words, TooLarge):
                 numbers = {b"%d" % at: each for at, each in enumerate(call.client.port.databases)}
                 database = numbers.get(words[1], database)
             keys = [name_of(database, x) if database else x for x in keys]
