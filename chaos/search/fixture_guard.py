@@ -13,7 +13,7 @@ import pytest
 
 from actors.testing import postponed_signals
 from chaos.search.fixture_redis import FixtureRedis
-from chaos.simulated.workers.boundary import Fixtures, watch_new_threads
+from chaos.simulated.workers.boundary import Fixtures
 from chaos.simulated.workers.connections import guard_connections
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.redis.addresses import Addresses
@@ -53,7 +53,7 @@ class FixtureGuard(Fixtures):
         if not self._has_finalizer:
             self._has_finalizer = True
             item.addfinalizer(self.close)
-            item.addfinalizer(watch_new_threads())
+            item.addfinalizer(self.watch_threads())
             if self.redis is not None:
                 self.redis.is_shared = False
 

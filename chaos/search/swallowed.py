@@ -25,7 +25,7 @@ import trio
 
 from chaos.search.tally import Mistake
 from chaos.simulated.workers.patches import Patches, is_application
-from chaos.simulated.workers.points import is_importing, is_users, point_in
+from chaos.simulated.workers.points import IS_OWN_FILE, is_importing, is_own, point_in
 from chaos.simulated.workers.process import OWNER
 from chaos.simulated.workers.threads import is_unwinding
 
@@ -41,8 +41,6 @@ RAISING_AGAIN: Final = ("chaos.", "outcome.", "trio.")
 MONITORING: Final[Any] = getattr(sys, "monitoring", None)
 TOOL_IDS: Final = (4, 3)
 """Those that Python has not assigned to debuggers, coverage, profilers or optimizers."""
-
-_is_own_file: Final = dict[str, bool]()
 
 
 class ErrorTracer(trio.abc.Instrument):
@@ -88,7 +86,7 @@ class ErrorTracer(trio.abc.Instrument):
             if outer is not None:
                 inner = outer(frame, event, argument)
                 sys.settrace(on_call)  # coverage installs itself again
-            if _is_own_file.get(frame.f_code.co_filename) is False or not _is_own(frame):
+            if IS_OWN_FILE.get(frame.f_code.co_filename) is False or not is_own(frame):
                 return inner
             frame.f_trace_lines = inner is not None
             return partial(self._on_event, inner)
@@ -102,7 +100,7 @@ class ErrorTracer(trio.abc.Instrument):
 
     def _on_raise(self, _code: object, _offset: int, error: BaseException) -> None:
         frame = sys._getframe(1)  # noqa: SLF001 - documented
-        if _is_own(frame) and is_application():
+        if is_own(frame) and is_application():
             self._note(frame, error)
 
     def _note(self, frame: FrameType, error: BaseException) -> None:
@@ -127,12 +125,6 @@ class ErrorTracer(trio.abc.Instrument):
                 yield Mistake(type(error).__name__, place.place, how)
 
 
-def _is_own(frame: FrameType) -> bool:
-    if (file := frame.f_code.co_filename) not in _is_own_file:
-        _is_own_file[file] = is_users(frame) and not ("-packages" in file or file.startswith("<"))
-    return _is_own_file[file]
-
-
 def _is_swallowed(error: BaseException, catcher: TracebackType) -> bool:
     names, origin = _handlers(catcher.tb_frame, catcher.tb_lineno), catcher
     while origin.tb_next:
@@ -144,7 +136,7 @@ def _is_swallowed(error: BaseException, catcher: TracebackType) -> bool:
         return True
     is_mock = origin.tb_frame.f_globals.get("__name__") == "unittest.mock"
     is_raised = _operation(origin.tb_frame, origin.tb_lasti) == "RAISE_VARARGS"
-    if is_raised and (_is_own(origin.tb_frame) or is_mock or type(error) is ValueError):
+    if is_raised and (is_own(origin.tb_frame) or is_mock or type(error) is ValueError):
         return False  # on purpose; libraries also use ValueError for missing or unexpected data
     # If the error has left the frame, C code has caught it: a task, or a builtin like `hasattr`.
     has_left = not _operation(frame, frame.f_lasti).startswith("RETURN")

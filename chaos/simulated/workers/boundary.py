@@ -5,6 +5,8 @@ Invariant: no byte of a simulated test is sent to a service that the test has no
 A service can have several names, such as `localhost:80` and `127.0.0.1:80`. Declaring one of them
 is enough. `connections` applies these rules to sockets. An audit hook sees subprocesses, raw
 threads, and connections that bypass `socket.socket`.
+
+The rules follow the application's code into every thread, whenever that thread was started.
 """
 
 import _socket
@@ -16,6 +18,7 @@ import sys
 import threading
 import traceback
 from collections.abc import Callable, Iterable, Iterator
+from concurrent import futures
 from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import PurePath
@@ -32,7 +35,7 @@ from chaos.simulated.workers.escapes import (
     is_in_redis_client,
 )
 from chaos.simulated.workers.patches import Patches, current_process
-from chaos.simulated.workers.points import is_importing, point_here, point_in
+from chaos.simulated.workers.points import CLIENTS, is_importing, is_own, point_here, point_in
 from chaos.simulated.workers.process import OutsideRules, Process, Simulation
 
 THREADS: Final = "threads"
@@ -47,10 +50,18 @@ STOP_IT: Final = (
     "refused a real connection to Redis from thread {}, which has outlived a simulated test. "
     "Stop the thread in the fixture that starts it"
 )
+JOBS_S: Final = 5.0
+"""Real seconds for which the end of a test waits for the jobs that it has given to real pools."""
+UNFINISHED: Final = (
+    f"a job of a thread pool is still running {JOBS_S:g} s after the test, and could reach real "
+    "services now. Stop it in the test or fixture that submits it"
+)
 
 _THREAD: Final = "use of real {}", "Start them in the worker, with `threading`"
 _INSPECTORS: Final = ("platform", "uuid", "ctypes.util")
 """These modules run programs such as `uname`, only to describe the machine."""
+_SERVING_OTHERS: Final = ("concurrent.futures.thread", "multiprocessing.pool", *CLIENTS)
+"""These modules may be working for the test, even without any of its code on their stack."""
 _SOCKET_PAIR: Final = socket.socketpair.__code__
 _getaddrinfo: Final = _socket.getaddrinfo
 _left_running: Final = WeakSet[threading.Thread]()
@@ -64,6 +75,7 @@ class Fixtures(OutsideRules):
 
     Attributes:
         open_redis: with `redis=True`, connects to the Redis of fixtures.
+        jobs: those that the test has given to real thread pools.
     """
 
     current: "Fixtures | None" = None
@@ -71,12 +83,34 @@ class Fixtures(OutsideRules):
     def __init__(self) -> None:
         super().__init__()
         self.open_redis: Callable[[], Any] | None = None
+        self.jobs: Final = list[futures.Future[Any]]()
         self._older_threads: Final = {*threading.enumerate()} - {threading.current_thread()}
 
     def covers_caller(self) -> bool:
-        """Threads from before the test, such as a debugger's, are left alone."""
-        is_older = threading.current_thread() in self._older_threads
-        return not is_older or (self.open_redis is not None and is_in_redis_client())
+        """Leave a debugger alone, and a library's own work in a thread from before the test."""
+        if getattr(thread := threading.current_thread(), "is_pydev_daemon_thread", False):
+            return False
+        return thread not in self._older_threads or any(
+            is_own(frame) or frame.f_globals.get("__name__", "").startswith(_SERVING_OTHERS)
+            for frame, _ in traceback.walk_stack(sys._getframe())  # noqa: SLF001 - documented
+        )
+
+    def watch_threads(self) -> Callable[[], None]:
+        """Return a function that ends the test for the jobs and threads started until then.
+
+        It waits for the jobs, and keeps the threads from the real Redis for good.
+        """
+        others = {*threading.enumerate()}
+        self.jobs.clear()
+
+        def end() -> None:
+            _left_running.update({*threading.enumerate()} - others)
+            late = futures.wait([each for each in self.jobs if not each.done()], JOBS_S).not_done
+            for each in late:
+                each.cancel()
+                self.refuse(NotPossible(UNFINISHED))
+
+        return end
 
     def is_exempt(self) -> bool:
         """Whether the caller needs no declarations. Local nodes belong to the test."""
@@ -92,13 +126,7 @@ def guard_threads(patches: Patches, simulation: Simulation) -> None:
         patches.set(Fixtures, "current", threads := Fixtures())
         threads.known_services = simulation.known_services
         patches.set(threads, "refuse", simulation.refuse)
-        patches.callback(watch_new_threads())
-
-
-def watch_new_threads() -> Callable[[], None]:
-    """Return a function that keeps the threads started until then from the real Redis for good."""
-    others = {*threading.enumerate()}
-    return lambda: _left_running.update({*threading.enumerate()} - others)
+        patches.callback(threads.watch_threads())
 
 
 def current_host() -> Host | None:
@@ -161,11 +189,16 @@ def declarations(rules: OutsideRules) -> list[set[str]]:
     return [rules.known_services, *_blocks]
 
 
+def is_declared(host: Host, name: str) -> bool:
+    """Whether exactly this name is among the declarations."""
+    return any(name in each for each in declarations(rules_of(host)))
+
+
 def is_allowed(host: Host, service: str) -> bool:
     """Whether the caller may use a real service. Names are resolved only for declared ports."""
-    declared = declarations(rules_of(host))
-    if any(service in each for each in declared):
+    if is_declared(host, service):
         return True
+    declared = declarations(rules_of(host))
     name, _, port = service.rpartition(":")
     # `localhost:*` is meant for a test's own servers, and must not expose the developer's Redis.
     is_redis = port == str(REDIS_PORT) or is_in_redis_client()
@@ -326,15 +359,15 @@ def record_real_thread(process: Process) -> None:
 
 def record(process: Process, kind: tuple[str, str], name: str) -> None:
     """Record the use of something real. An import is ignored, since only the first run does it."""
-    simulation, known = process.simulation, process.simulation.known_services
-    if process.environment is None or not process.is_alive or name in known.union(*_blocks):
+    simulation = process.simulation
+    if process.environment is None or not process.is_alive or is_declared(process, name):
         return
     if len(simulation.escapes) == ESCAPES_KEPT or is_importing():
         return
     (what, advice), point = kind, point_here("")
     remedy = f'{advice}, or declare it with world.allow_real("{name}").'
     simulation.escapes.append(Escape(what.format(name), point.place, point.source, remedy))
-    known.add(name)
+    simulation.known_services.add(name)
 
 
 def is_ours() -> bool:

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import trio
 
-from chaos.simulated.workers.boundary import record_real_thread
+from chaos.simulated.workers.boundary import THREADS, is_declared, record_real_thread
 from chaos.simulated.workers.exits import exit_handlers
 from chaos.simulated.workers.green_threads import detect_green_threads
 from chaos.simulated.workers.locks import release_all, simulate_locks
@@ -128,11 +128,11 @@ def _start(process: Process, start: Callable[..., None], real: threading.Thread)
 def _submit_to_processes(
     process: Process, submit: Any, pool: Any, /, *args: Any, **kwargs: Any
 ) -> Any:
-    """Refuse before the pool starts processes, for which the interpreter would wait at exit."""
+    """Refuse the job, since no guard reaches another process. A running pool can be declared."""
     __tracebackhide__ = True
-    if process.environment is not None and not vars(pool)["_processes"]:
+    is_accepted = vars(pool)["_processes"] and is_declared(process, THREADS)
+    if process.environment is not None and not is_accepted:
         raise process.cannot(_MULTIPROCESSING)
-    record_real_thread(process)
     return submit(pool, *args, **kwargs)
 
 

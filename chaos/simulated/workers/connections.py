@@ -12,17 +12,20 @@ import socket
 import ssl
 import sys
 from collections.abc import Callable
+from concurrent.futures import thread as standard_pools
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
 from chaos.simulated.workers.boundary import (
+    Fixtures,
     Host,
     add_aliases,
     add_audit_hook,
     check_connection,
     has_redis,
     is_allowed,
+    is_declared,
     is_ours,
     is_socket_pair,
     name_of,
@@ -60,6 +63,7 @@ def guard_connections(patches: Patches) -> None:
         replace(ssl.SSLSocket, name, _transfer)
     replace(sys.modules["trio._socket"]._SocketType, "send", _transfer)  # noqa: SLF001 - it calls C directly
     replace(ssl.SSLContext, "wrap_socket", _wrap_socket)
+    replace(vars(standard_pools)["_WorkItem"], "__init__", _create_job)  # `submit` may be stored
     uvloop = installed("uvloop")
     for loop in [asyncio.BaseEventLoop, *([uvloop.Loop] if uvloop else [])]:
         replace(loop, "create_connection", _create_connection)
@@ -145,13 +149,23 @@ def _transfer(host: Host, transfer: Callable[..., Any], end: Any, *args: Any, **
         if end.fileno() in own_pairs(host):
             own_pairs(host).wake()
         elif peer := end.getpeername():
-            check_connection(host, name_of(peer))
+            # The test's own server may have accepted the connection in a thread that is left alone.
+            if not (isinstance(peer, tuple) and is_declared(host, name_of(end.getsockname()))):
+                check_connection(host, name_of(peer))
             loop = asyncio._get_running_loop()  # noqa: SLF001 - documented
             if isinstance(loop, Loop) and transfer.__name__.startswith("send"):
                 loop.selector.expect_reply()
         elif isinstance(host, Process) and not is_ours():  # a socket pair wakes an event loop
             record_real_thread(host)
     return transfer(end, *args, **kwargs)
+
+
+def _create_job(host: Host, create: Callable[..., None], job: Any, future: Any, *call: Any) -> None:
+    """Note a job for a real thread, which must not outlast the guard."""
+    is_simulated = isinstance(host, Process) and host.environment is not None and is_ours()
+    if Fixtures.current is not None and not is_simulated:
+        Fixtures.current.jobs.append(future)
+    create(job, future, *call)
 
 
 def _wrap_socket(_: Host, wrap: Any, context: Any, sock: Any, *args: Any, **kwargs: Any) -> Any:

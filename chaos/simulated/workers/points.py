@@ -15,6 +15,7 @@ from weakref import WeakValueDictionary
 import attrs
 import trio
 
+from chaos.simulated.workers.escapes import REDIS_CLIENTS
 from chaos.simulated.workers.origins import logical_stack
 
 BEFORE_REQUEST: Final = "before a cache request"
@@ -40,9 +41,11 @@ PLUMBING: Final = (
     "sqlalchemy.",
 )
 """Modules that only pass on the calls of a library, and so are not shown as its line."""
-CLIENTS: Final = ("redis.", "valkey.")
+CLIENTS: Final = tuple(f"{each}." for each in REDIS_CLIENTS)
 ASYNCIO_CALLERS: Final = WeakValueDictionary[int, "asyncio.Task[Any]"]()
 """The tasks behind the values of `Point.caller`."""
+IS_OWN_FILE: Final = dict[str, bool]()
+"""What `is_own` has found. A trace function saves a call by looking here first."""
 
 
 @attrs.frozen
@@ -93,6 +96,13 @@ class Point:
 def is_users(frame: FrameType) -> bool:
     """Whether a frame belongs to the application or to one of its libraries."""
     return _module(frame).partition(".")[0] not in NOT_THE_USERS
+
+
+def is_own(frame: FrameType) -> bool:
+    """Whether a frame belongs to the application itself, and not to an installed package."""
+    if (file := frame.f_code.co_filename) not in IS_OWN_FILE:
+        IS_OWN_FILE[file] = is_users(frame) and not ("-packages" in file or file.startswith("<"))
+    return IS_OWN_FILE[file]
 
 
 def _module(frame: FrameType) -> str:

@@ -277,6 +277,7 @@ class WorkerSupervisor:
             scenario = Process(self.simulation, "the scenario")
             self.patches.push(scenario.at_exit)
             trio.lowlevel.add_instrument(Gates(self.patches.enter_context(Watchdog())))
+            guard_connections(self.patches)
             guard_threads(self.patches, self.simulation)
             enter_simulation(self.patches, scenario)
             simulate_clock(self.patches, self.simulation.seen_s)
@@ -287,7 +288,6 @@ class WorkerSupervisor:
             Leftovers(self.simulation)
             simulate_clients(self.patches)
             self.patches.reuse(detect_escapes)
-            guard_connections(self.patches)
         if "django.conf" in sys.modules and not self._has_django:
             from chaos.simulated.workers.django import simulate_django  # noqa: PLC0415 - optional
 

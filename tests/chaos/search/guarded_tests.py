@@ -114,6 +114,17 @@ async def test_refused_in_a_thread(world, flushed_in_a_thread): ...
 
 
 @forgetful
+async def test_refused_in_an_older_thread(world):
+    older_thread.submit(flush).result()
+
+
+@forgetful
+async def test_refused_in_a_job_that_outlasts_the_test(world):
+    await world.run_worker(time.sleep, 0.1)
+    older_thread.submit(lambda: time.sleep(0.3) or flush())
+
+
+@forgetful
 async def test_refused_in_a_greenlet(world, flushed_in_a_greenlet): ...
 
 

@@ -4,26 +4,33 @@ import _socket
 import asyncio
 import gc
 import http.client
+import http.server
 import os
+import queue
 import select
 import selectors
 import smtplib
 import socket
 import ssl
+import threading
 import time
 import weakref
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from functools import partial
+from multiprocessing import get_context
+from multiprocessing.pool import ThreadPool
 from select import select as stored_select
 
 import pytest
 import redis
+import redis.asyncio
 import trio
 import trustme
 
 import chaos
 from chaos.history.result import Verdict
+from chaos.simulated.workers import boundary
 from tests.chaos.kit.applications import attempt, holds
 from tests.chaos.workers import test_postgres
 
@@ -247,6 +254,149 @@ def test_a_thread_of_a_scenario_is_refused_without_pytests_guard(server, has_red
     result = attempt(scenario, nodes=0, redis=has_redis).run
     assert is_silent(server)
     check_refused(result, "{}:{}".format(*server.getsockname()))
+
+
+def started(stack, function, stop):
+    thread = threading.Thread(target=function)
+    thread.start()
+    stack.callback(thread.join)
+    stack.callback(stop)
+    return thread
+
+
+def older_executor(stack):
+    pool = stack.enter_context(ThreadPoolExecutor(1))
+    pool.submit(int).result()
+    return pool
+
+
+def through_an_executor(stack):
+    pool = older_executor(stack)
+    return lambda job: pool.submit(job).exception()
+
+
+def through_a_stored_submit(stack):
+    submit = older_executor(stack).submit
+    return lambda job: submit(job).exception()
+
+
+def through_a_thread_pool(stack):
+    pool = stack.enter_context(ThreadPool(1))
+    return lambda job: pool.apply_async(job).wait()
+
+
+def through_a_queue(stack):
+    jobs, done = queue.SimpleQueue(), threading.Event()
+
+    def consume():
+        for job in iter(jobs.get, None):
+            with suppress(Exception):
+                job()
+            done.set()
+
+    started(stack, consume, partial(jobs.put, None))
+    return lambda job: jobs.put(job) or done.wait()
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize(
+    "through",
+    [through_an_executor, through_a_stored_submit, through_a_thread_pool, through_a_queue],
+)
+def test_work_for_a_thread_from_before_the_run_is_refused(stack, server, through, is_async):
+    end = stack.enter_context(socket.create_connection(server.getsockname()))
+    other, hand_over = stack.enter_context(server.accept()[0]), through(stack)
+
+    def work():
+        hand_over(partial(end.sendall, PING))  # it has no frame of the application
+
+    async def work_on_trio():
+        work()
+
+    result = run(work_on_trio if is_async else work, allowed=["threads"])
+    assert is_silent(other)
+    assert "refused a real connection to {}:{}".format(*server.getsockname()) in result.error
+
+
+def test_a_redis_client_in_an_older_event_loop_is_refused(stack, server):
+    loop = stack.enter_context(closing(asyncio.new_event_loop()))
+    started(stack, loop.run_forever, partial(loop.call_soon_threadsafe, loop.stop))
+    store = redis.asyncio.from_url("redis://{}:{}".format(*server.getsockname()), socket_timeout=1)
+
+    def work():
+        asyncio.run_coroutine_threadsafe(store.execute_command("FLUSHALL"), loop).exception()
+
+    result = run(work, allowed=["threads"])
+    assert is_silent(server)
+    assert result.verdict is Verdict.USAGE
+
+
+def test_a_job_that_outlasts_the_scenario_is_refused(stack, server):
+    pool, jobs = older_executor(stack), []
+
+    async def scenario(world):
+        await world.run_worker(time.sleep, 1)
+        pool.submit(time.sleep, 0.2)
+        jobs.append(pool.submit(over_http, *server.getsockname()))
+
+    attempt(scenario, nodes=0)
+    assert "refused a real connection" in str(jobs[0].exception())
+    assert is_silent(server)
+
+
+def test_jobs_that_do_not_end_are_refused_and_cancelled(monkeypatch):
+    monkeypatch.setattr(boundary, "JOBS_S", 0.01)
+    guard = boundary.Fixtures()
+    end = guard.watch_threads()
+    guard.jobs.append(job := Future())
+    end()
+    assert (job.cancelled(), str(guard.refusal)) == (True, boundary.UNFINISHED)
+
+
+def test_a_process_pool_from_before_the_run_is_refused(stack, server):
+    pool = stack.enter_context(ProcessPoolExecutor(1, get_context("spawn")))
+    pool.submit(int).result()
+    result = run(lambda: pool.submit(socket.create_connection, server.getsockname()))
+    pool.shutdown()
+    assert is_silent(server)
+    assert "cannot use multiprocessing" in result.error
+
+
+@pytest.mark.parametrize("is_debugger", [False, True])
+def test_the_own_work_of_a_library_or_debugger_is_left_alone(stack, server, is_debugger):
+    end = stack.enter_context(socket.create_connection(server.getsockname()))
+    other, messages = stack.enter_context(server.accept()[0]), queue.SimpleQueue()
+    source = "for each in iter(messages.get, None): end.sendall(each)"
+    file = "/ide/pydevd_comm.py" if is_debugger else "/site-packages/telemetry.py"
+    names = {"__name__": "tool", "messages": messages, "end": end}
+    loop = partial(exec, compile(source, file, "exec"), names)
+    started(stack, loop, partial(messages.put, None)).is_pydev_daemon_thread = is_debugger
+
+    def work():
+        messages.put(b"x")
+        assert select.select([other], [], [], 5)[0]
+
+    assert run(work).verdict is Verdict.HELD
+    assert other.recv(1) == b"x"
+
+
+@pytest.mark.parametrize("kind", [http.server.HTTPServer, http.server.ThreadingHTTPServer])
+def test_a_declared_server_in_an_older_thread_can_answer(stack, kind):
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_error(418)
+
+    fake = stack.enter_context(kind(("127.0.0.1", 0), Handler))
+    started(stack, partial(fake.serve_forever, 0.01), fake.shutdown)
+    statuses = []
+
+    def work():
+        with closing(http.client.HTTPConnection(*fake.server_address, timeout=5)) as client:
+            client.request("GET", "/")
+            statuses.append(client.getresponse().status)
+
+    result = run(work, allowed=[f"localhost:{fake.server_port}"])
+    assert (result.verdict, statuses) == (Verdict.HELD, [418]), result.error
 
 
 def with_select(end, timeout_s):
