@@ -271,6 +271,9 @@ class _Test:
             text = f"seed {trial.seed} failed {OUTSIDE}:\n{failure}"
             run = attrs.evolve(result.run, verdict=Verdict.FAILED, error=text)
             return attrs.evolve(result, run=run, origin=OUTSIDE)
+        if failure:  # such as a refusal in a real thread, which may explain the run's own failure
+            warning = f"it also failed {OUTSIDE}:\n{failure}"
+            return attrs.evolve(result, warnings=(*result.warnings, warning))
         return result
 
     def call(self, play: Callable[..., Awaitable[object]]) -> None:

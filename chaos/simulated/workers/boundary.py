@@ -65,7 +65,7 @@ _SERVING_OTHERS: Final = ("concurrent.futures.thread", "multiprocessing.pool", *
 _SOCKET_PAIR: Final = socket.socketpair.__code__
 _getaddrinfo: Final = _socket.getaddrinfo
 _left_running: Final = WeakSet[threading.Thread]()
-"""The threads that a simulated test or its own fixtures have started and not stopped."""
+"""The threads that a test or its own fixtures have left running, and older ones that it refused."""
 _blocks: Final[list[set[str]]] = []
 """The services of each open `allow_real` block."""
 
@@ -76,6 +76,7 @@ class Fixtures(OutsideRules):
     Attributes:
         open_redis: with `redis=True`, connects to the Redis of fixtures.
         jobs: those that the test has given to real thread pools.
+        older_threads: the other threads from before the test.
     """
 
     current: "Fixtures | None" = None
@@ -84,13 +85,13 @@ class Fixtures(OutsideRules):
         super().__init__()
         self.open_redis: Callable[[], Any] | None = None
         self.jobs: Final = list[futures.Future[Any]]()
-        self._older_threads: Final = {*threading.enumerate()} - {threading.current_thread()}
+        self.older_threads: Final = {*threading.enumerate()} - {threading.current_thread()}
 
     def covers_caller(self) -> bool:
         """Leave a debugger alone, and a library's own work in a thread from before the test."""
         if getattr(thread := threading.current_thread(), "is_pydev_daemon_thread", False):
             return False
-        return thread not in self._older_threads or any(
+        return thread not in self.older_threads or any(
             is_own(frame) or frame.f_globals.get("__name__", "").startswith(_SERVING_OTHERS)
             for frame, _ in traceback.walk_stack(sys._getframe())  # noqa: SLF001 - documented
         )
@@ -253,6 +254,8 @@ def check_connection(host: Host, service: str) -> None:
     if not is_allowed(host, service):
         is_real_redis = is_in_redis_client() and not has_redis(host)
         advice = USE_SIMULATED_REDIS if is_real_redis else USE_A_FAKE
+        if is_real_redis and isinstance(host, Fixtures):  # its client may retry after the test
+            _left_running.update({threading.current_thread()} & host.older_threads)
         raise refusal(host, "a real connection to", service, advice)
 
 

@@ -327,8 +327,10 @@ def test_a_redis_client_in_an_older_event_loop_is_refused(stack, server):
         asyncio.run_coroutine_threadsafe(store.execute_command("FLUSHALL"), loop).exception()
 
     result = run(work, allowed=["threads"])
-    assert is_silent(server)
     assert result.verdict is Verdict.USAGE
+    retry = asyncio.run_coroutine_threadsafe(store.execute_command("FLUSHALL"), loop)
+    assert "has outlived a simulated test" in str(retry.exception())
+    assert is_silent(server)
 
 
 def test_a_job_that_outlasts_the_scenario_is_refused(stack, server):
