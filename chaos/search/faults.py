@@ -117,6 +117,7 @@ class RandomFaults:
     Attributes:
         event_numbers: the events of the world that these faults have caused.
         is_used: whether the scenario has entered a block.
+        blocks: the indexes of the points in each block that has ended.
         ttls: those that clients have set in a block.
         outlasted_s: the longest TTL for which a pause was extended.
         steering: chooses the fault instead, in a run of the systematic phase.
@@ -126,6 +127,7 @@ class RandomFaults:
         self.injected: Final[list[InjectedFault]] = []
         self.event_numbers: Final = set[int]()
         self.is_used = False
+        self.blocks: Final = list[range]()
         self.ttls: Final = Ttls()
         self.outlasted_s = 0.0
         aimed = [each for each in only or () if ":" in each]
@@ -189,8 +191,10 @@ class RandomFaults:
         self.is_used, self._may_extend, self.ttls.max_s = True, True, max_ttl_s
         simulation.start_delay_s = partial(self._start_delay_s, kinds)
         self._left, self._ending, self._began_s = FAULTS_MAX, trio.Event(), self._world.now_s()
+        start = len(simulation.points)
         try:
             yield
+            self.blocks.append(range(start, len(simulation.points)))
         finally:
             simulation.on_point = simulation.start_delay_s = None
             self._ending.set()
@@ -404,7 +408,7 @@ class RandomFaults:
         self, seconds: float, stop: Callable[[], None], client: str, number: int, rng: random.Random
     ) -> None:
         """End a pause, unless it is the one of this block that is extended past a long TTL."""
-        await self._stop_after(seconds, lambda: None)
+        await self._stop_after(seconds)
         targets = self.ttls.long_s(client, self._living())
         is_possible = targets and self._may_extend and not self._ending.is_set()
         if is_possible and (self.steering or rng.random() < OUTLAST_SHARE):
@@ -448,14 +452,13 @@ class RandomFaults:
         self._repairs.append(done := trio.Event())
         self._world.spawn(run)
 
-    async def _stop_after(self, seconds: float, stop: Callable[[], None]) -> None:
+    async def _stop_after(self, seconds: float, stop: Callable[[], None] = lambda: None) -> None:
         with trio.move_on_after(seconds):
             await self._ending.wait()
         stop()
 
     async def _restart_after(self, seconds: float, name: str) -> None:
-        with trio.move_on_after(seconds):
-            await self._ending.wait()
+        await self._stop_after(seconds)
         await self._world.restart(name)
 
     async def _restart_after_exit(self, seconds: float, name: str) -> None:

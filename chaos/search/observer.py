@@ -5,8 +5,7 @@ import sys
 import traceback
 import weakref
 from collections import Counter
-from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import Callable
 from inspect import iscoroutinefunction
 from itertools import permutations
 from typing import Any, Final
@@ -18,6 +17,7 @@ from chaos.search.faults import WORKER_KINDS, RandomFaults
 from chaos.search.swallowed import ErrorTracer
 from chaos.search.systematic import FIRST
 from chaos.search.tally import PLACED, Mistake, Tally
+from chaos.simulated.workers.escapes import REDIS_CLIENTS
 from chaos.simulated.workers.points import NO_PLACE, Point, is_users, point_here, point_in
 from chaos.simulated.workers.process import POINTS_KEPT, Process
 from chaos.simulated.workers.redis.commands import SentCommand
@@ -47,8 +47,6 @@ class Observer:
         self._alive_together: Final = set[frozenset[str]]()
         self._last_start: WorkerStart | None = None
         self._early_check = ""
-        self._blocks: Final = list[range]()
-        """The indexes of the points in each block of random faults."""
         self._origin_depth: Final = sys.get_coroutine_origin_tracking_depth()
         self._tracer: Final = ErrorTracer(world.supervisor.patches)
         self._mistakes: Final = Counter[Mistake]()
@@ -62,22 +60,8 @@ class Observer:
         patches.redirect(SentCommand, "after", self._end_redis_command)
         patches.set(ClusterError, "__del__", lambda error: self._judge(error))  # noqa: PLW0108 - a function binds
         patches.callback(self._judge_all)
-        for name in sys.modules.keys() & {"redis", "valkey"} if world.supervisor.redis else ():
+        for name in sys.modules.keys() & REDIS_CLIENTS if world.supervisor.redis else ():
             patches.redirect(sys.modules[name].DataError, "__init__", self._create_data_error)
-
-    def random_faults(self, *args: Any, **kwargs: Any) -> AbstractAsyncContextManager[None]:
-        """Like `RandomFaults.block`, but note which points the block covers."""
-        __tracebackhide__ = True
-        return self._observe(self._faults.block(*args, **kwargs))
-
-    @asynccontextmanager
-    async def _observe(self, block: AbstractAsyncContextManager[None]) -> AsyncIterator[None]:
-        __tracebackhide__ = True
-        points = self._world.supervisor.simulation.points
-        async with block:
-            start = len(points)
-            yield
-            self._blocks.append(range(start, len(points)))
 
     def _start_worker(self, _: Process, start: Any, owner: Any, *args: Any, **kwargs: Any) -> Any:
         __tracebackhide__ = True
@@ -159,7 +143,8 @@ class Observer:
         points = supervisor.simulation.points
         together = {pair for names in self._alive_together for pair in permutations(names, 2)}
         apart = {*permutations(supervisor.workers, 2)} - together
-        examples = dict(facts_of(points, self._blocks if len(points) < POINTS_KEPT else (), apart))
+        blocks = self._faults.blocks if len(points) < POINTS_KEPT else ()
+        examples = dict(facts_of(points, blocks, apart))
         if self._early_check:
             examples[Fact.CHECKED_EARLY] = self._early_check
         examples.update((Fact.HAD_FAULT, each.text) for each in run.events if _is_fault(each))

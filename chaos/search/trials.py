@@ -124,7 +124,7 @@ def play_trial(
         assert isinstance(world, SimulatedWorld), "trials are simulated"
         random_faults = RandomFaults(world, trial.faults)
         observer = Observer(world, random_faults)
-        world.open_random_faults = observer.random_faults
+        world.open_random_faults = random_faults.block
         started.append((world, random_faults, observer))
         world.supervisor.activate()
         await scenario.play(world)

@@ -36,7 +36,7 @@ from chaos.simulated.watch import (
 )
 from chaos.simulated.workers.boundary import declare
 from chaos.simulated.workers.clients import add_fault_points
-from chaos.simulated.workers.patches import current_process
+from chaos.simulated.workers.patches import current_worker
 from chaos.simulated.workers.process import Simulation
 from chaos.simulated.workers.supervisor import WorkerSupervisor
 from chaos.world import Worker, World
@@ -200,8 +200,7 @@ class SimulatedWorld(World):
 
     def at_worker_exit(self, callback: Callable[[], object]) -> None:
         """See `World.at_worker_exit`."""
-        process = current_process()
-        if process is None or process.environment is None:
+        if (process := current_worker()) is None:
             super().at_worker_exit(callback)  # raises
         else:
             process.at_exit.callback(callback)

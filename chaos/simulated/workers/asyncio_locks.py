@@ -14,7 +14,7 @@ from weakref import WeakKeyDictionary
 
 from trio.lowlevel import ParkingLot
 
-from chaos.simulated.workers.patches import Patches, caller_frame, current_process
+from chaos.simulated.workers.patches import Patches, caller_frame, current_worker
 from chaos.simulated.workers.private_names import expected_names
 from chaos.simulated.workers.process import Process
 
@@ -90,8 +90,7 @@ class _PerProcess:
             vars(owner)[self._name] = value
 
     def _state_of(self, owner: object) -> dict[str, Any] | None:
-        process = current_process()
-        if process is None or process.environment is None or hasattr(owner, _IS_SHARED):
+        if (process := current_worker()) is None or hasattr(owner, _IS_SHARED):
             return None
         states = process.local(_PerProcess, WeakKeyDictionary[object, dict[str, Any]])
         return states.setdefault(owner, {})

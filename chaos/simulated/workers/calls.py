@@ -11,7 +11,7 @@ import outcome
 import trio
 
 from chaos.simulated.workers.descriptions import CHARS_MAX
-from chaos.simulated.workers.patches import current_process
+from chaos.simulated.workers.patches import current_worker
 from chaos.simulated.workers.points import AFTER_CALL, BEFORE_CALL, is_importing, point_here
 from chaos.simulated.workers.process import Process, is_failed_check
 from chaos.simulated.workers.threads import STEP_S, block_on, current_worker_thread, wait_at
@@ -95,8 +95,7 @@ class _Call:
 
     @classmethod
     def begin(cls, function: Any, error: object, args: Any, kwargs: Any) -> "_Call | None":
-        process = current_process()
-        if process is None or process.environment is None or is_importing():
+        if (process := current_worker()) is None or is_importing():
             return None
         name = getattr(function, "__name__", type(function).__name__)
         shown = [*map(repr, args), *(f"{key}={value!r}" for key, value in kwargs.items())]

@@ -18,17 +18,17 @@ import threading
 import time
 import uuid  # noqa: TID251 - only to reset its state
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from functools import cache, partial
-from importlib import import_module
-from types import BuiltinFunctionType, FrameType, ModuleType
+from contextlib import contextmanager
+from functools import partial
+from types import BuiltinFunctionType, FrameType
 from typing import Any, Final
 
 import attrs
 
 from chaos.simulated.cluster import WALL_START_MS
+from chaos.simulated.workers.host_patches import installed
 from chaos.simulated.workers.in_place import is_replaced, replace_builtin, replace_in_class
-from chaos.simulated.workers.patches import Patches, current_process, is_application
+from chaos.simulated.workers.patches import Patches, current_process, current_worker, is_application
 from chaos.simulated.workers.points import IN_SLEEP, is_importing, is_users, point_here
 from chaos.simulated.workers.private_names import check_support, expected_names
 from chaos.simulated.workers.threads import wait_at
@@ -146,18 +146,11 @@ def _start(patches: Patches) -> _Clock:
         _replace_all(replaced)
 
     # time-machine rewrites the same C functions, and would crash the process if it found ours.
-    if (machine := _time_machine()) is not None:
+    if (machine := installed("_time_machine")) is not None:
         for name in expected_names("_time_machine"):
             patches.set(machine, name, partial(with_originals, getattr(machine, name)))
     _replace_all(replaced)
     return _active[-1]
-
-
-@cache  # a failed import is slow
-def _time_machine() -> ModuleType | None:
-    with suppress(ImportError):
-        return import_module("_time_machine")
-    return None
 
 
 def _replace_all(patches: Patches) -> None:
@@ -219,8 +212,7 @@ class _ClassReader:
 
 
 def _tick() -> None:
-    process = current_process()
-    if process is not None and process.environment is not None and not is_importing():
+    if (process := current_worker()) is not None and not is_importing():
         simulation = process.simulation
         simulation.read_s = max(simulation.world.now_s(), simulation.read_s + TICK_S)
 

@@ -26,7 +26,7 @@ from typing import Any, Final
 
 from chaos.simulated.workers.boundary import record, record_real_thread
 from chaos.simulated.workers.in_place import replace_in_class
-from chaos.simulated.workers.patches import Patches, current_process
+from chaos.simulated.workers.patches import Patches, current_process, current_worker
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.threads import WorkerThread, current_worker_thread
 from chaos.simulated.workers.waits import wait_until, wake
@@ -67,11 +67,6 @@ def simulate_locks(patches: Patches) -> None:
     patches.redirect(threading.Semaphore, "acquire", _acquire_semaphore)
     patches.redirect(queue.Queue, "put", _produce)
     patches.redirect(queue.Queue, "get", _consume)
-
-
-def _worker() -> Process | None:
-    process = current_process()
-    return process if process and process.environment else None
 
 
 def _seconds(blocking: bool, timeout: float) -> float:
@@ -152,7 +147,7 @@ def _release_for(process: Process, lock: Any) -> None:
 
 
 def _locked(lock: Any) -> bool:
-    process, holders = _worker(), _holders.get(lock)
+    process, holders = current_worker(), _holders.get(lock)
     if process is None or not holders or process in holders:
         return bool(_LOCK["locked"](lock))
     return _is_held_elsewhere(process, holders)
@@ -163,7 +158,7 @@ def _locked(lock: Any) -> bool:
 
 def _acquire_rlock(lock: Any, blocking: bool = True, timeout: float = -1) -> bool:
     __tracebackhide__ = True
-    if (process := _worker()) is None or _RLOCK["_is_owned"](lock):
+    if (process := current_worker()) is None or _RLOCK["_is_owned"](lock):
         return bool(_RLOCK["acquire"](lock, blocking, timeout))
     timeout_s = _seconds(blocking, timeout)
 
@@ -200,7 +195,7 @@ def _release_save(lock: Any) -> Any:
 
 def _acquire_restore(lock: Any, state: Any) -> None:
     __tracebackhide__ = True
-    if _worker() is not None:
+    if current_worker() is not None:
         _acquire_rlock(lock)
         _RLOCK["release"](lock)
     _RLOCK["_acquire_restore"](lock, state)
@@ -251,7 +246,7 @@ def _rank(process: Process, waiter: Any) -> int:
 
 def _get_value(semaphore: object) -> int:
     """Return the permits that the calling worker has not taken."""
-    process = _worker()
+    process = current_worker()
     taken = _permits.get(semaphore, Counter())[process] if process else 0
     return max(0, int(vars(semaphore)["_value"]) - taken)
 
@@ -261,7 +256,7 @@ def _set_value(semaphore: object, value: int) -> None:
         vars(semaphore)["_value"] = value
         return
     change = value - _get_value(semaphore)
-    if (process := _worker()) is not None:
+    if (process := current_worker()) is not None:
         taken = _permits.setdefault(semaphore, Counter())
         shared = max(change - taken[process], 0) if change > 0 else max(change, -_added[semaphore])
         taken[process] -= change - shared
@@ -283,14 +278,14 @@ def _acquire_semaphore(
 
 def _get(items: Any, block: bool = True, timeout: float | None = None) -> Any:
     __tracebackhide__ = True
-    if (process := _worker()) is None or not block or (timeout is not None and timeout < 0):
+    if (process := current_worker()) is None or not block or (timeout is not None and timeout < 0):
         return _QUEUE["get"](items, block, timeout)
     wait_until(process, items, lambda: not items.empty(), math.inf if timeout is None else timeout)
     return _consume(process, _QUEUE["get_nowait"], items)
 
 
 def _put(items: Any, item: object, block: bool = True, timeout: float | None = None) -> None:
-    _produce(_worker(), _QUEUE["put"], items, item, block, timeout)
+    _produce(current_worker(), _QUEUE["put"], items, item, block, timeout)
     wake(items)
 
 

@@ -42,6 +42,12 @@ def current_process() -> Process | None:
     return scenario and (OWNER.get() or scenario)
 
 
+def current_worker() -> Process | None:
+    """Like `current_process`, but None in the scenario too."""
+    process = current_process()
+    return process if process and process.environment else None
+
+
 def is_application() -> bool:
     """Whether the caller is a worker or a simulated thread, rather than a node or the scenario."""
     return current_worker_thread() is not None or OWNER.get() is not None

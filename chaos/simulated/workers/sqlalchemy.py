@@ -22,9 +22,10 @@ from sqlalchemy import Engine, Pool, event
 from sqlalchemy.util import await_only, greenlet_spawn
 from sqlalchemy.util.concurrency import in_greenlet
 
+from chaos.simulated.workers.boundary import is_declared
 from chaos.simulated.workers.calls import sleep_in_task
 from chaos.simulated.workers.origins import Origin, logical_stack, origin_here
-from chaos.simulated.workers.patches import Patches, current_process
+from chaos.simulated.workers.patches import Patches, current_worker
 from chaos.simulated.workers.points import Point, is_importing, point_here, point_in
 from chaos.simulated.workers.postgres import DatabaseDriver, PostgresSession, first_row
 from chaos.simulated.workers.process import Process
@@ -58,7 +59,7 @@ def simulate_sqlalchemy(patches: Patches) -> None:
 
 def _pool_of(engine: Engine) -> Pool:
     shared: Pool = vars(engine)["pool"]
-    if (process := current_process()) is None or process.environment is None:
+    if (process := current_worker()) is None:
         return shared
     pools = process.local(Pool, dict[Engine, Pool])
     if engine not in pools:
@@ -68,8 +69,7 @@ def _pool_of(engine: Engine) -> Pool:
 
 
 def _set_pool(engine: Engine, pool: Pool) -> None:
-    process = current_process()
-    if process is None or process.environment is None or "pool" not in vars(engine):
+    if (process := current_worker()) is None or "pool" not in vars(engine):
         vars(engine)["pool"] = pool
     else:  # `dispose`
         process.local(Pool, dict[Engine, Pool])[engine] = pool
@@ -93,7 +93,7 @@ def _take_over(process: Process, engine: Engine) -> None:
     """Redirect the methods of an engine's dialect for the rest of the run."""
     __tracebackhide__ = True
     dialect, url = engine.dialect, engine.url
-    if dialect.driver not in DRIVERS and dialect.driver not in process.simulation.known_services:
+    if dialect.driver not in DRIVERS and not is_declared(process, dialect.driver):
         raise process.cannot(
             f"wait for the locks of {dialect.name}+{dialect.driver}: use one of the drivers "
             f'{", ".join(DRIVERS)}, or declare it with world.allow_real("{dialect.driver}")'

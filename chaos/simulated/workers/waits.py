@@ -19,7 +19,7 @@ import attrs
 import trio
 
 from actors.testing import Deadlock
-from chaos.simulated.workers.boundary import THREADS, record_real_thread
+from chaos.simulated.workers.boundary import THREADS, is_declared, record_real_thread
 from chaos.simulated.workers.patches import current_process
 from chaos.simulated.workers.points import IN_SLEEP, NO_PLACE, is_importing, is_users, point_here
 from chaos.simulated.workers.process import OWNER, Process
@@ -142,7 +142,7 @@ def _needs_real_time(process: Process) -> bool:
     if not can_wait():
         return all(each is caller for each in process.threads)
     is_alone = process.is_alive and all(each.real is each for each in process.threads)
-    return is_alone and THREADS in process.simulation.known_services and _has_real_threads()
+    return is_alone and is_declared(process, THREADS) and _has_real_threads()
 
 
 def _has_real_threads() -> bool:

@@ -17,6 +17,7 @@ from os import system
 import pytest
 import trio
 
+import chaos
 from chaos.history.result import Verdict
 from cluster.client import blocking, connect
 from tests.chaos.kit.applications import attempt, holds
@@ -186,6 +187,17 @@ def test_a_worker_gets_the_answer_of_a_real_thread(stack, allowed):
     stack.callback(jobs.put, None)
     found = [each.what for each in escapes_of(work, *allowed)]
     assert found == ([] if allowed else ["use of real threads"])
+
+
+def test_a_block_declares_threads_like_the_test(stack):
+    submit = stack.enter_context(ThreadPoolExecutor(1)).submit
+    submit(int).result()
+
+    def work():
+        submit(time.sleep, 0.3).result(timeout=2)
+
+    with chaos.allow_real("threads"):
+        assert escapes_of(work) == []
 
 
 def test_a_raw_thread_is_reported():

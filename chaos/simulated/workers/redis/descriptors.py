@@ -17,7 +17,7 @@ from typing import Any, Final
 import attrs
 import trio
 
-from chaos.simulated.workers.boundary import THREADS, Host, current_host, rules_of
+from chaos.simulated.workers.boundary import THREADS, Host, current_host, is_declared
 from chaos.simulated.workers.in_place import replace_builtin, replace_in_class
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.redis.sockets import RedisEndpoint
@@ -77,8 +77,7 @@ def own_pairs(host: Host) -> OwnPairs:
 
 def _is_foreign(host: Host, descriptor: int) -> bool:
     """Whether something outside the simulation can make a descriptor ready."""
-    may_be_shared = THREADS in rules_of(host).known_services
-    return descriptor < FIRST and (may_be_shared or descriptor not in own_pairs(host))
+    return descriptor < FIRST and (descriptor not in own_pairs(host) or is_declared(host, THREADS))
 
 
 def _ends(host: Host) -> list[RedisEndpoint]:

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from chaos.errors import NotPossible
 from chaos.simulated.workers.boundary import current_host, rules_of
-from chaos.simulated.workers.patches import Patches, current_process
+from chaos.simulated.workers.patches import Patches, current_worker
 from chaos.simulated.workers.private_names import expected_names
 from chaos.simulated.workers.process import Process
 
@@ -116,8 +116,7 @@ class _Settings(PerProcess):
     """A pool's settings, which an RQ worker changes. Workers start with those of the test."""
 
     def _values(self, instance: object) -> dict[str, Any]:
-        process = current_process()
-        return super()._values(instance) if process and process.environment else vars(instance)
+        return super()._values(instance) if current_worker() else vars(instance)
 
     def __set__(self, instance: object, value: object) -> None:
         vars(instance).setdefault(self._name, value)  # the constructor still adds to it
