@@ -108,7 +108,7 @@ class _Hooks:
         error = guard.take_refusal() if (guard := _current()) else None
         if error and (call.excinfo is None or call.excinfo.errisinstance(pytest.skip.Exception)):
             call.excinfo = pytest.ExceptionInfo.from_exception(error)
-        elif error and call.excinfo and call.excinfo.value is not error:
+        elif error and call.excinfo and str(error) not in str(call.excinfo.value):
             call.excinfo.value.add_note(f"Likely cause: {error}")
         if guard and call.when == "teardown":  # the set-up has failed
             guard.close()

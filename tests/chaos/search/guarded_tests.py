@@ -115,6 +115,7 @@ async def test_refused_in_a_thread(world, flushed_in_a_thread): ...
 
 @forgetful
 async def test_refused_in_an_older_thread(world):
+    await world.run_worker(time.sleep, 0.1)
     older_thread.submit(flush).result()
 
 

@@ -27,7 +27,7 @@ def check_project(folder):
     assert failed == set(re.findall(r"def test_(refused\w+)", source.read_text())), out
     assert ("PASSED", "passes_if_nothing_has_arrived") in outcomes, out
     place = r"refused a real connection to 127.0.0.1:\d+ at test_app.py:\d+ .*allow_real"
-    assert len(re.findall(f"^(?:E|/).*{place}", out, re.MULTILINE)) >= len(failed), out
+    assert len(re.findall(f"^ *(?:E|/).*{place}", out, re.MULTILINE)) >= len(failed), out
 
 
 @pytest.mark.slow
