@@ -60,8 +60,8 @@ async def add_page(cache, key):
     await cache.add(key, "p" * 1_000)
 
 
-async def update(cache, key):
-    await cache.update(key, repr, ttl=60)
+async def update_page(cache, key):
+    await cache.update(key, lambda _: "p" * 1_000, ttl=60)
 
 
 @pytest.mark.swarm
@@ -72,7 +72,7 @@ async def update(cache, key):
         pytest.param(loading("0123456789abcdef"), 300, id="like leases"),
         pytest.param(loading(b"token"), 300, id="like tokens", marks=pytest.mark.nightly),
         pytest.param(add_page, 100, id="added pages", marks=pytest.mark.nightly),
-        pytest.param(update, 300, id="updates", marks=pytest.mark.nightly),
+        pytest.param(update_page, 100, id="updated pages", marks=pytest.mark.nightly),
     ],
 )
 @virtual()
