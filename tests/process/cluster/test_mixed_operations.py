@@ -64,10 +64,10 @@ class RedisKey:
             case "incr":
                 self.value = (self.value or 0) + 1
                 return self.value
-            case "add" | "replace":
+            case "add" | "replace":  # SET NX, and SET XX KEEPTTL
                 if is_there is (operation == "add"):
                     return None
-                self.value, self.ttl_s = value, None
+                self.value = value
                 return True
             case "expire" | "persist" if is_there:
                 self.ttl_s = SHORTER_S if operation == "expire" else None
