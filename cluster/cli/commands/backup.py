@@ -376,7 +376,7 @@ async def _import_file(
     code = _imported(shell, importer)
     lacking = importer.done.lacks(len(data), from_start=begin == first)
     if is_lines and importer.done.total is None:
-        lacking += f" (a line has {START_MARK}, but none has {END_MARK})"
+        lacking += f" (no line has {END_MARK}; if that is intended, remove {START_MARK})"
     return _report_missing(shell, lacking, "imported") or code
 
 

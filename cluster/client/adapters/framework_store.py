@@ -32,7 +32,15 @@ from cluster.client.values import Duration, seconds_of
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.record import FIXED_LEASE_PREFIX, has_value, stamp_of
 from cluster.core.types import MS_PER_S
-from cluster.errors import BatchError, ClusterError, ConfigError, Effect, InvalidValue, NodeFailed
+from cluster.errors import (
+    BatchError,
+    ClusterError,
+    ConfigError,
+    Effect,
+    InvalidValue,
+    NodeFailed,
+    Unavailable,
+)
 
 OLD_VALUES_MAX: Final = 10_000
 """The maximum number of old values to track. Beyond that, the oldest is forgotten."""
@@ -224,7 +232,10 @@ class FrameworkStore:
         except PASSING as error:
             if error.effect is Effect.NONE and self._deciding_level is Consistency.ONE:
                 self.client.delete(key, timeout=self.left_s)  # a logout needs no majority then
-                raise
+                raise Unavailable(
+                    "delete: the value was deleted, but only a majority of the replicas can tell "
+                    "which caller removed it; use delete_many if you do not need the result"
+                ).after(Effect.PARTIAL) from error
             # Another node may answer. The condition spares a value that was written after the first
             # attempt took effect, and only success shows that this call removed one.
             if not (stamp := self.client.delete(key, expected=seen, timeout=self.left_s) or b""):

@@ -70,7 +70,7 @@ async def test_a_delete_at_level_one_removes_the_value_without_a_majority(world)
     def log_out():
         backend = flask.Cache("cache:7946", consistency="ONE")
         backend.set("session", "ann")
-        with pytest.raises(Unavailable):  # only a majority can tell who has deleted it
+        with pytest.raises(Unavailable, match="the value was deleted"):
             backend.delete("session")
         return backend.get("session")
 
