@@ -142,7 +142,9 @@ async def slow_operations(world, *, size, rate):
         for name, operation, succeeds, copies in (
             ("add", partial(cache.add, "large", value), True, 3),
             ("failed add", partial(cache.add, "large", 1), False, 1),
-            ("replace", partial(cache.replace, "large", other), True, 3),
+            ("replace", partial(cache.replace, "large", other, ttl=None), True, 3),
+            # The client learns the expiry from the new record, which the coordinator sends back.
+            ("replace keeping the expiry", partial(cache.replace, "large", value), True, 4),
             ("get", partial(cache.get, "large", consistency="LINEARIZABLE"), True, 1),
             ("touch", partial(cache.touch, "plain", ttl=600), True, 0),
         ):

@@ -128,7 +128,7 @@ def test_the_capacity_for_each_kind_of_calls_follows_the_share(kind):
             fast = await load.measure_capacity(seconds=0.6)
             world.limit_cpu("n*", 0.25)
             slow = await load.measure_capacity(seconds=2.4)
-        assert 2.5 < fast / slow < 6
+        assert 2.5 < fast / slow < 8  # above 4, since background work does not shrink
 
     assert not play(scenario, options=REDIS, flows=False).violations
 
