@@ -35,7 +35,7 @@ from chaos.runner.pool import Lost, Pool
 from chaos.runner.scenario import Scenario, load
 from chaos.search.doubts import checked_intended, doubts_of_search, objection
 from chaos.search.findings import SearchFinding, is_repeatable, shrink
-from chaos.search.systematic import RUNS_PER_SEED
+from chaos.search.systematic import FIRST_RUN, RUNS_PER_SEED
 from chaos.search.trials import (
     SeedTrial,
     TrialResult,
@@ -170,7 +170,8 @@ def _find(arguments: argparse.Namespace) -> SearchFinding:
 
 
 def _play_alone(arguments: argparse.Namespace, trial: SeedTrial) -> TrialResult:
-    pool = _pool(_play_quietly, arguments, jobs=1)
+    # Without random faults, the first systematic run is the only one of its seed.
+    pool = _pool(_play if trial.faults == FIRST_RUN else _play_quietly, arguments, jobs=1)
     [(_, result)] = pool.run(partial(next, iter([trial]), None))
     return _checked(result)
 

@@ -169,6 +169,10 @@ class Steering:
                 await ending.wait()
 
 
+FIRST_RUN: Final = (f"{FIRST}:",)
+"""The fault ids of the first run, which only lists the targets."""
+
+
 class PhaseSchedule:
     """Chooses the runs of the phase. Call `learn` after each one.
 
@@ -186,7 +190,7 @@ class PhaseSchedule:
     def __iter__(self) -> Iterator[tuple[str, ...]]:
         """Yield the fault ids of each run."""
         if self._runs_max:
-            yield (f"{FIRST}:",)
+            yield FIRST_RUN
         workers = dict.fromkeys(each.client for each in self._targets.values())
         for worker in [*workers][: self._runs_max // 2] if len(workers) > 1 else ():
             yield (f"{FIRST}:{worker}",)

@@ -184,6 +184,21 @@ def test_a_seed_that_fails_only_in_parallel(written, capsys, monkeypatch, tmp_pa
     assert "--jobs 1" in capsys.readouterr().out
 
 
+PRINTS = """
+NODES = 1
+async def scenario(world):
+    async with world.cache() as cache:
+        await cache.get("k")
+    print("seed", world.seed, "has run", flush=True)
+"""
+
+
+@pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
+def test_the_output_of_each_seed_is_shown_once(written, capfd):
+    assert main(["run", written(PRINTS), "--seeds", "2", "--jobs", "1"]) == 0
+    assert capfd.readouterr().out.startswith("seed 1 has run\nseed 2 has run\nseeds that held")
+
+
 def first_failure(scenario, seeds, **options):
     play = player(scenario, horizon_s=100, **options)
     results = (play(SeedTrial(seed)) for seed in range(1, seeds + 1))
