@@ -288,6 +288,7 @@ OUTAGE = {
     *FAILED_CALLS, "members answer", "targets answer", "clients reach every member",
     "keys can be read and written", "cannot_reach", "suspects", "declares_dead", "declares_alive",
     "hears_that_clients_cannot_reach", "needs_other_nodes_to_reach", "no_answer", "quorum_lost",
+    "ends_comparisons_early",
 }  # fmt: skip
 """The effects of a node that does not answer, whatever the reason."""
 LATE = {"probes are answered in time", "late_probes"}
