@@ -27,7 +27,7 @@ def command(
     if nodes:
         words.append(f"--nodes {nodes}")
     if selection is not None and str(selection) != "*":
-        words.append(f"--only {shlex.quote(str(selection))}")
+        words.append(f"--only={shlex.quote(str(selection))}")
     return " ".join(words)
 
 

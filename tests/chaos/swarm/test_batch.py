@@ -209,7 +209,7 @@ def test_a_shrunk_plan_shows_the_parts_to_play():
     )
     text = "\n".join(show.shrunk_lines(small, ("drop",)))
     assert "  3  crash(n1)" in text
-    assert text.endswith("python -m chaos swarm --from 7 --seeds 1 --faults=drop --only 3,7/1")
+    assert text.endswith("python -m chaos swarm --from 7 --seeds 1 --faults=drop --only=3,7/1")
 
 
 def test_the_command_repeats_a_chosen_number_of_nodes():
@@ -219,7 +219,7 @@ def test_the_command_repeats_a_chosen_number_of_nodes():
 
 def test_a_selection_with_a_star_is_quoted_for_the_shell():
     text = show.command(7, DEFAULT_KINDS, PlanSelection.parse("3/*/link_redials_late"))
-    assert text.endswith("--only '3/*/link_redials_late'")
+    assert text.endswith("--only='3/*/link_redials_late'")
 
 
 def test_the_summary_and_the_json_tell_the_same():
