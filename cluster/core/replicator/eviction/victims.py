@@ -178,7 +178,8 @@ class VictimSampler:
         """Sample a partition's records, each with the amount of memory that it represents.
 
         The markers and ballots of registers are weighted by how much they count towards the limit.
-        Other markers and reserved keys have no weight.
+        Other markers have no weight, nor do values that are never evicted: next to many unread
+        locks, every other value would count as popular.
         """
         table = self._table
         ballots = dict(table.retired_registers.in_partition(partition))
@@ -188,10 +189,10 @@ class VictimSampler:
         marker_share = table.counted_marker_bytes / max(table.marker_bytes, 1)
         for key in keys:
             record = held.get(key) or rec.tombstone(ballots[key])
-            if key.startswith(PREFIX):
-                share = 0.0
-            elif record[rec.FLAGS_AT] & rec.ENCODING_MASK:
+            if _may_go(key, record):
                 share = 1.0
+            elif key.startswith(PREFIX) or record[rec.FLAGS_AT] & rec.ENCODING_MASK:
+                share = 0.0
             else:
                 share = marker_share if record >= LOWEST_BALLOT else 0.0
             yield key, record, scale * share * (RECORD_OVERHEAD_BYTES + len(key) + len(record))

@@ -15,8 +15,10 @@ from cluster.core.replicator.eviction.victims import VictimSampler, eviction_mar
 from cluster.core.ring.decisions import begin
 from cluster.core.ring.ring import RingView
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import EVICTED_ABOVE, above, hlc_of, stamp
+from cluster.core.storage.clock import EVICTED_ABOVE, above, ballot, hlc_of, stamp
 from cluster.core.storage.memory.limit import MemoryLimit, make_memory_limit, make_table
+from cluster.core.storage.memory.popularity import SAMPLED
+from cluster.core.storage.protection import marked
 from cluster.core.storage.record import check, make
 from cluster.core.types import COUNTER_BITS, Level
 from tests.core.replicator.replication.coordination import CLIENT, Cluster, view_of
@@ -104,6 +106,20 @@ def test_only_what_has_a_value_is_drawn():
     assert found
     assert all(found[key] == table.get(key) for key in found)
     assert draw.some([], 10) == {}
+
+
+def test_unread_locks_do_not_make_every_value_popular():
+    table = make_table(8, 1 << 20, evicts=True)
+    locks = [b"lock %d" % number for number in range(400)]
+    table.apply_many(locks, [marked(make(ballot(1, 1), b"\x01holder", 0), protect=True)] * 400)
+    cold, hot = ([b"%b %d" % (name, number) for number in range(50)] for name in (b"cold", b"hot"))
+    table.apply_many(cold + hot, [record(1)] * 100)
+    for key in cold + hot * 5:
+        table.popularity.note([key] * SAMPLED)
+    sampler = VictimSampler(table, table.popularity, random.Random(1), lambda *_: True, ())
+    victims = dict(sampler.victims(range(8), 4, NOW_MS, popular_bytes_max=0))
+    assert len(victims) == 4
+    assert victims.keys() <= set(cold)
 
 
 # --------------------------------------------------------------------------- whole nodes
