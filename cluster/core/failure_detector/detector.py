@@ -80,8 +80,8 @@ class SwimOutput:
     Attributes:
         sends: the messages to send, each with its recipient.
         verdicts: changes to the observed state of members, in order.
-        probe_times_s: the members that have just answered, each with its response time.
-        late: the members in `probe_times_s` that answered late; see `Prober.late`.
+        probe_times_s: the round trips that were just measured, each with its member.
+        late: the members that have just answered late; see `Prober.late`.
         queued: members whose probe was delayed by a large message.
         overdue: connected members whose probe has just passed its first timeout.
         reached_indirectly: members whose probe has just failed, although a helper reached them.

@@ -45,9 +45,9 @@ class Prober:
         self._gone_index = 0
         self._watched_index = 0
         self.times_s: list[tuple[NodeId, float]] = []
-        """The response time of each probe answered since the last output."""
+        """The round trips measured since the last output."""
         self.late: list[NodeId] = []
-        """The members in `times_s` whose ping had to be repeated, unless an outage, connection
+        """The members that answered only a repeated ping, unless an outage, connection
         setup or a large message explains the delay."""
         self.queued: list[NodeId] = []
         """Members whose probe was delayed by a large message."""
@@ -127,6 +127,8 @@ class Prober:
     def reconnected(self, member: KnownMember, own_now: float) -> None:
         """Ping a member now, because the old connection may have lost earlier pings or acks."""
         under_way = self._probes.of(member.node_id)
+        if under_way is not None:
+            under_way.spans_connections = True
         if under_way is not None and under_way.boot == member.boot and not member.answers:
             under_way.next_ping = own_now
             self._continue(under_way, own_now)
@@ -253,12 +255,8 @@ class Prober:
             return
         self._probes.end(probe)
         self._answered_at[member.node_id] = own_now
-        trips = self._round_trips.setdefault(member.node_id, RoundTrips())
-        if trips.observe(own_now - probe.began):
-            self._far |= {member.node_id}
-        else:
-            self._far -= {member.node_id}
-        self.times_s.append((member.node_id, own_now - probe.began))
+        if not probe.spans_connections:
+            self._note_round_trip(member.node_id, own_now - probe.began)
         if probe.was_repeated_by(own_now):
             if probe.is_behind_transfer:
                 self.queued.append(member.node_id)
@@ -268,6 +266,13 @@ class Prober:
         self._members.counters.probes_answered += 1
         self._members.health.improve()
         self._members.answered(member)
+
+    def _note_round_trip(self, node_id: NodeId, took_s: float) -> None:
+        if self._round_trips.setdefault(node_id, RoundTrips()).observe(took_s):
+            self._far |= {node_id}
+        else:
+            self._far -= {node_id}
+        self.times_s.append((node_id, took_s))
 
     def _note_late(self, member: KnownMember, own_now: float) -> None:
         """Record a late answer, unless an outage explains it."""

@@ -44,6 +44,8 @@ class MemberProbe:
     seen_by_others: bool = False
     is_behind_transfer: bool = False
     """Whether a large message to or from the member has made progress during this probe."""
+    spans_connections: bool = False
+    """Whether a connection was opened during this probe, whose duration is then no round trip."""
 
     @property
     def ends_at(self) -> float:

@@ -185,6 +185,19 @@ async def test_a_slow_network_ends_when_it_does_and_not_when_doctor_forgets_it(k
 
 
 @virtual()
+async def test_the_wait_for_a_new_connection_is_no_round_trip():
+    """The connections break in step with the probes, so that every probe has to wait."""
+    async with memory_cluster() as cluster, reviewing(cluster):
+        for _ in range(50):
+            cut = cluster.network.faults.cut(["n1", "n2"], "n3")
+            await trio.sleep(0.1)
+            cut.stop()
+            await trio.sleep(0.4)
+        assert await rows_of(cluster, "long_round_trip") == []
+        assert "nodes are close to each other" not in await warnings(cluster)
+
+
+@virtual()
 async def test_differing_options_are_named_until_the_node_restarts_without_them():
     async with memory_cluster() as cluster:
         options = {"seeds": ("n1", "n2"), "virtual_nodes": 256}
