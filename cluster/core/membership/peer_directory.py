@@ -9,7 +9,7 @@ This module never declares a member dead. Known members are redialled indefinite
 whose node is not connected, because a machine may return under the same name with a new address.
 Only a member that owns nothing may be forgotten (`forget_gone`), until it makes contact again. A
 failure detector may add its verdict (`set_verdict`): a member is also unreachable if the verdict on
-its connected boot is anything but alive.
+its connected boot is anything but alive, or if the verdict is about a later boot.
 
 A member's own entry takes precedence over second-hand entries. A second-hand entry never changes
 the address of a reachable member, never replaces the member's own entry for the same or a later
@@ -133,7 +133,8 @@ class _Peer:
         if self.link is None or self.link.boot != self.session:
             return None
         boot, state, _ = self.verdict
-        return self.link if state == ALIVE or boot != self.session else None
+        is_alive = boot < self.link.boot or (boot == self.link.boot and state == ALIVE)
+        return self.link if is_alive else None
 
     def is_outdated_by(self, heard: MemberEntry) -> bool:
         """Return whether a second-hand entry should replace the known one."""

@@ -82,6 +82,26 @@ def test_a_name_that_led_to_this_node_by_chance_is_tried_once_more():
     assert directory.resolve_seed(OWN.address, [OWN.address]) == MembershipOutput()
 
 
+@pytest.mark.parametrize(
+    ("boot", "verdict", "state"),
+    [
+        (199, "dead", "alive"),
+        (200, "alive", "alive"),
+        (200, "dead", "dead"),
+        (201, "alive", "unreachable"),
+        (201, "dead", "dead"),
+    ],
+)
+def test_open_connections_count_only_while_their_boot_may_be_alive(boot, verdict, state):
+    """Behind a cut, the connections to a boot stay open long after it has ended."""
+    directory = started_directory("h2:1")
+    directory.linked("h2:1", "n2", 200)
+    directory.accepted("n2", 200, "h2:1")
+    directory.set_verdict("n2", boot, verdict, 0)
+    _, peer = directory.statuses()
+    assert (peer.state, peer.reachable) == (state, state == "alive")
+
+
 def test_a_peer_is_reachable_once_link_and_connection_are_up_in_one_boot():
     directory = started_directory("h2:1")
     output = directory.linked("h2:1", "n2", 200)
