@@ -29,7 +29,7 @@ from cluster.management.diagnosis.findings import (
     share_text,
 )
 from cluster.management.diagnosis.node_answers import DAY_S, NodeAnswers, age_text
-from cluster.management.diagnosis.situation import BEHIND_S, Situation
+from cluster.management.diagnosis.situation import Situation
 from cluster.parsing.values import size_text
 
 LOSS_TOLD_S: Final = DAY_S
@@ -280,7 +280,7 @@ def _disks(situation: Situation) -> Finding:
         "with --data-dir",
         headline=next(iter(headlines), ""),
         passed="Disks are up to date",
-        is_warning=not any(seconds > BEHIND_S for seconds in behind.values()),
+        is_warning=not late,
     ).about([*late, *slow, *damaged, *without])
 
 

@@ -169,7 +169,7 @@ def test_disks():
     [(word, seen, advice)] = found(on_disks("n2", metrics=disk, disk=full))
     assert advice.startswith("free space on the disk")
     assert (word, seen) == (
-        "LOOK",
+        "WRONG",
         "n2 has not saved its changes for 0 s: No space left on device",
     )
 
