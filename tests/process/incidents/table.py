@@ -331,7 +331,12 @@ _ROWS = (
     ),
     Incident(
         late_segments,
-        Cause({*LATE, "network"}, {"no_answer", "nodes answer quickly"}, is_link=True),
+        Cause(
+            {*LATE, "network"},
+            # A late segment holds up those behind it, so even the shortest round trip can be long.
+            {"no_answer", "nodes answer quickly", "long_round_trip"},
+            is_link=True,
+        ),
     ),
     Incident(delayed_node, Cause({*DISTANT, "network"}, {"nodes answer quickly"}, is_link=True)),
     Incident(
