@@ -216,9 +216,7 @@ class Keepers(WorldPart):
 
     def _found(self, rng: random.Random) -> Iterator[Step]:
         founders = rng.choice(("first", "2", "3", "3", "4"))
-        storage = rng.choice(("memory", "disks"))
-        # A first node without a disk refuses joins.
-        yield "deploy", founders, "disks" if founders == "first" else storage
+        yield "deploy", founders, rng.choice(("memory", "disks"))
         if founders == "first":
             yield "wait", "2100"
         else:
