@@ -39,7 +39,7 @@ THEMES: Final = {
     "clocks": ("", "clocks direct reorder restart registers"),
     "moving": ("", "ring restart registers reorder refuse"),
     "long-answers": ("nodes=5 ring=123 reply_bytes_max=40", "gaps batch reorder ring restart"),
-    "old-registers": ("nodes=3 ring=123", "registers long repair reorder one"),
+    "old-registers": ("nodes=3 ring=123", "registers long repair one"),
     "healthy": ("", "meetings quiet touch direct batch one"),
     "loads": ("", "loads quiet reorder direct restart repair suspect ring one"),
     **parts.THEMES,
