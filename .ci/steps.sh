@@ -17,17 +17,17 @@ unset PYTEST_ADDOPTS PYTHONPATH
 unset PYTHONDONTWRITEBYTECODE PYTHONPYCACHEPREFIX
 export PYTHONHASHSEED=0 # results must not depend on set order
 
-is_new_enough() { "$1" -c 'import sys, venv; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; }
+is_new_enough() { "$1" -c 'import sys, venv; sys.exit(sys.version_info < (3, 15))' 2>/dev/null; }
 
 find_python() {
   local candidate
-  for candidate in python3.11 python3.12 python3.13 python3.14 python3.15 python3; do
+  for candidate in python3.15 python3; do
     if is_new_enough "$candidate"; then
       printf '%s\n' "$candidate"
       return
     fi
   done
-  echo 'no Python 3.11 or newer found' >&2
+  echo 'no Python 3.15 or newer found' >&2
   return 1
 }
 

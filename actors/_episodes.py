@@ -97,7 +97,7 @@ def _named_fields(record: Record, vocabulary: Vocabulary) -> dict[str, Any] | No
     try:
         fields = {"peers": [], "subject": "", "detail": ""} | json.loads(record[OUTCOME])
         peers = list(map(str, fields["peers"]))
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         return None
     code, subject = record[TYPE], str(fields["subject"])
     term = vocabulary.term(code)

@@ -37,7 +37,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: /bin/bash .ci/run # on macOS, this is bash 3.2
 
   nightly:
@@ -47,7 +47,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [tests, released, pages, planted, swarm, table, explore, mutants, redis, suites, applications, pythons, oldest, newest]
+        part: [tests, released, pages, planted, swarm, table, explore, mutants, redis, suites, applications, newest]
     env: # each part has its own runner, so it can do more than the defaults
       SHARE: 100
       SCRIPT_SEEDS: 5
@@ -62,12 +62,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: |
-            3.15
-            3.14
-            3.13
-            3.12
-            3.11
+          python-version-file: .python-version
       - name: Install Redis 7.2
         if: matrix.part == 'redis' || matrix.part == 'applications'
         run: |
@@ -82,7 +77,7 @@ jobs:
           sudo apt-get install -y haproxy
       - name: Pull the base images
         if: matrix.part == 'tests'
-        run: docker pull python:3.14-slim && docker pull haproxy:lts
+        run: docker pull python:3.15-slim && docker pull haproxy:lts
       - name: Install Sidekiq
         if: matrix.part == 'applications'
         run: sudo apt-get install -y ruby-sidekiq

@@ -152,7 +152,7 @@ class Decoder:
 class TraceReader:
     """A context manager that streams a trace file's records.
 
-    Supports gzip, bzip2, xz and, from Python 3.14, zstd.
+    Supports gzip, bzip2, xz and zstd.
 
     Raises:
         OSError: If the file cannot be opened.
@@ -170,7 +170,7 @@ class TraceReader:
                 with self.path.open("rb") as file:
                     check = last_check(Content(str(path), file).read, self.header.clock)
                 self.header = self.header.corrected(check)
-        except (OSError, TraceFormatError):
+        except OSError, TraceFormatError:
             self._file.close()
             raise
 

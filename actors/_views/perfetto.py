@@ -261,7 +261,7 @@ def _refuse_a_trace(path: str) -> None:
     """Refuse to overwrite a trace, as would happen if the user omitted the output name."""
     try:
         TraceReader(path).__exit__()
-    except (OSError, TraceFormatError):
+    except OSError, TraceFormatError:
         return
     raise OutputError(f"{path}: is a trace; name the file to write first: --perfetto OUT.json")
 

@@ -6,7 +6,6 @@ import traceback
 import weakref
 from collections import Counter
 from collections.abc import Callable
-from inspect import iscoroutinefunction
 from itertools import permutations
 from typing import Any, Final
 
@@ -65,8 +64,6 @@ class Observer:
 
     def _start_worker(self, _: Process, start: Any, owner: Any, *args: Any, **kwargs: Any) -> Any:
         __tracebackhide__ = True
-        if iscoroutinefunction(args[0]):
-            self._tracer.watch_tasks()
         self._last_start = WorkerStart.of_caller() or self._last_start
         return start(owner, *args, **kwargs)
 
@@ -77,7 +74,6 @@ class Observer:
         workers = self._world.supervisor.workers.values()
         self._alive_together.add(frozenset(each.name for each in workers if each.process.is_alive))
         sys.set_coroutine_origin_tracking_depth(self._origin_depth)  # each thread has its own
-        self._tracer.watch_thread()
         run(thread)
 
     def _create_error(

@@ -386,7 +386,7 @@ def _subtest(_owner: object, /, msg: object = None, **parameters: object) -> Ite
     """Replace a subtest, which would catch a failure and report it for every run."""
     try:
         yield
-    except (pytest.skip.Exception, pytest.xfail.Exception, unittest.SkipTest):
+    except pytest.skip.Exception, pytest.xfail.Exception, unittest.SkipTest:
         pass  # it ends only the subtest
     except BaseException as error:
         error.add_note(f"in subtest {msg or parameters}")

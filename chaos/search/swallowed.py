@@ -3,9 +3,6 @@
 Each exception that passes through a frame of the application is noted. When the run is over, its
 traceback begins at the frame that caught it. `except KeyError` there shows that the error was
 expected, but `except Exception` does not, and neither does a task that keeps it.
-
-Python 3.11 lacks `sys.monitoring`, and needs a trace function. In later versions, that would slow
-down all threads.
 """
 
 import ast
@@ -16,17 +13,15 @@ import sys
 import traceback
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import lru_cache, partial
+from functools import lru_cache
 from inspect import CO_COROUTINE
 from types import FrameType, TracebackType
-from typing import Any, Final
+from typing import Final
 
-import trio
-
+from chaos.errors import NotPossible
 from chaos.search.tally import Mistake
 from chaos.simulated.workers.patches import Patches, is_application
-from chaos.simulated.workers.points import IS_OWN_FILE, is_importing, is_own, point_in
-from chaos.simulated.workers.process import OWNER
+from chaos.simulated.workers.points import is_importing, is_own, point_in
 from chaos.simulated.workers.threads import is_unwinding
 
 ERRORS_KEPT: Final = 100
@@ -38,65 +33,28 @@ PROGRAMMING_ERRORS: Final = frozenset({
 BROAD: Final = frozenset({"Exception", "BaseException"})
 RAISING_AGAIN: Final = ("chaos.", "outcome.", "trio.")
 """The packages that catch an error only to report it."""
-MONITORING: Final[Any] = getattr(sys, "monitoring", None)
-TOOL_IDS: Final = (4, 3)
-"""Those that Python has not assigned to debuggers, coverage, profilers or optimizers."""
+TOOL_IDS: Final = (4, 3, sys.monitoring.OPTIMIZER_ID)
+"""Those that Python has not assigned to debuggers, coverage or profilers."""
 
 
-class ErrorTracer(trio.abc.Instrument):
-    """Watches the workers of one run, until `patches` close."""
+class ErrorTracer:
+    """Watches the workers of one run, until `patches` close.
+
+    Raises:
+        NotPossible: other tools hold all the ids of `sys.monitoring` that it could use.
+    """
 
     def __init__(self, patches: Patches) -> None:
         self._errors: Final = dict[object, BaseException]()
-        self._outer: Final = sys.gettrace()
-        free = (each for each in TOOL_IDS if MONITORING and MONITORING.get_tool(each) is None)
-        self._tool: Final = next(free, None)
-        if self._tool is not None:
-            MONITORING.use_tool_id(self._tool, "chaos")
-            MONITORING.register_callback(self._tool, MONITORING.events.RAISE, self._on_raise)
-            MONITORING.set_events(self._tool, MONITORING.events.RAISE)
-            patches.callback(MONITORING.free_tool_id, self._tool)
-            patches.callback(MONITORING.set_events, self._tool, 0)
-
-    def watch_thread(self) -> None:
-        """Watch the calling thread until it ends."""
-        if self._tool is None:
-            sys.settrace(self._tracer(sys.gettrace()))
-
-    def watch_tasks(self) -> None:
-        """Watch the workers that are trio functions."""
-        if self._tool is None:
-            trio.lowlevel.add_instrument(self)
-
-    def before_task_step(self, task: trio.lowlevel.Task) -> None:
-        """Watch a step of a worker's task."""
-        if task.context.get(OWNER) is not None:
-            sys.settrace(self._tracer(self._outer))
-
-    def after_task_step(self, task: trio.lowlevel.Task) -> None:
-        """Stop watching, since that would slow down the nodes."""
-        if task.context.get(OWNER) is not None:
-            sys.settrace(self._outer)
-
-    def _tracer(self, outer: Any) -> Any:
-        """Return a trace function that also serves `outer`, that of coverage or a debugger."""
-
-        def on_call(frame: FrameType, event: str, argument: object) -> Any:
-            inner = None
-            if outer is not None:
-                inner = outer(frame, event, argument)
-                sys.settrace(on_call)  # coverage installs itself again
-            if IS_OWN_FILE.get(frame.f_code.co_filename) is False or not is_own(frame):
-                return inner
-            frame.f_trace_lines = inner is not None
-            return partial(self._on_event, inner)
-
-        return on_call
-
-    def _on_event(self, inner: Any, frame: FrameType, event: str, argument: Any) -> Any:
-        if event == "exception":
-            self._note(frame, argument[1])
-        return partial(self._on_event, inner and (inner(frame, event, argument) or inner))
+        monitoring = sys.monitoring
+        tool = next((each for each in TOOL_IDS if monitoring.get_tool(each) is None), None)
+        if tool is None:
+            others = ", ".join(str(monitoring.get_tool(each)) for each in TOOL_IDS)
+            raise NotPossible(f"sys.monitoring has no free tool id: disable one of {others}")
+        monitoring.use_tool_id(tool, "chaos")
+        patches.callback(monitoring.free_tool_id, tool)  # which also removes its callback
+        monitoring.register_callback(tool, monitoring.events.RAISE, self._on_raise)
+        monitoring.set_events(tool, monitoring.events.RAISE)
 
     def _on_raise(self, _code: object, _offset: int, error: BaseException) -> None:
         frame = sys._getframe(1)  # noqa: SLF001 - documented

@@ -113,7 +113,7 @@ async def unreachable(cluster: SimulatedCluster, names: list[str]) -> set[str]:
         try:
             peers = None if name not in cluster.lives else cluster[name].node.system.ref("peers")
             members = () if peers is None else await peers.ask(GetMembers(), timeout_s=ANSWER_S)
-        except (AskError, NoSuchActor):  # a node that was fenced has no actors between two boots
+        except AskError, NoSuchActor:  # a node that was fenced has no actors between two boots
             continue
         answered.append(name)
         seen.update(each.id for each in members if each.state == "alive" and each.id != name)
@@ -221,7 +221,7 @@ async def replicator_counters(life: Life) -> dict[str, float] | None:
     try:
         replicator = life.node.system.ref("replicator")
         held = await replicator.ask(GetReplicatorStatistics(), timeout_s=ANSWER_S)
-    except (AskError, NoSuchActor):
+    except AskError, NoSuchActor:
         return None
     life.counters = dict(held)
     return life.counters

@@ -336,7 +336,7 @@ async def _quarantine_journal(config: Config, journal: LoadedJournal) -> None:
 
 def _check_compression(config: Config) -> None:
     if config.compression != "none" and not offered():
-        raise ConfigError("--compression: zstd needs Python 3.14, or pip install zstandard")
+        raise ConfigError("--compression: this Python was built without zstd")
 
 
 def _certificates(config: Config) -> Certificates | None:

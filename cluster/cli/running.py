@@ -90,7 +90,7 @@ def _is_output_mixed() -> bool:
     """Whether standard output and error are one file. Windows cannot tell pipes apart."""
     try:
         return IS_UNIX and os.path.sameopenfile(sys.stdout.fileno(), sys.stderr.fileno())
-    except (AttributeError, OSError):  # one of them is closed, or is no file
+    except AttributeError, OSError:  # one of them is closed, or is no file
         return False
 
 

@@ -16,7 +16,7 @@ def hide_argument(secret: str) -> None:
     try:
         fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
         start, end = int(fields[_ARG_START]), int(fields[_ARG_END])
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return
     if not start < end:  # the system does not report it
         return

@@ -136,7 +136,7 @@ class Arguments:
         """Convert a value to a type, or refuse it with a message that says what is expected."""
         try:
             return structure(_CONVERTER, value, kind)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             raise InvalidValue(f"{self.topic}: {name} must be {what}") from None
 
     def as_scalars(self) -> dict[str, Any]:

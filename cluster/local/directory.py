@@ -144,10 +144,10 @@ def read_address(directory: Path) -> tuple[dict[str, Any], bool]:
             serves = False
             try:
                 os.lockf(file.fileno(), os.F_TEST, 0)
-            except (BlockingIOError, PermissionError):
+            except BlockingIOError, PermissionError:
                 serves = True
             published = json.loads(file.read(_ADDRESS_BYTES_MAX))
-    except (FileNotFoundError, ValueError):  # a power cut may have left half of it
+    except FileNotFoundError, ValueError:  # a power cut may have left half of it
         return {}, False
     if not isinstance(published, dict) or "layout" not in published:
         return {}, False

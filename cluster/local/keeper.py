@@ -272,7 +272,7 @@ def _is_free(address: str) -> bool:
         if ip != loopback:
             return False
         socket.create_server((ip, port)).close()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return True
 

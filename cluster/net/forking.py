@@ -105,7 +105,7 @@ def _replace_trio_descriptors() -> bool:
         wakeup = runner.entry_queue.wakeup
         old_woken, old_waking = wakeup.wakeup_sock, wakeup.write_sock
         epoll = runner.io_manager._epoll if hasattr(select, "epoll") else None  # noqa: SLF001
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         trio.lowlevel.add_instrument(_ExitAfterStep())
         return False
     woken, waking = socket.socketpair()

@@ -122,7 +122,7 @@ def _raise_limit(wanted: int) -> int:
     for limit in sorted({highest, min(highest, OPEN_MAX)}, reverse=True):
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (max(limit, soft), hard))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
         return max(limit, soft)
     return soft

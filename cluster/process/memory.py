@@ -232,7 +232,7 @@ def _machine_used_bytes(root: Path, machine_bytes: int) -> int:
     try:
         sizes_kb = _numbers_in(root / "proc/meminfo")
         free_bytes = (sizes_kb["MemAvailable"] + sizes_kb["SwapFree"]) * 1024
-    except (OSError, KeyError, ValueError):
+    except OSError, KeyError, ValueError:
         return resident_bytes(root)
     return max(machine_bytes - free_bytes, 0)
 
@@ -324,5 +324,5 @@ def _group_used_bytes(root: Path, directory: Path, files: _GroupFiles) -> int:
         usage_bytes = int((directory / files.usage).read_text())
         sizes = _numbers_in(directory / "memory.stat")
         return max(usage_bytes - sum(sizes[name] for name in files.cached), 0)
-    except (OSError, KeyError, ValueError):
+    except OSError, KeyError, ValueError:
         return resident_bytes(root)

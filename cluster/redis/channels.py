@@ -354,7 +354,7 @@ class Channels:
             # Each name follows a comma, so the first item is none.
             names = [from_base64(each) for each in str(given.given["names"]).split(",")[1:]]
             found = self.survey(given.raw("pattern") if given.has("pattern_b64") else None, names)
-        except (ValueError, CommandError):
+        except ValueError, CommandError:
             raise InvalidValue(
                 "channels: needs a pattern, or names after commas, in base64"
             ) from None

@@ -214,7 +214,7 @@ def _is_of_provider(given: str) -> bool:
         return False
     try:
         found = json.loads(urlsafe_b64decode(header + "=" * (-len(header) % 4)))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return isinstance(found, dict) and "alg" in found
 

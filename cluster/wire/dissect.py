@@ -56,7 +56,7 @@ def dissect(frame: bytes) -> Dissection | None:
         if frame[0] in _MSGPACK_FIRST:
             return _dissect_msgpack(frame)
         return _dissect_json(frame) if frame[:1] == _JSON_FIRST else None
-    except (ValueError, RecursionError, msgpack.UnpackException):
+    except ValueError, RecursionError, msgpack.UnpackException:
         return None
 
 

@@ -1,6 +1,6 @@
 # An image of one node. Build it at the top of the repository:
 #   docker build --file docs/deploy/Dockerfile --tag hypercache .
-FROM python:3.14-slim AS build
+FROM python:3.15-slim AS build
 # What nodes need besides: for clients of Redis. Add otel to send spans.
 ARG EXTRAS=lua,redis
 WORKDIR /src
@@ -16,7 +16,7 @@ COPY docs/deploy/healthcheck.py /opt/hypercache/
 # The checkout may be private to its owner
 RUN chmod 644 /opt/hypercache/healthcheck.py
 
-FROM python:3.14-slim
+FROM python:3.15-slim
 COPY --from=build /opt/hypercache /opt/hypercache
 # [::] is every interface, for IPv4 and IPv6, so the node starts only with credentials: see docs/operating/containers.md.
 # With `all`, a job that a worker pops is not lost with its node

@@ -16,7 +16,7 @@ mkdir -p "$folder"
 if [[ ! -f $folder/base.tar ]]; then
   root=$folder/root
   [[ -d $root ]] || unshare --mount mmdebstrap --variant=essential --include=haproxy bookworm "$root"
-  [[ -d $folder/py ]] || micromamba create -y -p "$folder/py" -c conda-forge python=3.14 pip
+  [[ -d $folder/py ]] || micromamba create -y -p "$folder/py" -c conda-forge python=3.15 pip
   rm -rf "${root:?}/usr/local"
   cp -a "$folder/py" "$root/usr/local"
   sed -i '1c #!/usr/local/bin/python' "$root/usr/local/bin/pip"
@@ -58,7 +58,7 @@ run_isolated() {
   fi
   ip link set lo up
   if ! podman image exists haproxy:lts; then
-    podman import -q -c "$path" "$1" docker.io/library/python:3.14-slim
+    podman import -q -c "$path" "$1" docker.io/library/python:3.15-slim
     podman import -q -c "$path" -c 'USER haproxy' \
       -c 'CMD ["haproxy", "-W", "-db", "-f", "/usr/local/etc/haproxy/haproxy.cfg"]' \
       "$1" docker.io/library/haproxy:lts

@@ -44,7 +44,7 @@ def test_ci_runs_the_test_commands_of_the_readme_before_it_installs_anything_els
     run = ci_commands()
     python = run[0].split(" ", 1)[0]
     assert run == [
-        step.replace(".venv", ".ci-venv").replace("python3.11", python) for step in shown
+        step.replace(".venv", ".ci-venv").replace("python3.15", python) for step in shown
     ]
     script = (ROOT / ".ci" / "run").read_text()
     places = [

@@ -101,7 +101,7 @@ def conversation(rng):
             messages.append(changed(rng, answer, pool) if rng.randrange(3) else answer)
         try:
             frame = msgpack.packb(content_of(messages))
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             continue
         data += frame_of(BINARY, frame, None)
     return data if rng.randrange(8) else spoilt(rng, data)

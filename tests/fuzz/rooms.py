@@ -67,7 +67,7 @@ async def visited(hello, frames):
                         await connection.send(left[-1])
                         left.pop()
                         await trio.sleep(PAUSE_S)
-            except (ConnectionLost, ProtocolError, HandshakeRefused):
+            except ConnectionLost, ProtocolError, HandshakeRefused:
                 pass
             cluster.network.kill(host)
             is_well(cluster)

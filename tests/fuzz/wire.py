@@ -79,7 +79,7 @@ def frame(rng, kinds=None, intact=0.0):
         spoilt_content = changed(rng, content, pool)
         try:
             data = _encoded(rng, spoilt_content)
-        except (ValueError, TypeError, OverflowError, RecursionError):
+        except ValueError, TypeError, OverflowError, RecursionError:
             data = _encoded(rng, content)  # what no encoder makes; changes to bytes may
         else:
             if kind > 2:

@@ -6,7 +6,7 @@ Each side runs in a pytest process of its own, and they take turns, so that othe
 alike. The programs are correct or have no assertion, since a failure would end the search. Starting
 pytest does not count, and neither does a first turn that imports the simulation.
 
-simloom runs only asyncio code, and needs Python 3.12: `pip install simloom==0.5.0`. Its column is
+simloom runs only asyncio code: `pip install simloom==0.5.0`. Its column is
 empty if it is not installed. Its test uses its own Redis stand-in, and injects no faults.
 """
 

@@ -3,7 +3,6 @@ measured.
 """
 
 import gc
-import sys
 
 import pytest
 import trio
@@ -77,7 +76,6 @@ def test_live_objects_are_frozen_and_no_garbage_remains(registry):
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(sys.version_info >= (3, 14), reason="there, no collection is a full one")
 def test_the_next_full_collection_does_not_wait_for_a_part_of_what_is_left_alone(registry):
     """Python delays a full collection until old objects grow by a quarter.
 
@@ -141,5 +139,4 @@ def test_a_full_collection_is_followed_by_none_until_it_has_taken_only_its_share
             thresholds.append(gc.get_threshold())
     finally:
         gc.set_threshold(*usual)
-    has_third_generation = usual[2] > 0  # Python 3.14.0 collects in increments
-    assert [each > usual for each in thresholds] == [has_third_generation] * 2 + [False]
+    assert [each > usual for each in thresholds] == [True, True, False]

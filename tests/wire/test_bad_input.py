@@ -35,7 +35,7 @@ W, R, RW, RWR, RR, RRR = (
 
 
 DEEP_BYTES = 5_000_000
-"""Size of JSON that is nested too deeply; Python 3.14 refuses it later than 3.11."""
+"""Size of JSON that is nested too deeply."""
 RING_REQUEST = 31
 """The tag of a message without fields."""
 FRAME_START = b"\x95\x01\x05\x06\x07"

@@ -10,7 +10,6 @@ The rules follow the application's code into every thread, whenever that thread 
 """
 
 import _socket
-import _thread
 import multiprocessing.util
 import os
 import socket
@@ -268,10 +267,8 @@ def has_redis(host: Host) -> bool:
 
 
 def detect_escapes(patches: Patches) -> None:
-    """Cover the new processes and raw threads that the audit hook does not see."""
+    """Cover the new processes that the audit hook does not see."""
     patches.redirect(multiprocessing.util, "spawnv_passfds", _spawn_python)
-    if sys.version_info < (3, 12):
-        patches.redirect_builtin(_thread, "start_new_thread", _start_unaudited_thread)
 
 
 @cache
@@ -333,11 +330,6 @@ def _fork(host: Host) -> None:
 def _start_thread(host: Host, *_: object) -> None:
     if isinstance(host, Process) and not is_ours():
         record_real_thread(host)
-
-
-def _start_unaudited_thread(process: Process, start: Callable[..., int], *arguments: Any) -> int:
-    _start_thread(process)
-    return start(*arguments)
 
 
 _AUDITED: Final[dict[str, Callable[..., None]]] = {

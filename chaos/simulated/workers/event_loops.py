@@ -42,12 +42,8 @@ def _redirect_asyncio(patches: Patches) -> None:
     patches.redirect_builtin(events, "_set_running_loop", _run_loop)
     for name in ("get_running_loop", "get_event_loop"):
         patches.redirect(events, name, _find_loop)
-    if expects("asyncio.events", "_get_event_loop"):
-        patches.redirect(events, "_get_event_loop", _find_loop)
     patches.redirect(asyncio, "get_running_loop", _find_loop)
     patches.redirect(asyncio.mixins._LoopBoundMixin, "_get_loop", _bind)  # noqa: SLF001 - of all locks
-    if sys.version_info < (3, 14):
-        patches.redirect(events.BaseDefaultEventLoopPolicy, "get_event_loop", _main_loop)
     for module in (asyncio, asyncio.tasks):
         patches.redirect(module, "all_tasks", _all_tasks)
         patches.redirect(module, "as_completed", _as_completed)
@@ -116,14 +112,6 @@ def _bind(process: Process, get_loop: Callable[[object], object], primitive: obj
     __tracebackhide__ = True
     refuse_on_trio(process)
     return get_loop(primitive)
-
-
-def _main_loop(process: Process, get: Callable[[Any], Any], policy: Any) -> Any:
-    """Create a loop on demand in a worker's first thread, as in the main thread of a program."""
-    is_first = (thread := current_worker_thread()) is not None and thread is process.main
-    if is_first and not policy._local._set_called:  # noqa: SLF001 - no public way
-        policy.set_event_loop(asyncio.new_event_loop())
-    return get(policy)
 
 
 def _all_tasks(_: Process, original: Callable[..., Any], loop: Any = None) -> set[Any]:

@@ -49,11 +49,8 @@ PRIVATE_NAMES: Final = (
     Names("asyncio:Semaphore", "_waiters _value"),
     Names("asyncio:Event", "_waiters _value"),
     Names("asyncio:Barrier", "_state _count"),
-    Names("asyncio:Queue", "_queue _getters _putters _unfinished_tasks"),
-    Names("asyncio:Queue", "_is_shutdown", since=(3, 13)),
+    Names("asyncio:Queue", "_queue _getters _putters _unfinished_tasks _is_shutdown"),
     Names("asyncio.events", "_get_running_loop _set_running_loop"),
-    Names("asyncio.events", "_get_event_loop", before=(3, 12)),
-    Names("asyncio.events:BaseDefaultEventLoopPolicy", "_local _set_called", before=(3, 14)),
     Names("asyncio.futures", "_chain_future"),
     Names("asyncio.mixins:_LoopBoundMixin", "_get_loop"),
     Names("asyncio.selector_events:_SelectorTransport", "_call_connection_lost"),
@@ -69,8 +66,7 @@ PRIVATE_NAMES: Final = (
     Names("threading:Condition", "_waiters _release_save _acquire_restore"),
     Names("threading:Semaphore", "_value"),
     Names("threading:Thread", "_daemonic _target"),
-    Names("uuid", "_last_timestamp"),
-    Names("uuid", "_last_timestamp_v6 _last_timestamp_v7", since=(3, 14)),
+    Names("uuid", "_last_timestamp _last_timestamp_v6 _last_timestamp_v7"),
     Names("trio.lowlevel:Task", "_cancel_status"),
     Names("trio._core._run", "unrolled_run"),
     Names("trio._core._run:CancelStatus", "effective_deadline"),
@@ -177,7 +173,7 @@ def _check(row: Names) -> list[str]:
     try:
         owner = getattr(import_module(module), kind) if kind else import_module(module)
         missing = [name for name in row.names.split() if not _has(owner, name)]
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         missing = row.names.split()
     if missing:
         raise NotPossible(

@@ -180,7 +180,7 @@ class Crowd:
                         if attempt == 0:
                             task_status.started()
                     await misbehave()
-            except* (ClusterError, OSError, trio.BrokenResourceError):
+            except* ClusterError, OSError, trio.BrokenResourceError:
                 pass  # the node closes such connections
             self.counts.ended += 1
             await trio.sleep(AGAIN_S)

@@ -124,7 +124,7 @@ async def run_compression(plan: CompressionPlan, begin: Begin) -> Findings:
         ClusterError: an operation failed.
     """
     if not offered():
-        raise ConfigError("zstandard is missing: pip install zstandard")
+        raise ConfigError("this Python was built without zstd")
     found = plan.findings("Compression")
     random_data = Data.make(KEYS, plan.value_bytes, plan.value_bytes, SEED)
     text_data = attrs.evolve(

@@ -33,7 +33,7 @@ def keep_if_fuller(path: Path, new_keys: int, new_bytes: int) -> str:
         old_keys = _keys_in(path)
         is_fuller = old_keys > SHRINK_FACTOR * new_keys
         had = f"had {old_keys}"
-    except (OSError, CoreError):
+    except OSError, CoreError:
         is_fuller = old_bytes > SHRINK_FACTOR * new_bytes
         had = "is much larger"
     if not is_fuller:

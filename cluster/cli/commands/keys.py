@@ -46,7 +46,7 @@ async def list_keys(shell: Shell, arguments: argparse.Namespace) -> int:
             page = await ask_member(
                 shell, member, "keys", cursor=cursor, limit=LISTED_KEYS_MAX, **filters
             )
-        except (Unauthorized, Forbidden):
+        except Unauthorized, Forbidden:
             raise
         except ClusterError as error:
             if member.is_owner:

@@ -81,7 +81,7 @@ async def look(shell: Shell) -> View:
         hot = await ask_all(shell, members, "hot_keys")
         slow = await ask_all(shell, members, "slow_requests")
         queues = await ask_all(shell, members, "queues") if overview["databases"] else []
-    except (Unauthorized, Forbidden):  # this identity may not read keys
+    except Unauthorized, Forbidden:  # this identity may not read keys
         return View(overview, busiest_clients=clients)
     rows = [row for body in _bodies(queues) for row in body["queues"]]
     rows.sort(key=lambda row: -row["length"])
@@ -93,7 +93,7 @@ async def look(shell: Shell) -> View:
 async def _busiest_clients(shell: Shell, members: Sequence[SurveyedMember]) -> list[dict[str, Any]]:
     try:
         return clients_of_all(_bodies(await ask_all(shell, members, "busiest_clients")))
-    except (Unauthorized, Forbidden):  # only admins may see clients
+    except Unauthorized, Forbidden:  # only admins may see clients
         return []
 
 

@@ -349,7 +349,7 @@ class _Results:
             return await cache._loads.get(wanted)  # noqa: SLF001 - of this package
         except _OwnError as raised:
             own = raised
-        except (Contended, WrongContext):
+        except Contended, WrongContext:
             raise
         except ClusterError as error:
             warn(f"{self._name} is called without its cache", error)

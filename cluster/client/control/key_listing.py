@@ -189,7 +189,7 @@ class KeyListing:
         ask = partial(self._control, "keys", node=owner, cursor=cursor, **self._wanted)
         try:
             answers[owner] = await ask(limit=limit)
-        except (InvalidValue, InternalError):  # small frames forbid long pages
+        except InvalidValue, InternalError:  # small frames forbid long pages
             if limit <= LISTED_KEYS_MAX:
                 raise
             self._limit_max = LISTED_KEYS_MAX

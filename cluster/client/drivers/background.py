@@ -125,9 +125,9 @@ class Background:
 class _StopSignal:
     """A stop signal for one thread, which waits for it on a socket rather than a lock.
 
-    Since 3.13, Python keeps a table of threads that wait on locks. Servers such as uWSGI fork
-    without running Python's fork hooks, and the child may crash or hang if that table still lists
-    one of the parent's threads.
+    Python keeps a table of threads that wait on locks. Servers such as uWSGI fork without running
+    Python's fork hooks, and the child may crash or hang if that table still lists one of the
+    parent's threads.
     """
 
     def __init__(self) -> None:

@@ -35,7 +35,7 @@ def new_clock() -> Callable[[], float]:
     try:
         clock = partial(time.clock_gettime, getattr(time, name))
         clock()
-    except (AttributeError, OSError):  # for example on Windows
+    except AttributeError, OSError:  # for example on Windows
         return time.monotonic
     return clock
 

@@ -26,7 +26,7 @@ class _Unawaited:
 
     def __bool__(self) -> bool:
         if sys._getframe(1).f_globals.get("__name__") == "asyncio.base_tasks":  # noqa: SLF001 - documented
-            return True  # since Python 3.12, the `repr` of a task tests its coroutine
+            return True  # the `repr` of a task tests its coroutine
         self.close()
         raise TypeError("this call was not awaited, so it has no result to test: add `await`")
 
@@ -43,9 +43,5 @@ def must_be_awaited(function: F) -> F:
         return unawaited
 
     # Frameworks await only coroutine functions, as FastAPI does for background tasks.
-    if sys.version_info >= (3, 12):
-        inspect.markcoroutinefunction(call)
-    else:
-        code = call.__code__
-        call.__code__ = code.replace(co_flags=code.co_flags | inspect.CO_COROUTINE)
+    inspect.markcoroutinefunction(call)
     return cast("F", functools.update_wrapper(call, function))

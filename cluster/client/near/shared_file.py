@@ -119,7 +119,7 @@ class SharedFile:
         self._lockers.clear()
         try:
             return self._lockers.setdefault(host.process_id(), self._in_use[0].reopen())
-        except (IndexError, OSError):  # closed, out of descriptors, or running as another user
+        except IndexError, OSError:  # closed, out of descriptors, or running as another user
             return None
 
     def close(self) -> None:
@@ -161,7 +161,7 @@ def _gil_holding_fcntl() -> Callable[[int, int, bytes], object]:
 
         libc = ctypes.PyDLL(None, use_errno=True)
         function = getattr(libc, "fcntl64", None) or libc.fcntl  # `_FLOCK` has 64-bit offsets
-    except (ImportError, OSError, AttributeError):
+    except ImportError, OSError, AttributeError:
         return fcntl.fcntl
     function.argtypes = ctypes.c_int, ctypes.c_int  # the third argument is variadic
 

@@ -3,8 +3,8 @@
 Records are bytes objects (see `record`). A 16-byte key with a 100-byte value therefore takes about
 266 bytes, the garbage collector has nothing to follow, and a merge is one comparison. There are
 many small dicts rather than one large one, so a resize moves about a thousand entries instead of a
-million. (Up to Python 3.13, the collector does not track such dicts. From 3.14 on it does, so a
-process with a large table calls `gc.freeze` after building the empty table.)
+million. The collector would still visit these dicts, so a process with a large table calls
+`gc.freeze` after building the empty table.
 
 **Expiry** needs no index. Readers detect expired records with `record.is_visible`, so the table
 only has to free their values. A sweep scans one partition, replaces expired records with markers

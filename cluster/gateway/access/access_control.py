@@ -177,7 +177,7 @@ class Principal:
         """Whether an operation is allowed now."""
         try:
             self.check(scopes, keys)
-        except (Unauthorized, Forbidden):
+        except Unauthorized, Forbidden:
             return False
         return True
 

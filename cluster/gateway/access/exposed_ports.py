@@ -63,6 +63,6 @@ async def _is_loopback(address: str) -> bool:
     """Whether a listener at this address would bind only loopback addresses."""
     try:
         found = await trio.socket.getaddrinfo(*parse_address(address), type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return False  # the name may resolve by the time that the port is opened
     return all(is_local(format_address(str(place[0]), 0)) for *_, place in found)

@@ -193,7 +193,7 @@ class Arrivals:
             received, is_closed = _first_bytes(arrival.stream)
             if is_closed and self._refuse_if_due(arrival, received, now):
                 return True
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             return True
         arrival.stream.put_back(received)
         return False

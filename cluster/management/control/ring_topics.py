@@ -186,5 +186,5 @@ def _weights(given: Arguments) -> dict[str, float | None]:
             name: None if weight is None else float(weight)
             for name, weight in given.pairs("weights").items()
         }
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise InvalidValue(f"{given.topic}: weights must be numbers, such as n1=2.0") from None

@@ -52,7 +52,7 @@ async def is_known(request: Request, access_control: AccessControl) -> bool:
         return access_control.authority.accepts_anonymous()
     try:
         await principal_of_request(request, access_control)
-    except (Unauthorized, Overloaded, Unavailable):
+    except Unauthorized, Overloaded, Unavailable:
         return False
     return True
 

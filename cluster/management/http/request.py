@@ -73,7 +73,7 @@ async def arguments_of(request: Request, bytes_max: int = ARGUMENTS_BYTES_MAX) -
         body = await body_of(request, bytes_max)
         given = json.loads(body or b"{}", parse_constant=_no_number, object_pairs_hook=_by_name)
         json.dumps(given, ensure_ascii=False).encode()  # lone surrogates cannot be sent back
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         given = None
     if not isinstance(given, dict):
         raise InvalidValue('the body of a POST must be a JSON object, such as {"name": "value"}')

@@ -141,7 +141,7 @@ def as_json(packed: bytes) -> bytes | None:
         _reader(packed).skip()  # as in `checked`
         value = unpacked(packed, lambda _name, content: content)
         return json.dumps(value, ensure_ascii=False, allow_nan=False).encode()
-    except (TypeError, ValueError, RecursionError, msgpack.UnpackException):
+    except TypeError, ValueError, RecursionError, msgpack.UnpackException:
         return None
 
 

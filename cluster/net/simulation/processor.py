@@ -87,7 +87,7 @@ def contents_of(frame: bytes) -> Contents:
     plain = decompressed(frame)
     try:
         fields = json.loads(plain) if plain.startswith(b"[") else msgpack.unpackb(plain)
-    except (ValueError, RecursionError, msgpack.UnpackException):
+    except ValueError, RecursionError, msgpack.UnpackException:
         fields = None
     match fields:
         case [_, _, _, _, list(messages), *_]:

@@ -48,7 +48,7 @@ def read_counters(sock: socket.socket) -> TcpCounters:
     try:
         info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
         state, unacked, quiet_ms, since_ack_ms, retransmissions = _TCP_INFO.unpack(info)
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return TcpCounters()
     closed_after_ms = quiet_ms - since_ack_ms if state == _CLOSE_WAIT else inf  # a FIN is an ACK
     return TcpCounters(

@@ -44,7 +44,7 @@ def find(host: str, port: int, then: Callable[[LookupResult], None]) -> None:
     """
     try:
         places = _places(host, port, socket.AI_NUMERICHOST)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         with _lookups.lock:
             asked = _lookups.asked.setdefault((host, port), [])
             asked.append(then)

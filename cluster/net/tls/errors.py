@@ -65,7 +65,7 @@ _VERDICTS: Final[Mapping[int, str]] = {
         "needs serverAuth"
     ),
     _NO_KEY_USAGE: (
-        "its CA certificate lacks the keyUsage extension, which Python 3.13 and later require: "
+        "its CA certificate lacks the keyUsage extension, which Python requires: "
         "create a new one, or pass its file path instead of a context"
     ),
 }

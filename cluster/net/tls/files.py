@@ -92,7 +92,7 @@ def _load_authorities(context: ssl.SSLContext, path: str, option: str) -> None:
     text = _read(path, option)
     try:
         context.load_verify_locations(cadata=text)
-    except (ssl.SSLError, ValueError):
+    except ssl.SSLError, ValueError:
         raise ConfigError(f"{option}: {path} holds no certificates in PEM form") from None
 
 

@@ -88,7 +88,7 @@ class TlsSession:
                 pieces.append(piece)
         except ssl.SSLWantReadError:
             pass  # the rest of the record has not arrived yet
-        except (ssl.SSLZeroReturnError, ssl.SSLEOFError):
+        except ssl.SSLZeroReturnError, ssl.SSLEOFError:
             self.has_ended = True  # the application protocol detects truncation
         except ssl.SSLError as error:
             raise TlsFailed(why_not(error)) from None

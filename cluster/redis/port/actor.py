@@ -341,7 +341,7 @@ class RedisActor(Behaviour[ToRedisPort]):
                 outcome = "refused"
                 return
             await self._converse(kind, stranger, stream)
-        except* (trio.BrokenResourceError, trio.ClosedResourceError):
+        except* trio.BrokenResourceError, trio.ClosedResourceError:
             outcome = "lost"
         except* TlsFailed as failed:
             outcome = "refused"

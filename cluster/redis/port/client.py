@@ -161,7 +161,7 @@ class RespClient:
                     await self.authenticate(*self._credentials)
             except Unavailable:
                 pass  # the next command asks again
-            except (CommandError, Overloaded):
+            except CommandError, Overloaded:
                 self._credentials = None  # commands are refused from now on
 
     def _has_expired(self) -> bool:

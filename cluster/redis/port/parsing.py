@@ -220,7 +220,7 @@ class RequestParser:
                     written.append(self._write(tuple(words)))
                     commands.append(words)
             whole = b"".join(written)
-        except (TypeError, self._error):
+        except TypeError, self._error:
             whole = b""
         if whole == data:
             return commands, len(data)

@@ -95,7 +95,7 @@ def states_of(content: bytes) -> tuple[Moment, Portion]:
     if "state" in moment_fields:
         try:
             SavedReplicas.from_row(moment_fields["state"][0])
-        except (LookupError, TypeError, ValueError):
+        except LookupError, TypeError, ValueError:
             raise InvalidEntryError("the states of replicas are rows of four fields") from None
     return Moment(**moment_fields), Portion(**lists)
 

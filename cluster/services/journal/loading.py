@@ -189,7 +189,7 @@ def segment_of(number: int, data: Stored) -> Segment:
         head = head_of(first.content) if isinstance(first, JournalFrame) else None
     except NewerFormatError as error:
         raise ConfigError(f"--data-dir: segment {number} of the journal: {error}") from None
-    except (NotASegmentError, InvalidEntryError):
+    except NotASegmentError, InvalidEntryError:
         head = None
     return Segment(number, data, head if head is None or head.number == number else None)
 

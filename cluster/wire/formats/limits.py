@@ -1,20 +1,15 @@
 """Frame limits, and detection of compression support; see `frame_compression`."""
 
-import sys
 from functools import cache
 from importlib.util import find_spec
-from typing import Final
 
 import attrs
-
-HAS_ZSTD: Final = sys.version_info >= (3, 14)
-"""Whether this version of Python includes zstandard."""
 
 
 @cache
 def offered() -> str:
     """Return the compression format that this process supports: "zstd", or "" for none."""
-    return "zstd" if HAS_ZSTD or find_spec("zstandard") is not None else ""
+    return "zstd" if find_spec("_zstd") else ""  # Python can be built without it
 
 
 @attrs.frozen(kw_only=True)

@@ -80,7 +80,7 @@ def find_replicas(stateful_set: str) -> int | None:
             headers={"Authorization": f"Bearer {token}"},
         )
         trust = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
-        # The authorities of MicroK8s and older EKS lack a key usage, which Python 3.13 requires
+        # The authorities of MicroK8s and older EKS lack a key usage, which Python requires
         trust.verify_flags &= ~ssl.VERIFY_X509_STRICT
         no_proxy = urllib.request.ProxyHandler({})  # a proxy of https_proxy is outside the cluster
         opener = urllib.request.build_opener(no_proxy, urllib.request.HTTPSHandler(context=trust))

@@ -124,21 +124,14 @@ def with_uvloop(coroutine):
     return sys.modules["uvloop"].run(coroutine)
 
 
-def with_main_loop(coroutine):
-    return asyncio.get_event_loop().run_until_complete(coroutine)
-
-
 def with_unclosed_loop(coroutine):
     return asyncio.new_event_loop().run_until_complete(coroutine)
 
 
-@pytest.mark.filterwarnings("ignore:There is no current event loop")
-@pytest.mark.parametrize("start", [with_runner, with_uvloop, with_main_loop, with_unclosed_loop])
+@pytest.mark.parametrize("start", [with_runner, with_uvloop, with_unclosed_loop])
 def test_other_ways_to_run_a_loop(start):
     if start is with_uvloop:
         pytest.importorskip("uvloop")
-    if start is with_main_loop and sys.version_info >= (3, 14):
-        pytest.skip("Python no longer creates a loop on demand")
 
     async def main():
         return await asyncio.sleep(600, asyncio.get_running_loop())

@@ -131,7 +131,7 @@ def test_a_forked_process_knows_what_its_parent_has_learnt(town):
 
 
 def test_no_thread_looks_after_connections_at_the_moment_of_a_fork(town):
-    """Python 3.12 and later warn if a process with several threads forks."""
+    """Python warns if a process with several threads forks."""
     before = idle_threads()
     with connect(*town.addresses, timeout=PATIENCE_S) as cache:
         blocking._pause_watches()  # as before a fork
@@ -186,7 +186,7 @@ def test_an_interrupted_start_leaves_one_thread_that_ends(monkeypatch):
 
 
 def test_the_thread_does_not_wait_on_a_lock():
-    """With Python 3.13 or newer, a child that uWSGI forks meanwhile could crash."""
+    """A child that uWSGI forks meanwhile could crash."""
     before, watch = set(idle_threads()), IdleWatch(lambda: 1.0)
     watch.start()
     (thread,) = set(idle_threads()) - before

@@ -328,8 +328,6 @@ class TestFigures:
             return sum(map(gc.is_tracked, reachable(table)))
 
         table = filled(10_000)
-        tracked = 1024 if sys.version_info >= (3, 14) else 0  # from 3.14 on every dict is tracked
-        assert sum(map(gc.is_tracked, table._partitions)) == tracked
         assert tracked_objects(table) < tracked_objects(filled(5_000)) + 100
 
     def test_no_call_takes_as_long_as_moving_one_large_dict(self):

@@ -127,7 +127,7 @@ async def test_every_topic_asks_who_it_is(who):
                 await node.control.answer_to(principal, topic, arguments, 1)
             except (Unauthorized, Forbidden) as error:
                 refused = type(error)
-            except (ClusterError, NoSuchActor):
+            except ClusterError, NoSuchActor:
                 refused = None  # it was let in, and asked something that this fake has not
             expected = None
             if not who:

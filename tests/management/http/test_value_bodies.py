@@ -73,7 +73,7 @@ def is_readable(body):
     """
     try:
         msgpack.unpackb(body, strict_map_key=False)
-    except (ValueError, TypeError, msgpack.UnpackException):
+    except ValueError, TypeError, msgpack.UnpackException:
         return False
     return True
 

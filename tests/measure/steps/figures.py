@@ -31,8 +31,8 @@ NODE_OPTIONS = ("--resp", "127.0.0.1:0", "--memory-max", "256MB")
 
 def why_incomparable():
     """Why counts differ here from those of CI; empty if they do not."""
-    if (sys.platform, sys.implementation.cache_tag) != ("linux", "cpython-311"):
-        return "the figures are those of CPython 3.11 on Linux"
+    if (sys.platform, sys.implementation.cache_tag) != ("linux", "cpython-315"):
+        return "the figures are those of CPython 3.15 on Linux"
     pinned = (ROOT / ".ci" / "constraints.txt").read_text().split()
     for name in ("attrs", "outcome", "trio"):
         if f"{name}=={version(name)}" not in pinned:

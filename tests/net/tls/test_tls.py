@@ -188,7 +188,7 @@ async def test_an_authority_that_does_not_say_what_its_key_is_for(tmp_path):
     assert await meet(certificates, ClientTrust(files.ca)) == ("", [], [()])
     told, _ = await refused(certificates, strict(files.ca))
     assert told.endswith(
-        "its CA certificate lacks the keyUsage extension, which Python 3.13 and later require: "
+        "its CA certificate lacks the keyUsage extension, which Python requires: "
         "create a new one, or pass its file path instead of a context"
     )
 

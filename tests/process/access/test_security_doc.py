@@ -120,7 +120,7 @@ async def test_files_are_read_again_and_half_a_file_changes_nothing(tmp_path):
             try:
                 async with connect(node.ws, token=tokens[name], timeout=PATIENCE_S) as cache:
                     await cache.set("k", 1)
-            except (Timeout, Unauthorized):  # Timeout: it was cut off while a slow machine wrote
+            except Timeout, Unauthorized:  # Timeout: it was cut off while a slow machine wrote
                 return False
             return True
 

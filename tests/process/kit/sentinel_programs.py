@@ -23,7 +23,7 @@ def repeated(function, *arguments):
     for _ in range(ATTEMPTS):
         try:
             return function(*arguments)
-        except (redis.ConnectionError, redis.TimeoutError):
+        except redis.ConnectionError, redis.TimeoutError:
             continue
     raise AssertionError("the client finds no node")
 

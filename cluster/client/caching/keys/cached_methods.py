@@ -115,8 +115,6 @@ class CachedMethod(_StandIn):
         function = _target_of(self)
         if instance is None:
             return function
-        if instance is owner:  # how `classmethod` calls this before Python 3.13
-            return MethodType(function, instance)
         return _BoundMethod(function, instance)
 
 

@@ -146,8 +146,8 @@ def _parts_of(value: Any) -> Iterable[Any]:
 def _closure_of(function: FunctionType) -> Iterator[Any]:
     """Yield the values that a function uses from enclosing scopes.
 
-    Since Python 3.14, class annotations are computed by a function. Its closure holds the whole
-    class namespace, including bookkeeping attributes, but it reads only the names in its code.
+    Class annotations are computed by a function. Its closure holds the whole class namespace,
+    including bookkeeping attributes, but it reads only the names in its code.
     """
     code = function.__code__
     for variable, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):

@@ -98,7 +98,7 @@ def _compared_fields(kind: Any) -> list[str]:
 def _text_of_number(number: Any) -> str:
     try:
         rounded = float(number)
-    except (OverflowError, TypeError, ValueError):  # too large, complex, or a signalling NaN
+    except OverflowError, TypeError, ValueError:  # too large, complex, or a signalling NaN
         return "inf"
     if not math.isfinite(rounded):
         return repr(abs(rounded))

@@ -1,7 +1,7 @@
 """Reads the parameters of a cached function, and removes the ignored ones from its calls."""
 
 import inspect
-import sys
+from annotationlib import Format
 from collections.abc import Callable, Collection, Iterator
 from inspect import Parameter, Signature
 from typing import Any, Final
@@ -142,12 +142,9 @@ def _is_alike(one: Signature, other: Signature) -> bool:
 
 def signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -> Signature:
     """Return a signature without evaluating annotations, which may name classes defined later."""
-    options: dict[str, Any] = {"follow_wrapped": follow_wrapped}
-    if sys.version_info >= (3, 14):
-        import annotationlib  # noqa: PLC0415 - earlier releases of Python lack it
-
-        options["annotation_format"] = annotationlib.Format.STRING
     try:
-        return inspect.signature(function, **options)
+        return inspect.signature(
+            function, follow_wrapped=follow_wrapped, annotation_format=Format.STRING
+        )
     except ValueError:  # not implemented in Python
         return _ANY

@@ -86,7 +86,7 @@ class ResultCodec(LoadCodec):
         """Encode a result as a plain value if that is lossless, and otherwise as a tree."""
         try:
             body = super().encode(values, value, bytes_max)
-        except (InvalidValue, CopyDiffers):
+        except InvalidValue, CopyDiffers:
             if values.has_serializer:  # it may encrypt, so it must never be bypassed
                 raise
         else:
@@ -191,7 +191,7 @@ def _as_invalid_value(what: str) -> Iterator[None]:
     """Convert errors caused by stored data or the program's classes to `InvalidValue`."""
     try:
         yield
-    except (InvalidValue, CopyDiffers):
+    except InvalidValue, CopyDiffers:
         raise
     except Exception as error:
         if is_of_signal_handler(error):

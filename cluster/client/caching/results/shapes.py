@@ -7,8 +7,8 @@ code, except for the names that initialisers use, and defaults, which may differ
 import dataclasses
 import enum
 import inspect
-import sys
 import typing
+from annotationlib import Format, get_annotations
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from types import MemberDescriptorType, UnionType
@@ -97,16 +97,12 @@ def slots_of(kind: type) -> list[MemberDescriptorType]:
 
 def annotations_of(owner: Any) -> Mapping[str, Any]:
     """Return a class's or function's annotations, as strings if they cannot be evaluated."""
-    if sys.version_info >= (3, 14):
-        import annotationlib  # noqa: PLC0415 - earlier releases of Python lack it
-
-        try:
-            return annotationlib.get_annotations(owner)
-        except Exception as error:  # annotations may use names that only type checkers know
-            if is_of_signal_handler(error):
-                raise
-            return annotationlib.get_annotations(owner, format=annotationlib.Format.STRING)
-    return inspect.get_annotations(owner)
+    try:
+        return get_annotations(owner)
+    except Exception as error:  # annotations may use names that only type checkers know
+        if is_of_signal_handler(error):
+            raise
+        return get_annotations(owner, format=Format.STRING)
 
 
 def _is_of_pydantic(kind: type) -> bool:

@@ -118,7 +118,7 @@ def zone_name_of(time: dt.datetime | dt.time) -> str:
 def _are_equal(one: Any, other: Any) -> bool:
     try:
         return bool(one == other)
-    except (TypeError, ValueError, ArithmeticError, AttributeError, RuntimeError):
+    except TypeError, ValueError, ArithmeticError, AttributeError, RuntimeError:
         return False  # for example arrays, which are then compared by state
 
 

@@ -131,7 +131,7 @@ def _as_python(record: bytes) -> str | None:
     """A msgpack value as Python writes it, for those that JSON lacks; None if it is damaged."""
     try:
         return repr(displayed_value(rec.value_of(record)))
-    except (InvalidValue, RecursionError):
+    except InvalidValue, RecursionError:
         return None
 
 

@@ -150,7 +150,7 @@ class _AsgiCalls:
             return {"type": "http.disconnect"}
         try:
             piece = await self._exchange.receive()
-        except (BodyBroken, Disconnected):
+        except BodyBroken, Disconnected:
             self._is_body_over = True
             return {"type": "http.disconnect"}
         self._is_body_over = piece is None

@@ -384,7 +384,7 @@ def long_double_in(string: bytes, error: str) -> Decimal:
         raise no_float(string, error)
     try:
         number = Decimal(string.decode("ascii"))
-    except (InvalidOperation, ValueError):
+    except InvalidOperation, ValueError:
         raise no_float(string, error) from None
     if number.is_nan():
         raise CommandError(error)

@@ -224,7 +224,7 @@ def collection_of(body: bytes) -> Collection:
         found = msgpack.unpackb(
             data, list_hook=refuse_nested, object_hook=refuse_nested, ext_hook=refuse_nested
         )
-    except (ValueError, msgpack.OutOfData):
+    except ValueError, msgpack.OutOfData:
         raise NoCollectionError("it is damaged, or has other values than Redis does") from None
     types = set(map(type, found.values())) if type(found) is dict else None
     # All values of a dict need the same type, so none may remain after this `pop`.

@@ -397,7 +397,6 @@ def test_a_generic_alias_leads_to_the_classes_in_its_value():
     assert in_another_process(either[int], [1]) == [1]
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are evaluated at once")
 def test_annotations_that_python_cannot_evaluate_do_no_harm():
     source = "def items(user: Unknown, limit: int[0] = 1) -> list[Item | Unknown]: ...\n"
     shop = module_of(source + DATACLASS)
@@ -478,7 +477,6 @@ def test_rows_are_kept_if_each_has_a_class_of_its_own_as_in_the_manual_of_sqlite
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(sys.version_info >= (3, 14), reason="pydantic 1 does not support it")
 def test_models_of_pydantic_1_are_kept():
     source = "import pydantic.v1\nclass Item(pydantic.v1.BaseModel):\n a: int = 1\n b: int = 2\n"
     old, new = (module_of(each).Item for each in (source, source + " c: int = 3"))

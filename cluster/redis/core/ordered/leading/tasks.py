@@ -20,7 +20,7 @@ def tag_of(push: list[bytes]) -> int:
         return 0
     try:
         return hash_of(str(json.loads(push[-1])["properties"]["delivery_tag"]).encode())
-    except (ValueError, LookupError, TypeError, RecursionError):
+    except ValueError, LookupError, TypeError, RecursionError:
         return 0
 
 
