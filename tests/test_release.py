@@ -1,13 +1,21 @@
-"""`.ci/release` builds only from a tag that matches the version and the changelog."""
+"""A release has tested dependencies, and a tag that matches the version and the changelog."""
 
 import shutil
 import subprocess
 import tomllib
+from itertools import chain
 from pathlib import Path
 
 import pytest
 
 SCRIPT = Path(__file__).parents[1] / ".ci" / "release"
+
+
+def test_ci_installs_the_oldest_versions_that_the_package_accepts():
+    project = tomllib.loads((SCRIPT.parents[1] / "pyproject.toml").read_text())["project"]
+    required = chain(project["dependencies"], *project["optional-dependencies"].values())
+    oldest = {each.partition(",")[0].replace(">=", "==") for each in required}
+    assert oldest - set(SCRIPT.with_name("constraints.txt").read_text().split()) == set()
 
 
 @pytest.fixture

@@ -3,7 +3,7 @@
 import math
 from bisect import bisect_left
 from collections.abc import Iterable
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol
 
 _REACHES_S: Final = (0.02, 0.5, 20.0)
 
@@ -20,10 +20,7 @@ class Interval(Protocol):
         """The end."""
 
 
-T = TypeVar("T", bound=Interval)
-
-
-class Intervals(Generic[T]):
+class Intervals[T: Interval]:
     """An index. Intervals are grouped by length, so that a long one does not widen all searches."""
 
     def __init__(self, intervals: Iterable[T]) -> None:

@@ -6,18 +6,15 @@ Neither an actor nor a shutdown may fail because a log line could not be written
 
 import logging
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 import attrs
 
 from actors._trace import TraceRecord
 
-T = TypeVar("T")
-
 _LOG = logging.getLogger("actors")
 
 
-class Hook(Generic[T]):
+class Hook[T]:
     """A list of callbacks."""
 
     __slots__ = ("_callbacks", "_name")

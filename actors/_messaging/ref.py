@@ -9,7 +9,7 @@ A `Recipient` is the part of an actor that senders need: its mailbox, trace reco
 """
 
 from collections.abc import Callable
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 import attrs
 import trio
@@ -22,15 +22,12 @@ from actors._messaging.mailbox import Mailbox, MailboxSpec, Overflow
 from actors._messaging.reply import Askable, Reply
 from actors._trace import TraceLog
 
-M_contra = TypeVar("M_contra", contravariant=True)
-R = TypeVar("R")
-
 HandleNow: TypeAlias = Callable[[Envelope, str], None]
 
 ASK_TIMEOUT_S: Final = 5.0
 
 
-class Ref(Generic[M_contra]):
+class Ref[M]:
     """An actor's unique reference, valid across restarts.
 
     In the sending methods, `chain` is the trace id. `cause` defaults to the id of the message that
@@ -46,14 +43,14 @@ class Ref(Generic[M_contra]):
     def __repr__(self) -> str:
         return f"Ref({self.path})"
 
-    def tell(self, message: M_contra, *, cause: int = 0, chain: int = 0) -> bool:
+    def tell(self, message: M, *, cause: int = 0, chain: int = 0) -> bool:
         """Send a message without waiting.
 
         Return False if the mailbox rejects it, or if the actor has terminated (a dead letter).
         """
         return self._recipient.post(message, cause, chain)
 
-    def hand_over(self, message: M_contra, *, cause: int = 0, chain: int = 0) -> bool:
+    def hand_over(self, message: M, *, cause: int = 0, chain: int = 0) -> bool:
         """Like `tell`, but an idle `never_waits` actor handles the message immediately.
 
         The handler runs in the caller's task, which saves an event loop iteration. Ordering,
@@ -70,13 +67,13 @@ class Ref(Generic[M_contra]):
         handle_now((message, trace.new_id(), cause, chain, trace.clock(), None, weight), "send")
         return True
 
-    def tell_control(self, message: M_contra, *, cause: int = 0, chain: int = 0) -> bool:
+    def tell_control(self, message: M, *, cause: int = 0, chain: int = 0) -> bool:
         """Send on the unbounded control lane, ahead of user messages. Use only for rare events."""
         return self._recipient.post_control(message, cause or ACTIVE.get().cause, chain)
 
-    async def ask(
+    async def ask[R](
         self,
-        request: Askable[M_contra, R],
+        request: Askable[M, R],
         *,
         timeout_s: float = ASK_TIMEOUT_S,
         cause: int = 0,
@@ -107,7 +104,7 @@ class Ref(Generic[M_contra]):
             asker.waiting_on.remove(asked)
             asker.answered_at = asked.trace.clock()
 
-    async def offer(self, message: M_contra, *, cause: int = 0, chain: int = 0) -> None:
+    async def offer(self, message: M, *, cause: int = 0, chain: int = 0) -> None:
         """Wait for mailbox space, then send. For network readers that need backpressure.
 
         Raises:

@@ -6,18 +6,14 @@ channel.
 """
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, Self
 
 import trio
 
 from actors._errors import ActorStopped, AskError, AskFailed, AskTimeout
 
-R = TypeVar("R")
-M_co = TypeVar("M_co", covariant=True)
-R_co = TypeVar("R_co", covariant=True)
 
-
-class Request(Generic[R]):
+class Request[R]:
     """Base class of messages for `ask`. `R` gives type checkers the answer's type."""
 
     __slots__ = ()
@@ -27,16 +23,16 @@ class Request(Generic[R]):
         def _with_answer(self) -> tuple[Self, R]: ...
 
 
-class Askable(Protocol[M_co, R_co]):
+class Askable[M, R](Protocol):
     """The annotation for a `Request` of type `M` with an answer of type `R`.
 
     Type checkers use it to reject unsupported requests.
     """
 
-    def _with_answer(self) -> tuple[M_co, R_co]: ...
+    def _with_answer(self) -> tuple[M, R]: ...
 
 
-class Reply(Generic[R]):
+class Reply[R]:
     """The reply slot that `Context.answer_later` returns.
 
     Attributes:

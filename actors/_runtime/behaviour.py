@@ -6,18 +6,16 @@ as a shared dict, would survive the restart.
 """
 
 from collections.abc import Awaitable
-from typing import ClassVar, Final, Generic, TypeVar
+from typing import ClassVar, Final
 
 from actors._runtime.context import Context
 from actors._runtime.incarnation import Incarnation
 from actors._runtime.specs import RestartLimits, Settled
 
-M = TypeVar("M")
-
 BATCH_S: Final = 0.002
 
 
-class Behaviour(Generic[M]):
+class Behaviour[M]:
     """An actor's code and state for one incarnation.
 
     Methods run in the actor's own task, unless `never_waits` is set.

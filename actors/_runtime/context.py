@@ -8,7 +8,7 @@ started the task.
 import random
 from collections.abc import Awaitable, Callable, Hashable, Iterable
 from functools import partial
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 
 from actors._errors import NotAnAsk
 from actors._messaging.current_actor import ACTIVE, origin
@@ -19,12 +19,8 @@ from actors._runtime.outcome import Outcome
 from actors._runtime.specs import ChildSpec
 from actors._runtime.system import ActorSystem
 
-M_contra = TypeVar("M_contra", contravariant=True)
-R = TypeVar("R")
-T = TypeVar("T")
 
-
-class Context(Generic[M_contra]):
+class Context[M]:
     """An incarnation's interface to the runtime.
 
     Attributes:
@@ -45,7 +41,7 @@ class Context(Generic[M_contra]):
         self._trace = cell.trace
         self.now: Callable[[], float] = cell.trace.clock
         self.path = cell.path
-        self.ref: Ref[M_contra] = cell.ref
+        self.ref: Ref[M] = cell.ref
         self.incarnation = cell.incarnation
 
     @property
@@ -71,11 +67,11 @@ class Context(Generic[M_contra]):
 
     # Sending.
 
-    def tell(self, ref: Ref[T], message: T, *, chain: int | None = None) -> bool:
+    def tell[T](self, ref: Ref[T], message: T, *, chain: int | None = None) -> bool:
         """Like `Ref.tell`, but `chain` defaults to the current trace id."""
         return ref.tell(message, chain=self.chain if chain is None else chain)
 
-    async def ask(
+    async def ask[T, R](
         self, ref: Ref[T], request: Askable[T, R], *, timeout_s: float = ASK_TIMEOUT_S
     ) -> R:
         """Like `Ref.ask`, but with the current trace id.
@@ -92,14 +88,14 @@ class Context(Generic[M_contra]):
 
     # Answering.
 
-    def answer(self, _request: Request[R], value: R, /) -> None:
+    def answer[R](self, _request: Request[R], value: R, /) -> None:
         """Answer the current request. The first argument only lets type checkers verify `value`.
 
         Raises `NotAnAsk` unless an answer is pending.
         """
         self.reply(value)
 
-    def answer_later(self, _request: Request[R], /) -> Reply[R]:
+    def answer_later[R](self, _request: Request[R], /) -> Reply[R]:
         """Defer the answer, and return its reply slot. Raises like `answer`.
 
         The ask fails if the incarnation ends first.
@@ -131,7 +127,7 @@ class Context(Generic[M_contra]):
 
     # Timers, helpers, watches.
 
-    def set_timer(self, key: Hashable, delay_s: float, message: M_contra) -> None:
+    def set_timer(self, key: Hashable, delay_s: float, message: M) -> None:
         """Send this actor a message after a delay, on the control lane.
 
         Reusing a key replaces the earlier timer, even if that timer's message is already queued.
@@ -144,11 +140,11 @@ class Context(Generic[M_contra]):
         """Cancel a timer, even if its message is queued."""
         self._cell.system.timers.cancel(self._cell, key)
 
-    def start_task(
+    def start_task[T](
         self,
         fn: Callable[..., Awaitable[T]],
         *args: object,
-        then: Callable[[Outcome[T]], M_contra] | None = None,
+        then: Callable[[Outcome[T]], M] | None = None,
         name: str | None = None,
     ) -> None:
         """Run `fn(*args)` as a helper task, which is cancelled when the incarnation ends.
@@ -159,7 +155,7 @@ class Context(Generic[M_contra]):
         label = name or str(getattr(fn, "__name__", "helper"))
         self._incarnation.start_task(partial(fn, *args), then, label)
 
-    def watch(self, ref: Ref[Any], message: M_contra) -> None:
+    def watch(self, ref: Ref[Any], message: M) -> None:
         """Receive `message` once `ref` has terminated. Restarts do not count."""
         self._cell.watch(ref._recipient, message, *origin())  # noqa: SLF001  # same package
 

@@ -10,7 +10,7 @@ children gracefully. An actor that exceeds its grace period is cancelled.
 
 import math
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import trio
 
@@ -33,8 +33,6 @@ from actors._runtime.specs import (
     awaitable_of,
 )
 from actors._runtime.supervisor import Supervisor
-
-T = TypeVar("T")
 
 BATCH: Final = 64
 _ONE_BATCH: Final = range(BATCH)
@@ -328,7 +326,7 @@ class Incarnation:
 
     # The operations behind `Context`.
 
-    def start_task(
+    def start_task[T](
         self, fn: Callable[[], Awaitable[T]], then: Callable[[Outcome[T]], Any] | None, name: str
     ) -> None:
         """Start a helper task, which is cancelled when the incarnation ends."""
@@ -339,7 +337,7 @@ class Incarnation:
             self._run_helper, active, fn, then, name=f"{self.cell.path}#{name}"
         )
 
-    async def _run_helper(
+    async def _run_helper[T](
         self,
         active: Active,
         fn: Callable[[], Awaitable[T]],

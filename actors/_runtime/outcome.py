@@ -1,15 +1,12 @@
 """The result of a helper task, which its actor receives in a message."""
 
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
 
 import attrs
 
-T = TypeVar("T")
-
 
 @attrs.frozen
-class Outcome(Generic[T]):
+class Outcome[T]:
     """A helper task's return value or exception."""
 
     value: T | None = None
@@ -27,7 +24,7 @@ class Outcome(Generic[T]):
         return self.value  # type: ignore[return-value]  # without an error it is a T
 
 
-async def outcome_of(fn: Callable[[], Awaitable[T]]) -> Outcome[T]:
+async def outcome_of[T](fn: Callable[[], Awaitable[T]]) -> Outcome[T]:
     """Await `fn`, and return its value or exception as an `Outcome`."""
     try:
         return Outcome(value=await fn())

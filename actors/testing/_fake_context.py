@@ -4,7 +4,7 @@ import contextlib
 import math
 import random
 from collections.abc import Awaitable, Callable, Hashable, Iterator
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import attrs
 
@@ -17,10 +17,6 @@ from actors._runtime.outcome import Outcome
 from actors._runtime.specs import ChildSpec
 from actors._runtime.system import ActorSystem
 from actors._trace import Record, TraceLog
-
-M = TypeVar("M")
-R = TypeVar("R")
-T = TypeVar("T")
 
 
 class HarnessError(AssertionError):
@@ -93,7 +89,7 @@ class FakeRef(Ref[Any]):
         self._world.told.append(Told(self.path, message, chain, control=True))
         return True
 
-    async def ask(
+    async def ask[R](
         self,
         request: Askable[Any, R],
         *,
@@ -174,7 +170,7 @@ class World:
         })  # fmt: skip
 
 
-class FakeContext(Context[M]):
+class FakeContext[M](Context[M]):
     """A context that sends, answers and traces normally, and records calls that need a system."""
 
     __slots__ = ("_world",)
@@ -213,7 +209,7 @@ class FakeContext(Context[M]):
         """Cancel the timer with this key, if there is one."""
         self._world.timers.pop(key, None)
 
-    def start_task(
+    def start_task[T](
         self,
         fn: Callable[..., Awaitable[T]],
         *args: object,

@@ -7,7 +7,7 @@ Asks get the answer that was set up with `on_ask`.
 
 import random
 from collections.abc import Awaitable, Callable, Hashable, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from actors._errors import NoReply
 from actors._runtime.behaviour import Behaviour
@@ -23,10 +23,8 @@ from actors.testing._fake_context import (
     World,
 )
 
-M = TypeVar("M")
 
-
-class Harness(Generic[M]):
+class Harness[M]:
     """Runs one behaviour step by step.
 
     Attributes:

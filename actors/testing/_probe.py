@@ -2,7 +2,7 @@
 
 import contextlib
 from collections.abc import AsyncIterator, Callable
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import trio
 
@@ -14,12 +14,10 @@ from actors._runtime.context import Context
 from actors._runtime.specs import ChildSpec
 from actors._runtime.system import ActorSystem
 
-M = TypeVar("M")
-
 PATIENCE_S: Final = 5.0
 
 
-class Probe(Generic[M]):
+class Probe[M]:
     """An actor that records its messages across restarts."""
 
     def __init__(self, answer: Callable[[M], object] | None = None) -> None:

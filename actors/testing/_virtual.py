@@ -19,7 +19,7 @@ import threading
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from types import FrameType
-from typing import Any, Final, ParamSpec, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import attrs
 import trio
@@ -27,9 +27,6 @@ import trio
 from actors.testing._scheduler import seeded_scheduler
 from actors.testing._signals import PostponedSignals, postponed_signals
 from actors.testing._stuck import describe_tasks
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 HORIZON_S: Final = 3600.0
 INTERRUPTED_S: Final = 60.0  # virtual time allowed for cleanup after Ctrl-C
@@ -288,7 +285,7 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
             raise self.failure  # some tasks ignore cancellation, so abort trio's loop
 
 
-def run_virtual(
+def run_virtual[R](
     async_fn: Callable[..., Awaitable[R]],
     *args: object,
     seed: int = 0,
@@ -328,7 +325,7 @@ def _is_interrupt(error: BaseException) -> bool:
     return isinstance(error, BaseExceptionGroup) and error.subgroup(KeyboardInterrupt) is not None
 
 
-async def _guarded(
+async def _guarded[R](
     clock: VirtualClock,
     signals: PostponedSignals,
     async_fn: Callable[..., Awaitable[R]],
@@ -348,7 +345,7 @@ async def _guarded(
     return result
 
 
-def virtual(
+def virtual[**P](
     *, seed: int = 0, horizon_s: float = HORIZON_S
 ) -> Callable[[Callable[P, Awaitable[None]]], Callable[P, None]]:
     """Decorate an async test to run with `run_virtual`."""

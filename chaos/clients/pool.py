@@ -2,18 +2,16 @@
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from cluster.errors import Unavailable
-
-ClientT = TypeVar("ClientT")
 
 
 class PoolEmpty(Unavailable):
     """All connections of a pool are in use, so nothing was sent."""
 
 
-class ClientPool(Generic[ClientT]):
+class ClientPool[ClientT]:
     """Lends clients, the last returned one first, and creates them when all are in use.
 
     Args:

@@ -9,7 +9,7 @@ equal input gives equal output.
 
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from chaos.history.operations import Operation, OperationOutcome
 from chaos.history.result import Flow
@@ -17,8 +17,6 @@ from chaos.history.violation import CONVERGENCE, Violation
 
 OPERATIONS_MAX: Final = 12_000
 FLOWS_MAX: Final = 12_000
-
-T = TypeVar("T")
 
 
 def choose_violations(violations: Sequence[Violation], limit: int) -> list[Violation]:
@@ -60,7 +58,7 @@ def choose_operations(
     return [each for each in operations if each.number in chosen]
 
 
-def thinned(items: Sequence[T], limit: int) -> list[T]:
+def thinned[T](items: Sequence[T], limit: int) -> list[T]:
     """Return at most `limit` of the items, spread evenly, including the first."""
     if limit <= 0:
         return []

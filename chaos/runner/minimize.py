@@ -2,15 +2,13 @@
 
 import math
 from collections.abc import Callable, Sequence
-from typing import Final, TypeVar
-
-PartT = TypeVar("PartT")
+from typing import Final
 
 RUNS_MAX: Final = 80
 """The maximum number of runs that callers spend on shrinking one failure."""
 
 
-def minimize(
+def minimize[PartT](
     parts: Sequence[PartT], fails: Callable[[tuple[PartT, ...]], bool]
 ) -> tuple[PartT, ...]:
     """Return a few of the parts that still fail; no single one of them can be left out.

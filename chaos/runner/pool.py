@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable, Generator
 from multiprocessing.connection import Connection, wait
 from multiprocessing.context import SpawnProcess
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import attrs
 
@@ -25,8 +25,6 @@ from cluster.unix import IS_UNIX, require_unix
 if IS_UNIX:
     import resource
 
-TaskT = TypeVar("TaskT")
-DoneT = TypeVar("DoneT")
 
 HASH_SEED: Final = "PYTHONHASHSEED"
 SLOWER_MAX: Final = 10.0
@@ -47,14 +45,14 @@ class Lost:
 
 
 @attrs.define(eq=False)
-class _Worker(Generic[TaskT]):
+class _Worker[TaskT]:
     process: SpawnProcess
     pipe: "Connection[Any, Any]"
     task: TaskT | None = None
     patience_s: float = 0.0
 
 
-class Pool(Generic[TaskT, DoneT]):
+class Pool[TaskT, DoneT]:
     """Runs a function on tasks in processes. Function, tasks and results must be picklable."""
 
     def __init__(
@@ -85,9 +83,7 @@ class Pool(Generic[TaskT, DoneT]):
         self._is_fresh: Final = bool(fresh_by)
         self._context: Final[Any] = multiprocessing.get_context(fresh_by or "spawn")
 
-    def run(
-        self, next_task: Callable[[], TaskT | None]
-    ) -> Generator[tuple[TaskT, DoneT | Lost], None, None]:
+    def run(self, next_task: Callable[[], TaskT | None]) -> Generator[tuple[TaskT, DoneT | Lost]]:
         """Yield every task with its result, in the order in which they end.
 
         Args:

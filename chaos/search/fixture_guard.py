@@ -86,7 +86,7 @@ class _Hooks:
     """The pytest plugin that ends guards, and reports their refusals."""
 
     @pytest.hookimpl(hookwrapper=True)
-    def pytest_fixture_setup(self, request: pytest.FixtureRequest) -> Generator[None, None, None]:
+    def pytest_fixture_setup(self, request: pytest.FixtureRequest) -> Generator[None]:
         guard, later = _current(), list[FixtureGuard]()
         is_shared = guard is not None and request.scope != "function"
         if is_shared:  # finalizers run in reverse order, so these two enclose the fixture's own

@@ -10,7 +10,7 @@ The nodes have timers of their own, so a scenario that waits for ever is no dead
 
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import combinations
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -29,8 +29,6 @@ from cluster.core.storage.record import expiry_of, has_value
 from cluster.services.messages.peers import GetMembers
 from cluster.services.messages.replicator import GetReplicatorStatistics
 from cluster.services.replicator.replicator import Replicator
-
-T = TypeVar("T")
 
 PERIOD_S: Final = 1.0
 ANSWER_S: Final = 0.25
@@ -241,7 +239,7 @@ def _gauges(life: Life) -> dict[str, float]:
     }
 
 
-def behaviour_of(life: Life, actor: str, kind: type[T]) -> T | None:
+def behaviour_of[T](life: Life, actor: str, kind: type[T]) -> T | None:
     """Return the code and state of an actor; None if it does not run."""
     try:
         cell = life.node.system.cell(actor)

@@ -4,7 +4,7 @@ import socket
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from math import inf
-from typing import Final, TypeVar
+from typing import Final
 
 import attrs
 
@@ -59,8 +59,6 @@ from cluster.services.ring_automation.automation import RING_TENDER, RingAutomat
 CONTROL_MAILBOX: Final = MailboxSpec(capacity=16_384)
 REQUEST_VALUES: Final = 256
 """The Redis request size limit always allows at least this many values of maximum size."""
-
-C = TypeVar("C", HttpDataClient, OwnDriver)
 
 
 @attrs.frozen(kw_only=True)
@@ -174,7 +172,9 @@ def _members(wiring: Wiring) -> Callable[[], Awaitable[Members]]:
     return lambda: ask(peers, GetMembers(), timeout_s)
 
 
-def _own_client(kind: type[C], wiring: Wiring, gateway: GatewayParts) -> C:
+def _own_client[C: (HttpDataClient, OwnDriver)](
+    kind: type[C], wiring: Wiring, gateway: GatewayParts
+) -> C:
     return kind(
         gateway.bind,
         wiring.config.request_timeout_s,

@@ -10,7 +10,7 @@ import random
 import socket
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import trio
 
@@ -71,8 +71,6 @@ from cluster.services.messages.replicator import WaitIdle
 from cluster.services.messages.ring_keeper import WaitRingHeard
 from cluster.services.running_time import move_on_after_running
 from cluster.services.vocabulary import VOCABULARY, Decision
-
-M = TypeVar("M")
 
 DRAIN_TIMEOUT_S: Final = 3.0
 REDIS_TIMEOUT_S: Final = 5.0
@@ -360,7 +358,9 @@ class Node:
                 if each.state == STATE_ALIVE and each.id in hints.targets:
                     await self._stop_step(hint_queue, WaitDrained(each.id), HINTS_TIMEOUT_S)
 
-    async def _stop_step(self, actor: Ref[M], request: Askable[M, None], timeout_s: float) -> bool:
+    async def _stop_step[M](
+        self, actor: Ref[M], request: Askable[M, None], timeout_s: float
+    ) -> bool:
         """Ask an actor to perform one shutdown step. Returns whether it completed in time."""
         try:
             why = f"no answer from {actor.path} within {timeout_s:g} s"

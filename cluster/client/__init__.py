@@ -14,37 +14,11 @@ A pure state `machine` decides which node to ask, what to retry and when to give
 of their services.
 """
 
-from importlib import import_module
-from typing import TYPE_CHECKING, Any, Final
-
-if TYPE_CHECKING:
-    from cluster.client.entry import Consistency, Entry, Stamp
-    from cluster.client.methods.cache import Cache
-    from cluster.client.methods.lock import Lock
-    from cluster.client.near.options import Near
-    from cluster.client.trio import connect
+# Most programs need only one of the clients, and no trio.
+lazy from cluster.client.entry import Consistency, Entry, Stamp
+lazy from cluster.client.methods.cache import Cache
+lazy from cluster.client.methods.lock import Lock
+lazy from cluster.client.near.options import Near
+lazy from cluster.client.trio import connect
 
 __all__ = ["Cache", "Consistency", "Entry", "Lock", "Near", "Stamp", "connect"]
-
-_HOMES: Final = {
-    "Cache": "methods.cache",
-    "Consistency": "entry",
-    "Entry": "entry",
-    "Lock": "methods.lock",
-    "Near": "near.options",
-    "Stamp": "entry",
-    "connect": "trio",
-}
-
-
-def __getattr__(name: str) -> Any:
-    """Import parts of the client lazily, since most programs do not need trio."""
-    if name not in _HOMES:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    home = import_module(f"{__name__}.{_HOMES[name]}")
-    value = globals()[name] = getattr(home, name)
-    return value
-
-
-def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})

@@ -25,9 +25,7 @@ from typing import (
     Concatenate,
     Final,
     NoReturn,
-    ParamSpec,
     Self,
-    TypeVar,
     overload,
 )
 
@@ -64,12 +62,8 @@ if TYPE_CHECKING:
 
 __all__ = ["Cache", "Consistency", "Entry", "Lock", "Near", "Stamp", "connect"]
 
-P = ParamSpec("P")
-R = TypeVar("R")
-T = TypeVar("T")
 
-
-def _plain(
+def _plain[**P, R](
     method: Callable[Concatenate[_cache.Cache, P], Coroutine[Any, Any, R]],
 ) -> Callable[Concatenate["Cache", P], R]:
     """Return the blocking version of an async method, which needs no `must_be_awaited`."""
@@ -103,7 +97,7 @@ class _Block(AbstractContextManager[Lock]):
     ) -> bool | None:
         return self._do(_exit(self._block, kind, error, trace))
 
-    def _do(self, step: Coroutine[Any, Any, T]) -> T:
+    def _do[T](self, step: Coroutine[Any, Any, T]) -> T:
         """Enter or exit the block, and close it if a signal handler raises meanwhile."""
         try:
             return result_of(step)
@@ -112,7 +106,7 @@ class _Block(AbstractContextManager[Lock]):
             raise
 
 
-class _Items(Iterator[T]):
+class _Items[T](Iterator[T]):
     """A blocking iterator over an async one that never suspends."""
 
     def __init__(self, cache: "Cache", items: AsyncIterator[T]) -> None:
@@ -250,7 +244,7 @@ class Cache:
         """
         return _Block(self, self._session.lock(name, ttl, timeout=timeout))
 
-    def get_or_load(
+    def get_or_load[T](
         self,
         key: Key,
         loader: Callable[[], T],

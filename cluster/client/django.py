@@ -17,7 +17,7 @@ Every key begins with `KEY_PREFIX` and a colon, and `clear` deletes all keys wit
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import nullcontext, suppress
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from asgiref.sync import sync_to_async
 from django.conf import settings
@@ -58,7 +58,6 @@ if TYPE_CHECKING:
 
 __all__ = ["Cache"]
 
-R = TypeVar("R")
 
 _ABSENT: Final = object()
 _OUTAGE: Final = (*PASSING, NodeFailed)
@@ -458,7 +457,7 @@ class Cache(BaseCache):
         seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
         return None if seconds is None else max(0, seconds_of(seconds))
 
-    def _call_tolerantly(
+    def _call_tolerantly[R](
         self,
         call: Callable[[], R],
         instead: R,

@@ -19,7 +19,7 @@ raised: nodes never evict a counter, and refuse new ones when there is no memory
 import sys
 from collections.abc import Callable, Coroutine
 from functools import lru_cache, partial
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, overload
 
 import attrs
 
@@ -46,8 +46,6 @@ __all__ = ["Hit", "RateLimit"]
 if TYPE_CHECKING:
     from cluster.client import blocking
 
-H = TypeVar("H")
-"""The return type of `hit`: a `Hit`, or an awaitable of one."""
 
 TIMEOUT_S: Final = 0.5
 """Seconds that a hit may wait for the cluster, unless `timeout` is given."""
@@ -102,7 +100,7 @@ class Hit(_Uses):
             return object.__getattribute__(self, name)
 
 
-class RateLimit(Generic[H]):
+class RateLimit[H]:
     """A limit on hits per time window for each user, address or other subject.
 
     Args:

@@ -21,7 +21,7 @@ from contextlib import suppress
 from functools import cache
 from importlib import import_module
 from types import ModuleType
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 import msgpack
 
@@ -32,9 +32,6 @@ from cluster.core.types import KEY_BYTES_MAX, MS_PER_S, bad_key_length
 from cluster.core.values import Consistency
 from cluster.errors import InvalidKey, InvalidValue, ProtocolError
 from cluster.plugins import Serializer
-
-K = TypeVar("K", str, bytes, str | bytes)
-V = TypeVar("V")
 
 Key = str | bytes
 """A `str` is encoded as UTF-8, so "a" and b"a" are the same key."""
@@ -135,7 +132,7 @@ def encode_prefix(prefix: Key, name: str = "a prefix") -> bytes:
         raise InvalidKey(f"{name} must be a valid key or empty: {error}") from None
 
 
-def keys_of_batch(method: str, keys: Iterable[K]) -> list[K]:
+def keys_of_batch[K: (str, bytes, str | bytes)](method: str, keys: Iterable[K]) -> list[K]:
     """Return the keys that were given to a batch method, as a list.
 
     Raises:
@@ -154,7 +151,9 @@ def keys_of_batch(method: str, keys: Iterable[K]) -> list[K]:
     return list(keys)
 
 
-def pairs_of_batch(method: str, items: Mapping[K, V]) -> Mapping[K, V]:
+def pairs_of_batch[K: (str, bytes, str | bytes), V](
+    method: str, items: Mapping[K, V]
+) -> Mapping[K, V]:
     """Check that a batch method was given a mapping, and return it.
 
     Raises:

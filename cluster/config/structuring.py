@@ -6,7 +6,7 @@ commands have few options, and use `option_table.resolve`, since cattrs takes 20
 
 from collections.abc import Iterator, Mapping
 from itertools import islice
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import attrs
 from cattrs import Converter
@@ -18,13 +18,11 @@ from cluster.errors import ConfigError
 from cluster.parsing.converter import strict_converter
 from cluster.parsing.option_table import Option, Written, options_of, similar
 
-C = TypeVar("C")
-
 MISTAKES_MAX: Final = 5
 """Most errors that are reported at once."""
 
 
-def structured(kind: type[C], written: Mapping[str, Written]) -> C:
+def structured[C](kind: type[C], written: Mapping[str, Written]) -> C:
     """Create an instance of `kind` from written values by key; missing ones get their defaults.
 
     Raises:

@@ -6,7 +6,7 @@ fast sample lowers it, but it rises only if all samples are slow.
 
 from collections import deque
 from collections.abc import Sequence
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 NEAR_S: Final = 0.01
 """Shorter round trips count as distance 0, so that load spreads across the zones of one region."""
@@ -38,10 +38,7 @@ class _Located(Protocol):
     distance_s: float
 
 
-_Node = TypeVar("_Node", bound=_Located)
-
-
-def nearest(nodes: Sequence[_Node], count: int = 1) -> list[_Node]:
+def nearest[Node: _Located](nodes: Sequence[Node], count: int = 1) -> list[Node]:
     """Return the `count` nearest nodes and all that are about as near, in the given order."""
     limit_s = max(sorted(node.distance_s for node in nodes)[:count], default=0.0)
     return [node for node in nodes if node.distance_s <= SIMILAR_RATIO * limit_s]

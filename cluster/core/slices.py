@@ -1,15 +1,12 @@
 """Splits long-running work into slices, so that the event loop can run in between."""
 
 from collections.abc import Generator
-from typing import TypeAlias, TypeVar
 
-T = TypeVar("T")
-
-Steps: TypeAlias = Generator[None, None, T]
+type Steps[T] = Generator[None, None, T]
 """A generator that yields after about every millisecond of work, and then returns its result."""
 
 
-def run_all(steps: Steps[T]) -> T:
+def run_all[T](steps: Steps[T]) -> T:
     """Run all slices without a pause, and return the result."""
     while True:
         try:

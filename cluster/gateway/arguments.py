@@ -7,7 +7,7 @@ message is one line that names the topic and the argument.
 import base64
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
-from typing import Annotated, Any, Final, TypeAlias, TypeVar
+from typing import Annotated, Any, Final, TypeAlias
 
 import attrs
 
@@ -18,8 +18,6 @@ from cluster.core.types import CoreError, check_key
 from cluster.errors import Forbidden, InvalidKey, InvalidValue
 from cluster.parsing.converter import FieldError, exact, strict_converter, structure
 
-N = TypeVar("N", int, float)
-T = TypeVar("T")
 Name: TypeAlias = Annotated[str, "not empty"]
 
 ARGUMENT_CHARS_MAX: Final = 8192
@@ -125,14 +123,16 @@ class Arguments:
         what = "an object, or a string such as a=1,b=2"
         return self._converted(name, value, dict[Name, Any], what)
 
-    def _within(self, name: str, default: N, kind: type[N], bounds: tuple[N, N], what: str) -> N:
+    def _within[N: (int, float)](
+        self, name: str, default: N, kind: type[N], bounds: tuple[N, N], what: str
+    ) -> N:
         given = self.given.get(name, default)
         with suppress(ValueError, OverflowError):
             if bounds[0] <= (number := structure(_CONVERTER, given, kind)) <= bounds[1]:
                 return number
         raise InvalidValue(f"{self.topic}: {name} must be {what}, not {given!r:.40}")
 
-    def _converted(self, name: str, value: Any, kind: type[T], what: str) -> T:
+    def _converted[T](self, name: str, value: Any, kind: type[T], what: str) -> T:
         """Convert a value to a type, or refuse it with a message that says what is expected."""
         try:
             return structure(_CONVERTER, value, kind)
@@ -159,7 +159,7 @@ def _text(value: Any, kind: Any) -> str:
     return text
 
 
-def _as_number(value: Any, kind: type[N]) -> N:
+def _as_number[N: (int, float)](value: Any, kind: type[N]) -> N:
     return exact(kind(value) if type(value) in (str, int) else value, kind)
 
 

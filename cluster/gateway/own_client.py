@@ -11,7 +11,7 @@ the node cannot reach. A write to such a member would time out with an unknown o
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from math import inf
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import trio
 
@@ -26,13 +26,11 @@ from cluster.environment import Environment
 from cluster.errors import ClusterError, Unavailable
 from cluster.services.messages.peers import STATE_ALIVE, Members
 
-C = TypeVar("C")
-
 LOOKED_AT_ONCE: Final = 16
 """The number of keys that `look_at` reads at a time."""
 
 
-class _Connected(Generic[C]):
+class _Connected[C]:
     """A client that connects on first use. `run` must be running in another task.
 
     Args:
@@ -192,7 +190,7 @@ class ClientStore:
         level = Consistency.QUORUM
         return await self._by_client(lambda until: ReadOperation(level, until, [*keys]), len(keys))
 
-    async def look_at(self, keys: Sequence[bytes]) -> AsyncGenerator[tuple[bytes, Any], None]:
+    async def look_at(self, keys: Sequence[bytes]) -> AsyncGenerator[tuple[bytes, Any]]:
         """Yield each key with its record or None. Batches are small, since values may be large.
 
         Raises:

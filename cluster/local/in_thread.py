@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from fnmatch import fnmatchcase
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self
 
 import attrs
 
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from cluster.assembly.boots import ProgramFaults
     from cluster.local.node_thread import NodeThread
 
-T = TypeVar("T")
 
 _DEFAULTS: Final = {"node_id": "local", "bind": FREE_PORT, "http": "off"}
 
@@ -152,7 +151,7 @@ class ThreadNode:
         fault = self._call(partial(self._faults.table.add, rule))
         return partial(self._call, fault.stop)
 
-    def _call(self, function: Callable[[], T]) -> T:
+    def _call[T](self, function: Callable[[], T]) -> T:
         """Call a function in the node's thread, or here if the node is stopped."""
         self._check_process()
         return function() if self._thread is None else self._thread.call(function)

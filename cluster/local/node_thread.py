@@ -5,7 +5,7 @@ import os
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import Future
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 from loguru import logger
@@ -17,8 +17,6 @@ from cluster.environment import MachineClock
 from cluster.errors import ClusterError, NodeFailed
 from cluster.process.descriptors import current_budget
 from cluster.process.otlp import check_exporter
-
-T = TypeVar("T")
 
 START_TIMEOUT_S: Final = 120.0
 END_TIMEOUT_S: Final = 60.0
@@ -51,7 +49,7 @@ class NodeThread(threading.Thread):
         """Return when the node serves, or raise why it does not."""
         self._wait(self._serves, "find its cluster")
 
-    def call(self, function: Callable[[], T]) -> T:
+    def call[T](self, function: Callable[[], T]) -> T:
         """Call a function in the node's event loop, or here if that has ended."""
         assert self._token is not None, "the node has listened"
         result = Future[T]()

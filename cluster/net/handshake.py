@@ -9,7 +9,7 @@ connection is used afterwards.
 
 from collections.abc import Awaitable, Callable
 from functools import lru_cache
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
 import trio
 
@@ -22,8 +22,6 @@ from cluster.wire.codec import Codec, CodecName, codec_of
 from cluster.wire.credentials import Credential
 from cluster.wire.formats.limits import FrameLimits
 from cluster.wire.handshake import Challenge, Hello, Proof, Reject, Welcome
-
-T = TypeVar("T")
 
 Judge: TypeAlias = Callable[[Hello], Welcome | Reject]
 Doubt: TypeAlias = Callable[[Hello], Awaitable[Reject | None]]
@@ -133,7 +131,7 @@ async def accept_handshake(
     raise ConnectionLost(f"{connection.remote} did not send Hello within {timeout_s:g} s")
 
 
-async def _expected(connection: Connection, codec: Codec, frame: bytes, kind: type[T]) -> T:
+async def _expected[T](connection: Connection, codec: Codec, frame: bytes, kind: type[T]) -> T:
     """Decode the single message of a frame.
 
     Raises:

@@ -14,7 +14,7 @@ import enum
 import math
 from collections.abc import Callable, Mapping
 from itertools import count
-from typing import Any, Final, TypeVar, get_args, get_origin
+from typing import Any, Final, get_args, get_origin
 
 import attrs
 from cattrs import Converter, transform_error
@@ -25,8 +25,6 @@ from cattrs.errors import (
     IterableValidationNote,
 )
 from cattrs.gen import make_dict_structure_fn, override
-
-T = TypeVar("T")
 
 SHOWN_CHARS: Final = 80
 """Characters that a message shows of a received key or value."""
@@ -40,7 +38,7 @@ class _WrongTypeError(FieldError):
     expected = ""
 
 
-def structure(
+def structure[T](
     converter: Converter, value: Any, kind: type[T], forms: Mapping[str, str] | None = None
 ) -> T:
     """Make an object of a class of plain data. `forms` says how people write each type, by name.
@@ -105,7 +103,7 @@ _PLAIN.register_unstructure_hook(float, lambda value: value if math.isfinite(val
 # --------------------------------------------------------------------------- hooks
 
 
-def exact(value: Any, kind: type[T]) -> T:
+def exact[T](value: Any, kind: type[T]) -> T:
     """Return the value if it has exactly this type."""
     if type(value) is not kind:
         raise unexpected(value, kind.__name__)

@@ -15,15 +15,12 @@ import functools
 import importlib.metadata
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Final, NoReturn, TypeAlias, TypeVar
+from typing import Any, Final, NoReturn, TypeAlias
 
 import attrs
 
 from cluster.errors import ConfigError
 from cluster.parsing.values import between, duration_ms, duration_s, size_bytes, truth, whole
-
-C = TypeVar("C")
-N = TypeVar("N", int, float)
 
 ENVIRONMENT_PREFIX: Final = "HYPERCACHE_"
 DISTRIBUTION: Final = "hypercache-cluster"
@@ -150,7 +147,7 @@ def switch(name: str, help: str) -> Any:  # noqa: A002 - as above
     return option(name, truth, "", "false", help, switch=True)
 
 
-def _ranged(parse: Callable[[str], N], metavar: str) -> Callable[..., Any]:
+def _ranged[N: (int, float)](parse: Callable[[str], N], metavar: str) -> Callable[..., Any]:
     """Return a function that makes options for one kind of quantity with bounds.
 
     The bounds are written like the value.
@@ -242,7 +239,7 @@ def written(
     return found
 
 
-def resolve(kind: type[C], flags: Mapping[str, Any], environment: Mapping[str, str]) -> C:
+def resolve[C](kind: type[C], flags: Mapping[str, Any], environment: Mapping[str, str]) -> C:
     """Return the options of a client command; see `written`.
 
     Raises:

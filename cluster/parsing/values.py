@@ -12,12 +12,7 @@ import math
 import os
 import re
 from collections.abc import Callable, Iterable, Mapping
-from typing import Final, TypeVar
-
-S = TypeVar("S")
-T = TypeVar("T")
-E = TypeVar("E", bound=enum.Enum)
-N = TypeVar("N", int, float)
+from typing import Final
 
 NAME_LENGTH_MAX: Final = 64
 PORT_MAX: Final = 65_535
@@ -126,7 +121,7 @@ def number(text: str) -> float:
     return value
 
 
-def between(parse: Callable[[str], N], low: str, high: str) -> Callable[[str], N]:
+def between[N: (int, float)](parse: Callable[[str], N], low: str, high: str) -> Callable[[str], N]:
     """Limit `parse` to a range; the two bounds are written like the value."""
 
     def bounded(text: str) -> N:
@@ -146,7 +141,7 @@ def power_of_two(text: str) -> int:
     return value
 
 
-def _known(values: Mapping[str, T], words: Iterable[str]) -> Callable[[str], T]:
+def _known[T](values: Mapping[str, T], words: Iterable[str]) -> Callable[[str], T]:
     """Return a parser for a few words in small or large letters; an error lists `words`."""
 
     def parse(text: str) -> T:
@@ -162,7 +157,7 @@ def one_of(*words: str, **others: str) -> Callable[[str], str]:
     return _known({word: word for word in words} | others, words)
 
 
-def choice(kind: type[E]) -> Callable[[str], E]:
+def choice[E: enum.Enum](kind: type[E]) -> Callable[[str], E]:
     """Return a parser for the names of an enumeration's members."""
     return _known({each.name.lower(): each for each in kind}, [each.name for each in kind])
 
@@ -174,7 +169,7 @@ _TRUTHS: Final = {
 truth: Final = _known(_TRUTHS, ("true", "false"))
 
 
-def either(words: Mapping[str, S], parse: Callable[[str], T]) -> Callable[[str], S | T]:
+def either[S, T](words: Mapping[str, S], parse: Callable[[str], T]) -> Callable[[str], S | T]:
     """Return a parser for some words with their values; all other texts go to `parse`."""
     return lambda text: words[text.lower()] if text.lower() in words else parse(text)
 

@@ -1,9 +1,9 @@
 """The garbage collector of a node process: which objects it skips, when it runs, and for how long.
 
 Records are bytes in dicts that the node creates as it starts, so the collector has to visit only
-the requests under way. Objects that exist before the node starts, or that it creates until it serves,
-live as long as the process. They are frozen, so that no full collection visits them again: the
-first one would take 12 ms while clients wait.
+the requests under way. Objects that exist before the node starts, or that it creates until it
+serves, live as long as the process. They are frozen, so that no full collection visits them again:
+the first one would take 12 ms while clients wait.
 
 This concerns the process. Simulated nodes share one, and do not use this module.
 """

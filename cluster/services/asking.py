@@ -1,18 +1,15 @@
 """Sends requests to local actors and translates failures into public error types."""
 
-from typing import Final, TypeVar
+from typing import Final
 
 from actors import Askable, AskError, AskFailed, AskRefused, AskTimeout, Ref
 from cluster.core.types import CoreError
 from cluster.errors import ClusterError, InternalError, InvalidValue, Overloaded, Timeout
 
-M = TypeVar("M")
-R = TypeVar("R")
-
 RETRY_AFTER_S: Final = 1.0
 
 
-async def ask(actor: Ref[M], request: Askable[M, R], timeout_s: float) -> R:
+async def ask[M, R](actor: Ref[M], request: Askable[M, R], timeout_s: float) -> R:
     """Send a request to a local actor and return its answer.
 
     Raises:

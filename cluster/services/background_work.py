@@ -1,20 +1,18 @@
 """Runs long computations in slices, pausing between them so that the node stays responsive."""
 
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 import trio.lowlevel
 
 from cluster.core.slices import Steps
 
-T = TypeVar("T")
-
 PAUSE_FACTOR: Final = 4.0
 """The pause after each step, as a multiple of the step's duration. All nodes compute a new ring at
 the same time, so each must leave most of its CPU time to clients."""
 
 
-async def run_in_slices(steps: Steps[T]) -> T:
+async def run_in_slices[T](steps: Steps[T]) -> T:
     """Run the steps to completion, pausing after each one, and return their result."""
     while True:
         began_s = trio.current_time()

@@ -1,13 +1,11 @@
 """The actors that have subscribed to ring and membership changes."""
 
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from actors import Ref
 
-News = TypeVar("News")
 
-
-class Subscribers(Generic[News]):
+class Subscribers[News]:
     """The receivers of one kind of message.
 
     The list belongs to the node and holds only refs. If actors subscribed by message instead, a

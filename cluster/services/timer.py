@@ -1,17 +1,15 @@
 """A reschedulable timer. A node's actors set all their timers through it."""
 
 from collections.abc import Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from actors import Context
-
-M = TypeVar("M")
 
 AT_ONCE_S: Final = 0.0
 """A delay that just lets other tasks run first."""
 
 
-class Timer(Generic[M]):
+class Timer[M]:
     """Sends a message to its actor when it is due. Use one timer per message type.
 
     Times are in seconds on the actor's clock. The message handler must call `fired`, because `set`,

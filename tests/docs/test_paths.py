@@ -127,7 +127,10 @@ def defines(file, name):
     """Whether a module defines or exports a name."""
     forms = (
         f"def {name}(",
+        f"def {name}[",
         f"class {name}(",
+        f"class {name}[",
+        f"type {name}[",
         f"class {name}:",
         f"{name}: ",
         f"{name} = ",

@@ -6,7 +6,7 @@ their numbers when others are left out, so a selection of parts names exactly on
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import attrs
 
@@ -36,8 +36,6 @@ NEWCOMERS_MAX: Final = 2
 
 SMALL_NODES_MAX: Final = 6
 """A cluster with more nodes is large: few keys of a batch have the same owners."""
-
-PartT = TypeVar("PartT")
 
 
 @attrs.frozen(kw_only=True)
@@ -224,7 +222,7 @@ def _number(part: PlanStep | Load) -> str:
     return str(part.number)
 
 
-def _chosen(
+def _chosen[PartT](
     parts: tuple[PartT, ...],
     wanted: tuple[str, ...] | None,
     sort: str,

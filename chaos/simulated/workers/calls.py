@@ -4,7 +4,7 @@ import asyncio
 import inspect
 from collections.abc import Awaitable, Callable
 from functools import partial, wraps
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final
 
 import attrs
 import outcome
@@ -16,13 +16,10 @@ from chaos.simulated.workers.points import AFTER_CALL, BEFORE_CALL, is_importing
 from chaos.simulated.workers.process import Process, is_failed_check
 from chaos.simulated.workers.threads import STEP_S, block_on, current_worker_thread, wait_at
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 LOSSES: Final = {BEFORE_CALL: "call", AFTER_CALL: "reply"}
 
 
-def fault_point(
+def fault_point[**P, T](
     function: Callable[P, T], /, *, error: type[Exception] | Exception = ConnectionError
 ) -> Callable[P, T]:
     """Wrap a function or mock that stands for a remote service, so that faults reach its calls.

@@ -4,7 +4,7 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -12,8 +12,6 @@ from chaos.errors import NotPossible
 from chaos.simulated.workers.patches import current_process, is_application
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.threads import current_worker_thread, on_loop
-
-T = TypeVar("T")
 
 NEEDS_ASYNCIO_RUN: Final = (
     "an async worker runs on trio: to use asyncio, pass a plain function such as "
@@ -28,7 +26,7 @@ def refuse_on_trio(process: Process) -> None:
         raise process.simulation.refuse(NotPossible(NEEDS_ASYNCIO_RUN))
 
 
-def in_trio(function: Callable[[], Awaitable[T]]) -> "asyncio.Future[T]":
+def in_trio[T](function: Callable[[], Awaitable[T]]) -> "asyncio.Future[T]":
     """Run a trio function in the calling worker's process, and return a future of its event loop.
 
     Cancelling the future cancels the function. Functions start in the order of these calls, and

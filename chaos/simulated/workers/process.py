@@ -14,7 +14,7 @@ import traceback
 from collections.abc import Awaitable, Callable, Hashable
 from contextlib import ExitStack
 from contextvars import Context, ContextVar
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import attrs
 import trio
@@ -28,8 +28,6 @@ from chaos.world import World
 from cluster.client.drivers.on_trio import TrioDriver
 from cluster.client.near.shared_table import PlainMemory
 from cluster.environment import SimulatedEnvironment, random_stream
-
-T = TypeVar("T")
 
 POINTS_KEPT: Final = 20_000
 DRIVER_TASKS: Final = f"{TrioDriver.__module__}.{TrioDriver.__qualname__}."
@@ -45,7 +43,7 @@ class LocalState:
 
     _locals: dict[Hashable, Any] = attrs.field(factory=dict, init=False, repr=False)
 
-    def local(self, key: Hashable, create: Callable[[], T]) -> T:
+    def local[T](self, key: Hashable, create: Callable[[], T]) -> T:
         """Return this scope's own instance of something, creating it on first use."""
         if key not in self._locals:
             self._locals[key] = create()

@@ -22,7 +22,7 @@ from contextlib import suppress
 from contextvars import Context
 from functools import partial
 from queue import Empty, SimpleQueue
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import attrs
 import outcome
@@ -32,8 +32,6 @@ from chaos.errors import NotPossible
 from chaos.simulated.workers.points import Point, format_stack, is_importing
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.watchdog import TICK_S, Hung, WorkerHung, interrupt
-
-T = TypeVar("T")
 
 STEP_S: Final = 0.001
 """The shortest sleep, so that virtual time advances in a polling loop."""
@@ -267,7 +265,7 @@ def current_worker_thread() -> WorkerThread | None:
     return _running.get(threading.get_ident())
 
 
-def unsimulated(function: Callable[..., T], *arguments: Any) -> T:
+def unsimulated[T](function: Callable[..., T], *arguments: Any) -> T:
     """Call a function as if outside any worker, so that its locks and waits are real."""
     if (thread := _running.pop(threading.get_ident(), None)) is None:
         return Context().run(function, *arguments)  # the context names a task's process

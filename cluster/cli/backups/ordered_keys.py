@@ -18,7 +18,7 @@ TIMEOUT_S: Final = 30.0
 
 async def ordered_parts(
     control: Control, prefix: bytes, retry: Retry, warn: Callable[[str], Any]
-) -> AsyncGenerator[ExportPart, None]:
+) -> AsyncGenerator[ExportPart]:
     """Yield the keys whose names have a prefix; report a damaged database, and mark it incomplete.
 
     Raises:

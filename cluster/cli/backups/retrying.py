@@ -1,13 +1,11 @@
 """Repeats a step of long work while the cluster does not answer, for instance during a restart."""
 
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import trio
 
 from cluster.errors import ClusterError, Draining, Overloaded, Timeout, Unavailable
-
-T = TypeVar("T")
 
 PATIENCE_S: Final = 60.0
 """How long a step is repeated before the work ends with its error."""
@@ -17,7 +15,7 @@ PAUSE_S: Final = 1.0
 class Retry(Protocol):
     """Executes a step, which must have the same result if it is repeated."""
 
-    async def __call__(self, step: Callable[[], Awaitable[T]]) -> T:
+    async def __call__[T](self, step: Callable[[], Awaitable[T]]) -> T:
         """Return what the step returns."""
 
 
@@ -28,7 +26,7 @@ def retrying(warn: Callable[[str], Any]) -> Retry:
         warn: called with a line about the first error of each step.
     """
 
-    async def retry(step: Callable[[], Awaitable[T]]) -> T:
+    async def retry[T](step: Callable[[], Awaitable[T]]) -> T:
         give_up_at = trio.current_time() + PATIENCE_S
         has_warned = False
         while True:

@@ -26,7 +26,7 @@ _RECURSION: Final = 4_000
 """Enough for the deepest value that msgpack reads: 1,024 levels with two calls each."""
 
 
-def write(stream: IO[AnyStr], data: AnyStr) -> None:
+def write[AnyStr: (bytes, str)](stream: IO[AnyStr], data: AnyStr) -> None:
     """Write all data immediately.
 
     Raises:

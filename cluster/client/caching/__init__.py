@@ -20,7 +20,7 @@ import functools
 import inspect
 from collections.abc import Callable, Coroutine, Iterable
 from contextlib import suppress
-from typing import Any, Final, ParamSpec, Protocol, TypeVar, cast, overload
+from typing import Any, Final, Protocol, cast, overload
 
 import attrs
 
@@ -41,8 +41,6 @@ from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue, Wr
 
 __all__ = ["CachedFunction", "cached"]
 
-P = ParamSpec("P")
-R_co = TypeVar("R_co", covariant=True)
 
 NAME_CHARS_MAX: Final = 200
 
@@ -56,7 +54,7 @@ _NEEDS_BLOCKING_CLIENT: Final = (
 )
 
 
-class CachedFunction(Protocol[P, R_co]):
+class CachedFunction[**P, R](Protocol):
     """A function whose results are cached."""
 
     key_of: Callable[..., Key]
@@ -64,7 +62,7 @@ class CachedFunction(Protocol[P, R_co]):
     __wrapped__: Callable[..., Any]
     """The undecorated function."""
 
-    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R_co:
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
         """Return the cached result of a call, or call the function."""
 
     @overload
@@ -110,18 +108,16 @@ class CachedFunction(Protocol[P, R_co]):
         self: "CachedFunction[P, Coroutine[Any, Any, Any]]",
         instance: object,
         owner: type | None = None,
-    ) -> "_AsyncMethod[R_co]": ...
+    ) -> "_AsyncMethod[R]": ...
 
     @overload
-    def __get__(
-        self, instance: object, owner: type | None = None
-    ) -> "CachedFunction[..., R_co]": ...
+    def __get__(self, instance: object, owner: type | None = None) -> "CachedFunction[..., R]": ...
 
     def __get__(self, instance: object, owner: type | None = None) -> Any:
         """Bind the function to an object, as a method."""
 
 
-class _AsyncMethod(CachedFunction[..., R_co], Protocol[R_co]):
+class _AsyncMethod[R](CachedFunction[..., R], Protocol):
     """A bound async method. With `...` parameters, type checkers cannot select an overload."""
 
     async def invalidate(self, *args: Any, **kwargs: Any) -> None: ...  # type: ignore[override]
@@ -129,7 +125,7 @@ class _AsyncMethod(CachedFunction[..., R_co], Protocol[R_co]):
     async def invalidate_all(self) -> None: ...  # type: ignore[override]
 
 
-def cached(
+def cached[**P, R](
     cache: CacheSource,
     ttl: Duration | None,
     *,
@@ -139,7 +135,7 @@ def cached(
     key: Callable[..., Key] | None = None,
     store_if: Callable[[Any], object] | None = None,
     timeout: Duration | None = None,
-) -> Callable[[Callable[P, R_co]], CachedFunction[P, R_co]]:
+) -> Callable[[Callable[P, R]], CachedFunction[P, R]]:
     """Return a decorator that caches the results of a function in the cluster.
 
     Name a result's classes in the return annotation, so that all processes can read it.
@@ -177,7 +173,7 @@ def cached(
     name = str.__str__(name) if isinstance(name, str) else name  # the value of a subclass
     options = _Options(fresh_s, refresh_s, wait_s, name, ignored, key, store_if)
 
-    def decorate(function: Callable[P, R_co]) -> CachedFunction[P, R_co]:
+    def decorate(function: Callable[P, R]) -> CachedFunction[P, R]:
         made: Any = _Results(function, cache, options)
         if made.is_async:
 
@@ -205,9 +201,9 @@ def cached(
 
         vars(call).update(key_of=made.key_of, invalidate=invalidate, invalidate_all=invalidate_all)
         if not may_be_method(function):
-            return cast("CachedFunction[P, R_co]", call)
+            return cast("CachedFunction[P, R]", call)
         vars(call)["_set_owner"] = made.set_owner
-        return cast("CachedFunction[P, R_co]", CachedMethod(call))
+        return cast("CachedFunction[P, R]", CachedMethod(call))
 
     return decorate
 

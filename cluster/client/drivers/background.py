@@ -11,11 +11,9 @@ import weakref
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from contextvars import copy_context
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from cluster.client.drivers import host
-
-R = TypeVar("R")
 
 JOIN_S: Final = 1.0
 """Seconds to wait for the client's threads when closing or forking."""
@@ -24,7 +22,7 @@ CHECK_EVERY_S: Final = 1.0
 """Maximum interval in seconds between checks of idle connections."""
 
 
-def result_of(method: Coroutine[Any, Any, R]) -> R:
+def result_of[R](method: Coroutine[Any, Any, R]) -> R:
     """Run a cache method's coroutine to completion in this thread, and return its result."""
     try:
         method.send(None)

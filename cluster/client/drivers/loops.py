@@ -8,11 +8,9 @@ import sys
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from cluster.errors import WrongContext
-
-C = TypeVar("C")
 
 
 class LoopKind(enum.Enum):
@@ -64,7 +62,7 @@ class NotConnected:
             )
 
 
-class Connecting(NotConnected, Generic[C]):
+class Connecting[C](NotConnected):
     """The return value of `connect`, for use with `async with`.
 
     Args:

@@ -7,7 +7,7 @@ after the whole step, never in between.
 import inspect
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from cluster.client.entry import Consistency, Stamp
 from cluster.client.machine.operation import AtomicOperation
@@ -20,7 +20,6 @@ from cluster.client.values import (
     AMOUNT_LIMIT,
     OMITTED,
     Duration,
-    K,
     Key,
     amount_of,
     body_of_amount,
@@ -33,8 +32,6 @@ from cluster.client.values import (
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.record import body_of, has_value, stamp_of
 from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue
-
-T = TypeVar("T")
 
 
 class AtomicCache(DataCache):
@@ -172,7 +169,7 @@ class AtomicCache(DataCache):
         return await self.incr(key, -check_amount(amount), ttl, timeout=timeout)
 
     @must_be_awaited
-    async def update(
+    async def update[T](
         self,
         key: Key,
         function: Callable[[Any], T],
@@ -265,7 +262,7 @@ class AtomicCache(DataCache):
     # ---------------------------------------------------------------- batches
 
     @must_be_awaited
-    async def add_many(
+    async def add_many[K: (str, bytes, str | bytes)](
         self,
         items: Mapping[K, Any],
         ttl: Duration | None = OMITTED,
@@ -286,7 +283,7 @@ class AtomicCache(DataCache):
         added = {key: Stamp(stamp) for key, (stamp, _) in done.items() if stamp}
         return all_or_raise("add_many", added, errors, len(keys))
 
-    async def incr_many(
+    async def incr_many[K: (str, bytes, str | bytes)](
         self,
         amounts: Mapping[K, int],
         ttl: Duration | None = OMITTED,
@@ -308,7 +305,7 @@ class AtomicCache(DataCache):
         sums = {key: self._sum(record) for key, (_, record) in done.items()}
         return all_or_raise("incr_many", sums, errors, len(keys))
 
-    async def _decide_many(
+    async def _decide_many[K: (str, bytes, str | bytes)](
         self,
         items: Mapping[K, Any],
         keys: list[bytes],
@@ -331,7 +328,7 @@ class AtomicCache(DataCache):
         assert record is not None, "a node says the sum, which is a record"
         return amount_of(record)
 
-    def _distinct(self, items: Mapping[K, Any]) -> list[bytes]:
+    def _distinct[K: (str, bytes, str | bytes)](self, items: Mapping[K, Any]) -> list[bytes]:
         """Encode keys and reject duplicates, because an atomic operation runs once per key."""
         encoded = self._encode_keys(items)
         if len(set(encoded)) != len(encoded):

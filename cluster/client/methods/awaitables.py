@@ -8,9 +8,7 @@ import inspect
 import sys
 from collections.abc import Callable, Coroutine
 from types import CoroutineType
-from typing import Any, TypeVar, cast
-
-F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
+from typing import Any, cast
 
 
 class _Unawaited:
@@ -34,7 +32,7 @@ class _Unawaited:
         return repr(self.__await__.__self__)
 
 
-def must_be_awaited(function: F) -> F:
+def must_be_awaited[F: Callable[..., Coroutine[Any, Any, Any]]](function: F) -> F:
     """Decorate an async function, so that testing the truth of a call raises `TypeError`."""
 
     def call(*args: Any, **kwargs: Any) -> _Unawaited:

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from functools import cached_property, partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, NoReturn, overload
 
 import attrs
 
@@ -46,7 +46,6 @@ if TYPE_CHECKING:
     from cluster.client.methods.loading.loads import Loads
     from cluster.client.near.near_cache import AnyNearCache
 
-T = TypeVar("T")
 
 WATCH_EVERY_S: Final = 1.0
 LOCK_TTL_S: Final = 10.0
@@ -136,7 +135,7 @@ class Cache(AtomicCache):
         return LockBlock(new_block)
 
     @must_be_awaited
-    async def get_or_load(
+    async def get_or_load[T](
         self,
         key: Key,
         loader: Callable[[], Awaitable[T]],

@@ -20,7 +20,6 @@ from cluster.client.machine.operation import (
 from cluster.client.values import (
     ConsistencyOrName,
     Duration,
-    K,
     Key,
     ValueCodec,
     check_level,
@@ -227,7 +226,7 @@ def single(outcomes: list[Any]) -> Any:
     return outcome
 
 
-def stamps_of(
+def stamps_of[K: (str, bytes, str | bytes)](
     method: str, keys: list[K], outcomes: list[Any], kind: type[Stamp] = Stamp
 ) -> dict[K, Stamp]:
     """Return each key's stamp, or raise `BatchError` if any key failed.
@@ -244,7 +243,7 @@ def stamps_of(
     return all_or_raise(method, stamps, errors, len(keys))
 
 
-def all_or_raise(
+def all_or_raise[K: (str, bytes, str | bytes)](
     method: str, results: dict[K, Any], errors: dict[K, ClusterError], asked: int
 ) -> dict[K, Any]:
     """Return the results of a batch, or raise `BatchError` if any key failed."""

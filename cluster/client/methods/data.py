@@ -20,7 +20,6 @@ from cluster.client.values import (
     OMITTED,
     ConsistencyOrName,
     Duration,
-    K,
     Key,
     chosen_ttl,
     encode_key,
@@ -55,7 +54,7 @@ class _DeleteStamp(Stamp):
         return Stamp, (bytes(self),)  # pickles outlive private names
 
 
-class _DeleteStamps(dict[K, Stamp]):
+class _DeleteStamps[K](dict[K, Stamp]):
     """The result of `delete_many`."""
 
     __bool__ = _has_no_truth_value
@@ -308,7 +307,7 @@ class DataCache(Calls):
     # ---------------------------------------------------------------- batches
 
     @must_be_awaited
-    async def get_many(
+    async def get_many[K: (str, bytes, str | bytes)](
         self,
         keys: Iterable[K],
         *,
@@ -329,7 +328,7 @@ class DataCache(Calls):
             found, errors = await self._read_what_misses(asked, encoded, consistency, timeout)
         return all_or_raise("get_many", found, errors, len(asked))
 
-    async def _read_many(
+    async def _read_many[K: (str, bytes, str | bytes)](
         self,
         asked: list[K],
         encoded: list[bytes],
@@ -353,7 +352,7 @@ class DataCache(Calls):
                     errors[key] = error
         return found, errors
 
-    async def _read_what_misses(
+    async def _read_what_misses[K: (str, bytes, str | bytes)](
         self,
         asked: list[K],
         encoded: list[bytes],
@@ -387,7 +386,7 @@ class DataCache(Calls):
             if value is not MISSED and value is not ABSENT
         }, errors
 
-    async def set_many(
+    async def set_many[K: (str, bytes, str | bytes)](
         self,
         items: Mapping[K, Any],
         ttl: Duration | None = OMITTED,
@@ -416,7 +415,7 @@ class DataCache(Calls):
         return stamps_of("set_many", keys, outcomes)
 
     @must_be_awaited
-    async def delete_many(
+    async def delete_many[K: (str, bytes, str | bytes)](
         self,
         keys: Iterable[K],
         *,

@@ -18,7 +18,7 @@ import hashlib
 from collections.abc import Awaitable, Callable
 from functools import partial
 from math import inf
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 from cluster.client.drivers.time_check import check_time
 from cluster.client.entry import Stamp
@@ -35,7 +35,6 @@ from cluster.errors import ClusterError, Effect, InvalidValue, Timeout, Unavaila
 
 # ruff: noqa: SLF001 - the internals of `Calls` belong to this package
 
-T = TypeVar("T")
 
 ATTEMPTS: Final = 4
 """The minimum attempts per request if a node is reachable. The last one avoids a failed node."""
@@ -262,7 +261,7 @@ def _digest(token: bytes) -> bytes:
     return hashlib.blake2b(token, digest_size=_DIGEST_BYTES).hexdigest().encode()
 
 
-async def _retried(calls: Calls, step: Callable[[], Awaitable[T]], wait_s: float = 0.0) -> T:
+async def _retried[T](calls: Calls, step: Callable[[], Awaitable[T]], wait_s: float = 0.0) -> T:
     """Run a step that is safe to repeat, and retry it after temporary errors."""
     driver, attempts, waiting = calls._driver, 0, None
     until = driver.deadline(0.0) + wait_s
@@ -277,7 +276,7 @@ async def _retried(calls: Calls, step: Callable[[], Awaitable[T]], wait_s: float
             await waiting.pause(error)
 
 
-async def _persisted(calls: Calls, step: Callable[[], Awaitable[T]]) -> T:
+async def _persisted[T](calls: Calls, step: Callable[[], Awaitable[T]]) -> T:
     """Like `_retried`, but keep trying for `RELEASE_WAIT_S` even if no node is reachable."""
     driver = calls._driver
     until = driver.deadline(RELEASE_WAIT_S)

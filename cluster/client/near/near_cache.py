@@ -23,7 +23,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from math import inf
 from sys import getsizeof
-from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 
 import attrs
 
@@ -58,9 +58,6 @@ CATCH_UP_S: Final = 0.01
 """The interval between checks for invalidations, in clients without an event loop."""
 
 
-R = TypeVar("R")
-
-
 class _Entries(Protocol):
     """The store methods that the outcome handlers need; see `NearStore`."""
 
@@ -69,10 +66,7 @@ class _Entries(Protocol):
     def distrust(self, key: bytes, now: float, /) -> None: ...
 
 
-S = TypeVar("S", bound=_Entries)
-
-
-class BaseNearCache(ABC, Generic[S]):
+class BaseNearCache[S: _Entries](ABC):
     """The base of private and shared near caches, which applies operation outcomes to entries.
 
     Args:
@@ -142,10 +136,10 @@ class BaseNearCache(ABC, Generic[S]):
     def note_clear(self, prefix: bytes, /) -> None:
         """Stop serving keys that a `clear` skipped because another client had deleted them."""
 
-    def join(self) -> None:
+    def join(self) -> None:  # noqa: B027 - optional
         """Subscribe to the session's invalidations, if this cache uses them."""
 
-    def close(self) -> None:
+    def close(self) -> None:  # noqa: B027 - optional
         """Release any resources outside this process."""
 
     def statistics(self) -> NearStatistics:
@@ -408,7 +402,7 @@ class NearCache(BaseNearCache[NearStore]):
 
     # ---------------------------------------------------------------- changing the store
 
-    def _change(self, what: Callable[..., R], *arguments: Any) -> R:
+    def _change[R](self, what: Callable[..., R], *arguments: Any) -> R:
         """Call `what(store, *arguments)` under the lock."""
         with self._lock:
             if self._is_changing:  # interrupted: the state is unknown

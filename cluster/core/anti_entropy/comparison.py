@@ -79,7 +79,7 @@ COMPARED: Final = frozenset({"clean", "settled", "repaired", "partial", "full"})
 
 Step: TypeAlias = list[DigestQuery] | float
 _Answered: TypeAlias = list[DigestQuery]
-_Flow: TypeAlias = Generator[Step, _Answered, None]
+_Flow: TypeAlias = Generator[Step, _Answered]
 
 
 @attrs.frozen

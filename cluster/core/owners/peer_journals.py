@@ -27,14 +27,12 @@ node's journal has no flush number.
 
 import enum
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import attrs
 
 from cluster.core.ring.ring_spec import MEMBERS_MAX
 from cluster.core.types import JOURNAL_BOOTS_MAX, NO_BOOT, BootId, NodeId
-
-_Position = TypeVar("_Position", bound=tuple[int, int])
 
 PositionRow: TypeAlias = tuple[str, int, int]
 """A node and a position of its journal."""
@@ -151,7 +149,9 @@ class PeerJournals:
             self._raise(self._legacy, node, (boot, their_ms))
         self._raise(self._compared, node, (boot, their_ms))
 
-    def _raise(self, known: dict[NodeId, _Position], node: NodeId, position: _Position) -> None:
+    def _raise[Position: tuple[int, int]](
+        self, known: dict[NodeId, Position], node: NodeId, position: Position
+    ) -> None:
         if position > known.get(node, NO_POSITION):
             known.pop(node, None)  # reinsert, so that the least recently updated node comes first
             known[node], self._rows = position, None

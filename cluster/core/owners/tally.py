@@ -5,16 +5,14 @@ it counts. It is thus never interpreted using earlier or later information about
 """
 
 from collections.abc import Collection
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from cluster.core.messages.operations import NonVoting
 from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.types import BootId, NodeId
 
-T = TypeVar("T")
 
-
-class QuorumAnswer(NamedTuple, Generic[T]):
+class QuorumAnswer[T](NamedTuple):
     """One owner's answer.
 
     Attributes:
@@ -37,7 +35,7 @@ def counts(node: NodeId, non_voting: int, joint: JointQuorum | None) -> bool:
     return joint is not None and node in joint.target and not non_voting & NonVoting.TARGET
 
 
-class QuorumTally(dict[NodeId, QuorumAnswer[T]]):
+class QuorumTally[T](dict[NodeId, QuorumAnswer[T]]):
     """Maps each owner to its answer. Insert answers only with `add`."""
 
     __slots__ = ()

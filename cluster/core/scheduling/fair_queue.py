@@ -26,7 +26,7 @@ request 200, and opening a Redis connection 800.
 """
 
 import heapq
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import attrs
 
@@ -100,10 +100,7 @@ class LinePlace:
     next_start: int = 0
 
 
-T = TypeVar("T")
-
-
-class FairLine(Generic[T]):
+class FairLine[T]:
     """The connections that are waiting for a turn, and the budget of the current cycle.
 
     This is start-time fair queueing. Each `FairAccount` gets an equal share of the work, however

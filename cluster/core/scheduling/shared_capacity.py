@@ -14,12 +14,10 @@ This module reads no clock: times are passed in.
 """
 
 from collections.abc import Callable, Hashable
-from typing import Final, Generic, TypeVar
-
-T = TypeVar("T", bound=Hashable)
+from typing import Final
 
 
-class SharedCapacity(Generic[T]):
+class SharedCapacity[T: Hashable]:
     """A limited number of slots or bytes, and their holders.
 
     Args:

@@ -13,7 +13,7 @@ arrive late or not at all. Clients expire their cached values themselves.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import attrs
 
@@ -26,8 +26,6 @@ from cluster.core.types import BITS_PER_BYTE, bytes_for_bits, hash_of, partition
 WAITING_MAX: Final = 2000
 """The maximum number of pending changes. Beyond it, clients are told that they missed some."""
 
-W = TypeVar("W")
-
 
 @attrs.define(eq=False)
 class _Follower:
@@ -37,7 +35,7 @@ class _Follower:
     """The number of the last message."""
 
 
-class KeyChanges(Generic[W]):
+class KeyChanges[W]:
     """The pending changes and the clients that follow them. `W` identifies a client.
 
     Args:

@@ -9,7 +9,7 @@ This module reads a `Registry`. The caller supplies the time.
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 import attrs
 
@@ -22,7 +22,6 @@ SAMPLES_MAX: Final = 120
 """Number of samples retained (ten minutes)."""
 
 _PREFIX: Final = "hypercache_dist_"
-_Number = TypeVar("_Number", int, float)
 
 Buckets: TypeAlias = tuple[tuple[int, int], ...]
 """A sparse histogram: (index into `SECONDS_BOUNDS`, count) for each non-empty bucket."""
@@ -266,7 +265,7 @@ def _sum_of(samples: Sequence[Sample]) -> Sample:
     )
 
 
-def _sum_of_known(values: Iterable[_Number | None]) -> _Number | None:
+def _sum_of_known[Number: (int, float)](values: Iterable[Number | None]) -> Number | None:
     known = [each for each in values if each is not None]
     return sum(known) if known else None
 

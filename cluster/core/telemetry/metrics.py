@@ -14,7 +14,7 @@ import re
 from bisect import bisect_left
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, Final, Generic, Literal, TypeAlias, TypeVar
+from typing import Any, Final, Literal, TypeAlias
 
 import attrs
 
@@ -162,11 +162,8 @@ class Histogram:
         }
 
 
-S = TypeVar("S", Counter, Gauge, Histogram)
-
-
 @attrs.define
-class MetricFamily(Generic[S]):
+class MetricFamily[S: (Counter, Gauge, Histogram)]:
     """All series of one metric name. Created by a `Registry`."""
 
     name: str
@@ -289,7 +286,7 @@ class Registry:
         """Describe everything as plain data: dicts, lists, strings and numbers."""
         return {family.name: family.snapshot() for family in self.families()}
 
-    def _family(self, family: MetricFamily[S]) -> MetricFamily[S]:
+    def _family[S: (Counter, Gauge, Histogram)](self, family: MetricFamily[S]) -> MetricFamily[S]:
         """Register a family, or return the identical existing family."""
         known: Any = self._families.get(family.name)
         if known is None:
@@ -302,7 +299,7 @@ class Registry:
         return known  # type: ignore[no-any-return]  # the kind, just compared, decides the type
 
 
-def _check(family: MetricFamily[S]) -> None:
+def _check[S: (Counter, Gauge, Histogram)](family: MetricFamily[S]) -> None:
     """Raise `ValueError` if a metric breaks the naming rules of Prometheus, or has no help."""
     name = family.name
     words = family.name.split("_")

@@ -3,7 +3,7 @@
 import base64
 import re
 from collections.abc import Callable, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import attrs
 import trio
@@ -37,8 +37,6 @@ from cluster.services.messages.replicator import (
     ScanKeys,
 )
 from cluster.services.node_context import NodeContext
-
-R = TypeVar("R")
 
 KEYS_LIMIT_DEFAULT: Final = 100
 LONG_PAGE_BYTES_MAX: Final = 1 << 20
@@ -208,7 +206,7 @@ class RecordTopics:
         leaves = await self._ask(GetDigests(partition), timeout_s)
         return {"partition": partition, "leaves": [digest_text(each) for each in leaves]}
 
-    async def _ask(self, request: Askable[ToReplicator, R], timeout_s: float) -> R:
+    async def _ask[R](self, request: Askable[ToReplicator, R], timeout_s: float) -> R:
         return await ask(self._node.refs.replicator, request, timeout_s)
 
 

@@ -3,15 +3,14 @@
 import abc
 import math
 from collections.abc import Iterable
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
-Handle = TypeVar("Handle")
 Names: TypeAlias = str | Iterable[str]
 
 MS: Final = 0.001
 
 
-class NetworkFaults(abc.ABC, Generic[Handle]):
+class NetworkFaults[Handle](abc.ABC):
     """Each method starts a fault and returns the handle that stops it."""
 
     def drop(

@@ -8,7 +8,7 @@ import random
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import cached_property, partial
 from math import inf
-from typing import Any, Final, TypeAlias, TypeVar, assert_never
+from typing import Any, Final, TypeAlias, assert_never
 
 import attrs
 import trio
@@ -136,7 +136,6 @@ class _Check:
 
 OrderedActorMessage: TypeAlias = ToOrdered | KeysListed | Refused | _Due | _Check
 _Context: TypeAlias = Context[OrderedActorMessage]
-R = TypeVar("R")
 
 
 class OrderedActor(Behaviour[OrderedActorMessage]):
@@ -564,7 +563,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
 
         self._core.common.start(answer())
 
-    def _read(self, reply: Reply[R], flow: Flow[R]) -> None:
+    def _read[R](self, reply: Reply[R], flow: Flow[R]) -> None:
         """Start a flow, and answer with its result or its failure."""
 
         def answer() -> Flow[None]:

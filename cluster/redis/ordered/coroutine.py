@@ -7,14 +7,12 @@ nothing runs at the same time, and a simulation stays deterministic.
 from collections.abc import Callable, Generator
 from queue import SimpleQueue
 from threading import Thread
-from typing import Any, TypeVar
+from typing import Any
 
 import outcome
 
-T = TypeVar("T")
 
-
-def as_coroutine(function: Callable[[Callable[[Any], None]], T]) -> Generator[Any, None, T]:
+def as_coroutine[T](function: Callable[[Callable[[Any], None]], T]) -> Generator[Any, None, T]:
     """Run a function as a generator. Its argument pauses it, and takes the value to yield."""
     yielded, may_go_on = SimpleQueue[Any](), SimpleQueue[bool]()
 

@@ -14,7 +14,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Seque
 from contextlib import aclosing
 from functools import partial
 from itertools import chain, filterfalse
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 import attrs
 import trio
@@ -43,8 +43,6 @@ from cluster.redis.port.records.key_counts import OwnerCounts
 from cluster.redis.port.records.local_requests import LocalCall
 from cluster.redis.port.records.store import RecordStore
 from cluster.services.messages.replicator import RecordPage, ScanKeys
-
-T = TypeVar("T")
 
 DATABASES: Final = 16
 PAGE_KEYS_MIN: Final = 100
@@ -177,7 +175,7 @@ class StoredKeys:
                 existing.append(key)
         return existing
 
-    def stored(self, prefix: bytes = b"") -> AsyncGenerator[list[bytes], None]:
+    def stored(self, prefix: bytes = b"") -> AsyncGenerator[list[bytes]]:
         """All keys of the cluster with a prefix, whatever their database, page by page."""
         return _all_pages(partial(self._page, prefix, list, is_exact=not prefix.startswith(PREFIX)))
 
@@ -221,7 +219,7 @@ class Keyspace(StoredKeys):
 
     def pages(
         self, database: int, identity: Identity, start: int = 0, pattern: bytes = b"*"
-    ) -> AsyncGenerator[list[bytes], None]:
+    ) -> AsyncGenerator[list[bytes]]:
         """All keys from a partition on, page by page."""
         return _all_pages(partial(self.page, database, identity, pattern=pattern), start)
 
@@ -321,7 +319,7 @@ class Keyspace(StoredKeys):
 
 async def _all_pages(
     page_at: Callable[[int, int], Awaitable[ScanResult]], start: int = 0
-) -> AsyncGenerator[list[bytes], None]:
+) -> AsyncGenerator[list[bytes]]:
     """Yield all keys in short lists. Pages begin small, since many callers want only a few."""
     count = LISTED_KEYS_MAX
     while True:
@@ -334,7 +332,7 @@ async def _all_pages(
         start, count = page.after, min(2 * count, PAGE_KEYS_MAX)
 
 
-def slices(keys: Sequence[T]) -> Iterator[Sequence[T]]:
+def slices[T](keys: Sequence[T]) -> Iterator[Sequence[T]]:
     """Parts of a list that are short enough to be handled without a pause."""
     return (keys[at : at + LISTED_AT_ONCE] for at in range(0, len(keys), LISTED_AT_ONCE))
 

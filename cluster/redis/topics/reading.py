@@ -5,7 +5,7 @@ This node remembers its commit meanwhile, and has the leader keep the pages of t
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import attrs
 import trio
@@ -22,8 +22,6 @@ from cluster.redis.core.ordered.tree import PageCache
 from cluster.redis.messages import ListDatabases, ReadHead, ReadPages, ordered_ref
 from cluster.services.asking import ask
 from cluster.services.node_context import NodeContext
-
-T = TypeVar("T")
 
 KEEP_S: Final = 20.0
 KEEP_AGAIN_S: Final = 5.0
@@ -167,7 +165,7 @@ class OrderedTopics:
             del self._exports[next(iter(self._exports))]
         return name
 
-    async def at_last_commit(
+    async def at_last_commit[T](
         self, database: int, read: Callable[[Snapshot], Loading[T]], timeout_s: float
     ) -> T:
         """Read a database. A page that is gone was freed, unless the next commit needs it, too."""
@@ -186,7 +184,7 @@ class OrderedTopics:
                 gone.add(page_id)
         raise Unavailable(f"ordered database {database} changes faster than this node reads it")
 
-    async def _loaded(
+    async def _loaded[T](
         self, database: int, cache: PageCache, loading: Loading[T], timeout_s: float
     ) -> T:
         """Load the pages that a read asks for, and return its result."""

@@ -7,7 +7,7 @@ that a later release can add some.
 import re
 from collections.abc import Mapping
 from operator import attrgetter
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import attrs
 import msgpack
@@ -15,8 +15,6 @@ import msgpack
 from cluster.core.journal.replay import InvalidEntryError, Moment, SegmentHead
 from cluster.core.journal.saved_state import SavedReplicas
 from cluster.core.storage.unsaved import Portion
-
-T = TypeVar("T")
 
 _HEAD: Final = {
     each.name: each.type for each in attrs.fields(SegmentHead) if each.default is attrs.NOTHING

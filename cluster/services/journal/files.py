@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import trio
 
@@ -26,7 +26,6 @@ from cluster.unix import IS_UNIX, require_unix
 if IS_UNIX:
     import fcntl
 
-T = TypeVar("T")
 
 LOCK: Final = "lock"
 OLD: Final = ".old"
@@ -238,7 +237,7 @@ class Directory:
         """Return the path of a segment, as a text: a `Path` costs more than a small write."""
         return f"{self._path}/journal-{number:010}"
 
-    async def _in_thread(self, work: Callable[[], T]) -> T:
+    async def _in_thread[T](self, work: Callable[[], T]) -> T:
         """Access the disk in a thread, which is abandoned if the caller is cancelled.
 
         So a disk that hangs does not keep the process from ending. Late writes of such a thread do
@@ -246,7 +245,7 @@ class Directory:
         """
         return await in_thread(partial(self._timed, work))
 
-    def _timed(self, work: Callable[[], T]) -> T:
+    def _timed[T](self, work: Callable[[], T]) -> T:
         began = time.perf_counter()  # not the environment's clock: this only measures a duration
         try:
             return work()
@@ -269,7 +268,7 @@ def _opened(path: str, how: int) -> Iterator[int]:
         os.close(file)
 
 
-async def in_thread(work: Callable[[], T]) -> T:
+async def in_thread[T](work: Callable[[], T]) -> T:
     """Run a blocking call in one of trio's worker threads. A cancel abandons the thread.
 
     Replies wait for this in each flush. `trio.to_thread.run_sync` would also rename the thread

@@ -5,7 +5,7 @@ released interface, so `_traced_as` sets each class's `__name__` to its released
 """
 
 from collections.abc import Callable
-from typing import TypeAlias, TypeVar
+from typing import TypeAlias
 
 import attrs
 
@@ -13,10 +13,8 @@ from actors import Ref
 from cluster.services.decisions import SumsDue
 from cluster.services.messages.front_door import SendInvalidations
 
-T = TypeVar("T")
 
-
-def _traced_as(name: str) -> Callable[[type[T]], type[T]]:
+def _traced_as[T](name: str) -> Callable[[type[T]], type[T]]:
     def rename(message_class: type[T]) -> type[T]:
         message_class.__name__ = name
         return message_class

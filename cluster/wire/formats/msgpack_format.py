@@ -12,14 +12,12 @@ decoded. Garbage collection is disabled meanwhile, since each run would visit al
 
 import gc
 from collections.abc import Callable, Sequence
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 import msgpack
 
 from cluster.errors import ProtocolError
 from cluster.wire.formats.limits import FrameLimits
-
-T = TypeVar("T", list[Any], dict[Any, Any])
 
 _FIELDS: Final = 5
 _FIXARRAY: Final = 0x90
@@ -92,7 +90,7 @@ def _counted(frame: bytes, longest: int, items_max: int) -> Any:
     """Decode a large frame, raising `ProtocolError` if it has more than `items_max` items."""
     left = items_max
 
-    def count(found: T) -> T:
+    def count[T: (list[Any], dict[Any, Any])](found: T) -> T:
         nonlocal left
         left -= 1 + len(found)
         if left < 0:

@@ -6,11 +6,14 @@ import re
 import shlex
 import subprocess
 import sys
+from contextlib import ExitStack
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
 import pytest
 
+from chaos.errors import NotPossible
+from chaos.search.swallowed import TOOL_IDS, ErrorTracer
 from tests.chaos.search.test_pytest import run_pytest
 
 pytestmark = pytest.mark.slow
@@ -37,6 +40,15 @@ def test_useless_tests_fail_with_their_advice_and_valid_ones_pass(tmp_path, runs
         if (advice[name] not in text if advice[name] else text)
     }
     assert not wrong, "\n\n".join(f"{name}\n{text}" for name, text in wrong.items())
+
+
+def test_a_run_that_cannot_watch_for_swallowed_errors_says_so():
+    with ExitStack() as stack:
+        for tool in TOOL_IDS:
+            sys.monitoring.use_tool_id(tool, "rival")
+            stack.callback(sys.monitoring.free_tool_id, tool)
+        with pytest.raises(NotPossible, match="disable one of rival"):
+            ErrorTracer(stack)
 
 
 SET_ORDER = """

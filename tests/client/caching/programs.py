@@ -21,7 +21,7 @@ import uuid
 from collections.abc import Iterator
 from decimal import Decimal
 from pathlib import Path
-from typing import Annotated, Any, Generic, Literal, TypedDict, TypeVar
+from typing import Annotated, Any, Literal, TypedDict
 from urllib.parse import urlsplit
 
 import attrs
@@ -43,7 +43,6 @@ settings.configure(
 )
 django.setup()
 
-T = TypeVar("T")
 RUNS = []
 CLIENTS = []
 PROGRAMS = {}
@@ -148,7 +147,7 @@ class Query(pydantic.BaseModel):
     offset: int = pydantic.Field(0, deprecated=True)
 
 
-class Page(pydantic.BaseModel, Generic[T]):
+class Page[T](pydantic.BaseModel):
     content: T
 
 

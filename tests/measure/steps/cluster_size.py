@@ -55,8 +55,6 @@ def counted(counts):
         module = frame.f_globals.get("__name__", "")
         if not is_product(module) or not trio.lowlevel.in_trio_task():
             return None
-        frame.f_trace_opcodes = True
-        frame.f_trace_lines = False
         functions = counts[process_of(trio.lowlevel.current_task())]
         name = f"{module}.{frame.f_code.co_qualname}"
 
@@ -64,6 +62,9 @@ def counted(counts):
             if event == "opcode":
                 functions[name] += 1
 
+        frame.f_trace = on_step  # first, or Python omits the opcodes of a function's first call
+        frame.f_trace_opcodes = True
+        frame.f_trace_lines = False
         return on_step
 
     previous = sys.gettrace()

@@ -48,8 +48,6 @@ def begin(calls, before_wait):
     def on_call(frame, *_):
         if frame.f_code.co_filename.startswith(own_folder):
             return None
-        frame.f_trace_opcodes = True
-        frame.f_trace_lines = False
         call = [f"{frame.f_globals.get('__name__')}.{frame.f_code.co_qualname}", 0]
         calls.append(call)
 
@@ -57,6 +55,9 @@ def begin(calls, before_wait):
             if event == "opcode":
                 call[1] += 1
 
+        frame.f_trace = on_step  # first, or Python omits the opcodes of a function's first call
+        frame.f_trace_opcodes = True
+        frame.f_trace_lines = False
         return on_step
 
     def on_builtin(frame, event, function):

@@ -16,7 +16,7 @@ import random
 from collections.abc import Callable, Iterator, Sequence
 from itertools import count
 from math import inf
-from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple, TypeAlias
 
 from cluster.client.machine.in_flight.bundles import Bundles
 from cluster.client.machine.links import ClientLink, LinkState
@@ -48,7 +48,6 @@ RETRY_BACKOFF_MAX_S: Final = 1.0
 
 _WRITES: Final = (Write, Delete, Atomic, Touch, Expire)
 
-T = TypeVar("T")
 
 Piece: TypeAlias = tuple[BatchOperation, Sequence[int]]
 """An operation and the indices of some of its keys."""
@@ -56,7 +55,7 @@ Delayed: TypeAlias = Piece | list[NodePart]
 """A delayed retry: either keys for any node, or parts to resend to the same node."""
 
 
-class _Timed(NamedTuple, Generic[T]):
+class _Timed[T](NamedTuple):
     """A heap entry. `arrival` breaks ties between equal times."""
 
     at: float
@@ -311,7 +310,7 @@ class Deadlines:
         return [operation for operation in (*known, *self._fresh) if not operation.done]
 
 
-class DelayedRetries(Generic[T]):
+class DelayedRetries[T]:
     """A heap of items, ordered by the time at which they are due.
 
     Args:

@@ -15,7 +15,7 @@ has crashed and the claim times out, B loads as soon as it gets the lease.
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from cluster.client.drivers.time_check import check_time
 from cluster.client.methods.calls import cluster_time_s
@@ -35,7 +35,6 @@ from cluster.errors import ClusterError, Contended
 if TYPE_CHECKING:
     from cluster.client.methods.calls import Calls
 
-R = TypeVar("R")
 
 VAIN_LOADS_MAX: Final = 2
 """A caller stops waiting after this many loaders have finished without storing a value."""
@@ -179,7 +178,7 @@ class Turn:
             raise found
         return found
 
-    async def _retry(self, step: Callable[[], Awaitable[R]]) -> R:
+    async def _retry[R](self, step: Callable[[], Awaitable[R]]) -> R:
         """Retry temporary errors until the client's timeout, or the caller's if it is `strict`."""
         until = self._driver.now() + self._calls._timeout_s
         while True:

@@ -207,7 +207,7 @@ class StoredValues:
             warn(f"{wanted.name} is called each time: its result is not cached: {why}")
 
 
-def remember(known: set[AnyStr], item: AnyStr) -> None:
+def remember[AnyStr: (bytes, str)](known: set[AnyStr], item: AnyStr) -> None:
     """Add an item to a bounded set, clearing the set first if it is full."""
     if len(known) >= REMEMBERED_MAX:
         known.clear()

@@ -9,7 +9,7 @@ closes, or its request would end in between. All indices refer to a request's ke
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol, TypeAlias
 
 import attrs
 
@@ -22,13 +22,11 @@ from cluster.core.replicator.replication.quorum import ACK, WriteRound
 from cluster.core.replicator.replication.verdict import WriteKind
 from cluster.core.types import NodeId, Stamp
 
-FollowUpT_contra = TypeVar("FollowUpT_contra", contravariant=True)
 
-
-class Agenda(Protocol[FollowUpT_contra]):
+class Agenda[FollowUpT](Protocol):
     """The coordinator's queue of pending follow-ups, as its components see it."""
 
-    def append(self, follow_up: FollowUpT_contra, /) -> None:
+    def append(self, follow_up: FollowUpT, /) -> None:
         """Queue a follow-up to run after those already queued."""
 
 

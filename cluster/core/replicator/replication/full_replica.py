@@ -6,7 +6,7 @@ memory instead (`backlog`).
 """
 
 from collections.abc import Sequence
-from typing import Any, Generic
+from typing import Any, Generic, TypeVar
 
 import attrs
 
@@ -17,7 +17,6 @@ from cluster.core.replicator.common.output import NodeReply, Output
 from cluster.core.replicator.common.request import PendingRequest, RequestPart
 from cluster.core.replicator.replication.follow_ups import (
     Agenda,
-    FollowUpT_contra,
     ReplicationFollowUp,
 )
 from cluster.core.replicator.replication.quorum import RequestRound
@@ -54,8 +53,11 @@ class RoomRound(RequestRound):
         return self.answers.void(node, boot)
 
 
+FollowUpT_contra = TypeVar("FollowUpT_contra", contravariant=True)
+
+
 @attrs.define(eq=False, repr=False, kw_only=True)
-class RoomElsewhere(RequestHandler[RoomRound], Generic[FollowUpT_contra]):
+class RoomElsewhere(RequestHandler[RoomRound], Generic[FollowUpT_contra]):  # noqa: UP046 - would be invariant
     """Handles the writes that do not fit into a coordinator's local replicas."""
 
     _agenda: Agenda[ReplicationFollowUp | FollowUpT_contra]

@@ -24,7 +24,7 @@ from bisect import bisect_right
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from math import inf
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import attrs
 
@@ -55,8 +55,6 @@ from cluster.core.values import quorum
 if TYPE_CHECKING:  # clients use this module too, and must not import the coordinator
     from cluster.core.replicator.common.output import NodeRequest
     from cluster.core.replicator.common.request import PendingRequest, RequestPart
-
-T = TypeVar("T")
 
 
 @attrs.define(eq=False)
@@ -113,13 +111,13 @@ class Round(ABC):
         """Return the positions of the keys that `node` owns."""
         return range(len(self.keys)) if self.shares is None else self.shares.positions[node]
 
-    def share(self, node: NodeId, column: list[T]) -> list[T]:
+    def share[T](self, node: NodeId, column: list[T]) -> list[T]:
         """Filter a list with one item per key down to the keys that `node` owns."""
         if self.shares is None:
             return column
         return [column[position] for position in self.shares.positions[node]]
 
-    def located(
+    def located[T](
         self, node: NodeId, items: Sequence[tuple[int, T]]
     ) -> Sequence[tuple[int, T]] | None:
         """Convert the indices in an answer to positions. Return None if any is out of range."""

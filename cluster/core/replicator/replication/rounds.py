@@ -17,7 +17,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from math import inf
-from typing import Final, Generic, TypeVar, cast
+from typing import Final, cast
 
 import attrs
 
@@ -72,9 +72,6 @@ ANY_OWNERS: Final = "any"
 _SAME_OWNERS: Final = False
 _MIXED_OWNERS: Final = True
 
-RoundT = TypeVar("RoundT", bound=Round)
-RequestRoundT = TypeVar("RequestRoundT", bound=RequestRound)
-
 
 class Rounds:
     """All of a node's gathering and open rounds."""
@@ -124,7 +121,9 @@ class Rounds:
 
     # ------------------------------------------------------------------ gathering
 
-    def gathering(self, kind: type[RoundT], traits: Hashable, more_bytes: int) -> RoundT | None:
+    def gathering[RoundT: Round](
+        self, kind: type[RoundT], traits: Hashable, more_bytes: int
+    ) -> RoundT | None:
         """Return the gathering round with these traits if it has room for `more_bytes`."""
         # The key implies the type, and isinstance() with an abstract class is slow.
         round_ = cast("RoundT | None", self._gathering.get((kind, traits)))
@@ -133,7 +132,7 @@ class Rounds:
         fits = round_.size_bytes + more_bytes <= self._settings.round_bytes_max
         return round_ if fits else None
 
-    def gather(self, traits: Hashable, round_: RoundT) -> RoundT:
+    def gather[RoundT: Round](self, traits: Hashable, round_: RoundT) -> RoundT:
         """Add a new round, which accepts requests until the next `flush`."""
         self._gathering[type(round_), traits] = round_
         self.gathered.append(round_)
@@ -155,7 +154,7 @@ class Rounds:
         """Return the open round with this id, if any."""
         return self._open.get(round_id)
 
-    def of(self, kind: type[RoundT]) -> list[RoundT]:
+    def of[RoundT: Round](self, kind: type[RoundT]) -> list[RoundT]:
         """Return the open rounds of a given type, oldest first."""
         return [round_ for round_ in self._open.values() if isinstance(round_, kind)]
 
@@ -369,7 +368,7 @@ def _travel_s(round_: Round) -> float:
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
-class RoundHandler(ABC, Generic[RoundT]):
+class RoundHandler[RoundT: Round](ABC):
     """Decides what one kind of round asks, and when it has enough answers.
 
     Actions outside the round are queued on the agenda; see `follow_ups`.
@@ -444,7 +443,7 @@ class RoundHandler(ABC, Generic[RoundT]):
         """Close a round whose deadline has passed, or set a later deadline."""
 
 
-class RequestHandler(RoundHandler[RequestRoundT]):
+class RequestHandler[RequestRoundT: RequestRound](RoundHandler[RequestRoundT]):
     """Base class for handlers of rounds that requests wait for."""
 
     __slots__ = ()

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal, InvalidOperation
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
 import attrs
 
@@ -75,8 +75,6 @@ _LONG_DOUBLE_MAX: Final = Decimal("1.18973149535723176505e4932")
 """Beyond these, a `long double` of x86 is rounded to zero or infinity."""
 _BYTES: Final = bytes((BYTES,))
 _STR: Final = bytes((STR,))
-T = TypeVar("T")
-_M = TypeVar("_M", List, Hash, Set, SortedSet)
 CellState: TypeAlias = tuple[bytes | None, Collection | None, int, bool]
 """Body, or collection that is not packed; expiry, and whether it has changed."""
 
@@ -142,7 +140,7 @@ class KeyCell:
         if count > PICKED_MAX:
             raise CommandError(TOO_MANY_PICKS)
 
-    def counted(self, items: Iterable[T]) -> Iterable[T]:
+    def counted[T](self, items: Iterable[T]) -> Iterable[T]:
         """Pass on some items. The limits of a request keep their number small."""
         return items
 
@@ -265,7 +263,7 @@ class KeyCell:
         self.put(string)
         self.expire_at(expiry_ms)
 
-    def members(self, kind: type[_M]) -> _M:
+    def members[M: (List, Hash, Set, SortedSet)](self, kind: type[M]) -> M:
         """The collection that the key holds, to read or to change; an empty one if it is absent.
 
         Args:

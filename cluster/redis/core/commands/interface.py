@@ -8,13 +8,10 @@ iterates.
 
 import random
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, Protocol, TypeVar, overload
+from typing import Any, Protocol, overload
 
 from cluster.redis.core.commands.cell import Patches
 from cluster.redis.core.commands.packed import Hash, List, Ranked, Set, SortedSet
-
-_V = TypeVar("_V")
-T = TypeVar("T")
 
 
 class Elements(Protocol):
@@ -47,36 +44,36 @@ class Elements(Protocol):
         """Remove the first that equal an element, the last if negative, all if 0; says how many."""
 
 
-class Named(Protocol[_V]):
+class Named[V](Protocol):
     """A hash, set or sorted set: names with values, as in a `dict`."""
 
     def __len__(self) -> int: ...
     def __iter__(self) -> Iterator[bytes]: ...
     def __contains__(self, name: object, /) -> bool: ...
-    def __setitem__(self, name: bytes, value: _V, /) -> None: ...
+    def __setitem__(self, name: bytes, value: V, /) -> None: ...
 
-    def get(self, name: bytes, /) -> _V | None:
+    def get(self, name: bytes, /) -> V | None:
         """The value of a name; None if it is absent."""
 
-    def among(self, names: Iterable[bytes], /) -> Mapping[bytes, _V]:
+    def among(self, names: Iterable[bytes], /) -> Mapping[bytes, V]:
         """The values of those of some names that are there, and maybe of others."""
 
     def remove(self, names: Iterable[bytes], /) -> None:
         """Remove those of some names that are there."""
 
-    def update(self, pairs: Iterable[tuple[bytes, _V]], /) -> None:
+    def update(self, pairs: Iterable[tuple[bytes, V]], /) -> None:
         """Set the values of names."""
 
-    def copy(self) -> dict[bytes, _V]:
+    def copy(self) -> dict[bytes, V]:
         """All names with their values, as a new `dict`."""
 
-    def items(self) -> Iterable[tuple[bytes, _V]]:
+    def items(self) -> Iterable[tuple[bytes, V]]:
         """All names with their values."""
 
-    def values(self) -> Iterable[_V]:
+    def values(self) -> Iterable[V]:
         """All values."""
 
-    def page(self, cursor: int, count: int) -> tuple[int, Iterable[tuple[bytes, _V]]]:
+    def page(self, cursor: int, count: int) -> tuple[int, Iterable[tuple[bytes, V]]]:
         """The next cursor of a scan, 0 at its end, and about `count` items from this one on."""
 
     def candidates(self, rng: random.Random, count: int) -> list[bytes]:
@@ -122,7 +119,7 @@ class Value(Protocol):
     def check_picks(self, count: int, size_bytes: int) -> None:
         """Raise an error if a command may not pick so many members, of so many bytes in all."""
 
-    def counted(self, items: Iterable[T]) -> Iterable[T]:
+    def counted[T](self, items: Iterable[T]) -> Iterable[T]:
         """Pass on some items, each as a step of work. An ordered database may pause in between."""
 
     def type_name(self) -> str:

@@ -21,14 +21,12 @@ from itertools import compress, repeat
 from math import isnan
 from operator import eq, itemgetter
 from types import NoneType
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 import msgpack
 
 from cluster.core.storage.record import MSGPACK
 from cluster.core.types import CoreError
-
-_V = TypeVar("_V")
 
 Ranked: TypeAlias = tuple[float, bytes]
 """Score and member, which is the order of a sorted set."""
@@ -78,10 +76,10 @@ class List(list[bytes]):
         return len(gone)
 
 
-class _Names(dict[bytes, _V]):
+class _Names[V](dict[bytes, V]):
     __slots__ = ()
 
-    def among(self, names: Iterable[bytes], /) -> Mapping[bytes, _V]:  # noqa: ARG002
+    def among(self, names: Iterable[bytes], /) -> Mapping[bytes, V]:  # noqa: ARG002
         """All items: they have been read anyway."""
         return self
 
@@ -90,7 +88,7 @@ class _Names(dict[bytes, _V]):
         for name in names:
             self.pop(name, None)
 
-    def page(self, cursor: int, count: int) -> tuple[int, Iterable[tuple[bytes, _V]]]:  # noqa: ARG002
+    def page(self, cursor: int, count: int) -> tuple[int, Iterable[tuple[bytes, V]]]:  # noqa: ARG002
         """All items: they have been read anyway."""
         return 0, self.items()
 

@@ -1,7 +1,7 @@
 """HSCAN, SSCAN and ZSCAN, and the arguments of SCAN."""
 
 from collections.abc import Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import attrs
 
@@ -11,7 +11,6 @@ from cluster.redis.core.commands.interface import Named, Value
 from cluster.redis.core.commands.packed import Hash, Set, SortedSet
 from cluster.redis.core.commands.patterns import glob
 
-_V = TypeVar("_V")
 _CURSOR_DIGITS_MAX: Final = 20
 """Digits of the largest number of 64 bits."""
 
@@ -74,9 +73,9 @@ def zscan(cell: Value, arguments: Sequence[bytes]) -> Answer:
     return [cursor, [word for member, score in items for word in (member, number_text(score))]]
 
 
-def _page(
-    cursor: int, members: Named[_V], words: Sequence[bytes]
-) -> tuple[bytes, list[tuple[bytes, _V]]]:
+def _page[V](
+    cursor: int, members: Named[V], words: Sequence[bytes]
+) -> tuple[bytes, list[tuple[bytes, V]]]:
     """The next cursor, and the items of this page that match."""
     if not members:  # Redis does not read the options then
         return b"0", []

@@ -15,7 +15,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from operator import itemgetter
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
 import attrs
 
@@ -33,7 +33,6 @@ KeyFunction: TypeAlias = Callable[[Value, Sequence[bytes]], Answer]
 """Executes a command on one key, given its arguments without the key."""
 KeyFinder: TypeAlias = Callable[[Sequence[bytes]], Sequence[bytes]]
 """Returns the keys among the words of a call."""
-_Function = TypeVar("_Function")
 
 READS: Final = frozenset((Scope.READ,))
 WRITES: Final = frozenset((Scope.WRITE,))
@@ -217,13 +216,13 @@ class RedisCommand:
             yield words[at], [word, *words[at + 1 : at + size]]
 
 
-class CommandFunctions(dict[str, _Function]):
+class CommandFunctions[Function](dict[str, Function]):
     """Functions that the table cannot import, by the names of their commands."""
 
-    def executes(self, name: str) -> Callable[[_Function], _Function]:
+    def executes(self, name: str) -> Callable[[Function], Function]:
         """Return a decorator that makes a function the one of a command."""
 
-        def add(function: _Function) -> _Function:
+        def add(function: Function) -> Function:
             assert name not in self, f"{name} has two functions"
             self[name] = function
             return function

@@ -3,11 +3,9 @@
 import struct
 from collections.abc import Iterable, Sequence
 from itertools import accumulate, chain, pairwise
-from typing import Final, TypeVar
+from typing import Final
 
 from cluster.core.types import CoreError
-
-Data = TypeVar("Data", bytes, memoryview)
 
 SIZE_BYTES: Final = 4
 
@@ -32,7 +30,7 @@ def nested_pieces(items: Sequence[Sequence[bytes]]) -> list[bytes]:
     return [struct.pack(f">{len(items) + 1}I", len(items), *lengths), *chain(*items)]
 
 
-def unpacked(data: Data, at: int = 0) -> list[Data]:
+def unpacked[Data: (bytes, memoryview)](data: Data, at: int = 0) -> list[Data]:
     """Read a list that begins at a position, and ends with the data.
 
     Raises:

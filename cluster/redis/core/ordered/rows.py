@@ -14,7 +14,7 @@ from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Se
 from contextlib import contextmanager, suppress
 from itertools import chain, filterfalse, islice, starmap
 from math import inf
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 import attrs
 from sortedcontainers import SortedDict, SortedSet
@@ -25,7 +25,6 @@ from cluster.redis.core.ordered.packing import UnpackError
 from cluster.redis.core.ordered.pages import Columns, size_of
 from cluster.redis.core.ordered.tree import EMPTY, MissingPagesError, PageCache, PageId, Row
 
-T = TypeVar("T")
 Pause: TypeAlias = Callable[[MissingPagesError | None], None]
 """Returns when the node has done other work, or has loaded the missing page."""
 
@@ -176,7 +175,7 @@ class Rows:
             self._slice_left = self._slice_steps
             self._pause(None)
 
-    def _in_tree(self, read: Callable[..., T], *arguments: Any) -> T:
+    def _in_tree[T](self, read: Callable[..., T], *arguments: Any) -> T:
         """Call `read` with the root and these arguments, and again after each missing page."""
         while True:
             try:
@@ -538,7 +537,7 @@ class Rows:
                 del tail[key]
 
 
-def batches(items: Iterable[T]) -> Iterator[list[T]]:
+def batches[T](items: Iterable[T]) -> Iterator[list[T]]:
     """Divide items into lists of up to `BATCH_ROWS`."""
     rest = iter(items)
     while some := [*islice(rest, BATCH_ROWS)]:

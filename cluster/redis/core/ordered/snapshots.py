@@ -10,7 +10,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from functools import partial
 from itertools import chain, islice
 from math import inf
-from typing import Final, TypeAlias, TypeVar
+from typing import Final
 
 import attrs
 
@@ -33,8 +33,7 @@ from cluster.redis.core.ordered.pieces import (
 from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.tree import MissingPagesError, PageCache, PageId, Row
 
-T = TypeVar("T")
-Loading: TypeAlias = Generator[Sequence[PageId], None, T]
+type Loading[T] = Generator[Sequence[PageId], None, T]
 
 KEYS_MAX: Final = 500
 """Most keys that one call looks at."""
@@ -271,7 +270,7 @@ class Snapshot:
         return members, b""
 
 
-def _loading(read: Callable[[], T]) -> Loading[T]:
+def _loading[T](read: Callable[[], T]) -> Loading[T]:
     """Call a function until it misses no page; each attempt loads twice as many neighbours."""
     pages_max = NEIGHBOURS_FIRST
     while True:

@@ -16,7 +16,7 @@ from itertools import product
 from pathlib import Path
 from random import Random
 from types import ModuleType, SimpleNamespace
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 import attrs
 import pytest
@@ -30,7 +30,6 @@ from cluster.client.caching.keys.definitions import PARTS_MAX
 from cluster.client.caching.keys.descriptions import text_of
 from cluster.errors import InvalidKey
 
-T = TypeVar("T")
 UTC = dt.UTC
 
 
@@ -512,7 +511,7 @@ def test_a_class_that_is_made_at_run_time_is_refused_if_it_has_hidden_state():
         assert flaw_of(made())
 
 
-class Listing(BaseModel, Generic[T]):
+class Listing[T](BaseModel):
     pass
 
 

@@ -18,12 +18,12 @@ from types import MappingProxyType, ModuleType
 from typing import (
     Annotated,
     Any,
-    Generic,
     Literal,
     NamedTuple,
     NewType,
     NotRequired,
     Optional,
+    TypeAliasType,
     TypedDict,
     TypeVar,
 )
@@ -34,7 +34,6 @@ import attrs
 import msgpack
 import pydantic
 import pytest
-from typing_extensions import TypeAliasType
 
 from cluster.client.caching import cached
 from cluster.client.caching.results.annotations import Expected
@@ -86,7 +85,7 @@ class Sale(Doubled):
 
 
 @dataclasses.dataclass
-class Box(Generic[T]):
+class Box[T]:
     content: T
 
 
@@ -118,7 +117,7 @@ class User(pydantic.BaseModel, extra="allow"):
     _visits: int = 0
 
 
-class Page(pydantic.BaseModel, Generic[T]):
+class Page[T](pydantic.BaseModel):
     items: list[T]
 
 

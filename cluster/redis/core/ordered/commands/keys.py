@@ -4,7 +4,7 @@ import random
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from itertools import islice, takewhile
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 import attrs
 from sortedcontainers import SortedSet as SortedNames
@@ -35,8 +35,6 @@ NAMES_MAX: Final = 1_000_000
 ROWS_AT_ONCE: Final = 100
 """Whoever needs many keys, but not their strings, reads so many rows at a time."""
 
-T = TypeVar("T")
-_C = TypeVar("_C", bound=RowCollection)
 _IN_ROWS: Final[Mapping[type, type[RowCollection]]] = {
     List: RowList,
     Hash: RowHash,
@@ -208,7 +206,7 @@ class RowCell:
         """Raise `TooManyRowsError` at once if picking so many members would meet a limit."""
         self._rows.foresee(count, size_bytes)
 
-    def counted(self, items: Iterable[T]) -> Iterator[T]:
+    def counted[T](self, items: Iterable[T]) -> Iterator[T]:
         """Pass on some items, each as a step of work."""
         for item in items:
             self._rows.spend(1)
@@ -273,7 +271,7 @@ class RowCell:
         """The collection, given the class that it has in ordinary databases."""
         return self.collection(_IN_ROWS[kind])
 
-    def collection(self, kind: type[_C]) -> _C:
+    def collection[C: RowCollection](self, kind: type[C]) -> C:
         """The collection that the key holds; a new one if it is absent.
 
         Raises:

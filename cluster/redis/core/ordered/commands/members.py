@@ -6,7 +6,7 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 from itertools import chain, compress, islice, repeat
 from math import inf
 from operator import indexOf, itemgetter
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from cluster.redis.core.commands.answers import without_negative_zero
 from cluster.redis.core.commands.packed import Ranked
@@ -32,19 +32,18 @@ SPARE_CANDIDATES: Final = 15
 """Up to `FAIR_MAX` members, all have the same chance to be picked. Beyond that, picks are among
 neighbours: the more they are, the less do the gaps between digests matter."""
 
-_V = TypeVar("_V")
 _SCORE_END: Final = len(BY_SCORE) + layout.DOUBLE.size
 _HEAD_END: Final = _SCORE_END + SHORT_BYTES
 
 
-class _RowNames(RowCollection, ABC, Generic[_V]):
+class _RowNames[V](RowCollection, ABC):
     """Names with values, in the order of their digests."""
 
     @abstractmethod
-    def _encoded(self, values: Iterable[_V]) -> Iterable[bytes]: ...
+    def _encoded(self, values: Iterable[V]) -> Iterable[bytes]: ...
 
     @abstractmethod
-    def _decoded(self, data: list[bytes]) -> Iterable[_V]: ...
+    def _decoded(self, data: list[bytes]) -> Iterable[V]: ...
 
     def __iter__(self) -> Iterator[bytes]:
         return chain.from_iterable(layout.first_parts(rows) for _, rows in self._by_name())
@@ -52,17 +51,17 @@ class _RowNames(RowCollection, ABC, Generic[_V]):
     def __contains__(self, name: object, /) -> bool:
         return isinstance(name, bytes) and self._row(digest_of(name)) is not None
 
-    def __setitem__(self, name: bytes, value: _V, /) -> None:
+    def __setitem__(self, name: bytes, value: V, /) -> None:
         self.update([(name, value)])
 
-    def get(self, name: bytes, /) -> _V | None:
+    def get(self, name: bytes, /) -> V | None:
         """The value of a name."""
         item = self._find(digest_of(name))
         return None if item is None else item[1]
 
-    def among(self, names: Iterable[bytes], /) -> dict[bytes, _V]:
+    def among(self, names: Iterable[bytes], /) -> dict[bytes, V]:
         """Those of some names that it has, with their values."""
-        found = dict[bytes, _V]()
+        found = dict[bytes, V]()
         for some in batches(names):
             if stored := self._stored(self._keys_of(some)):
                 found.update(self._items(stored.values()))
@@ -83,7 +82,7 @@ class _RowNames(RowCollection, ABC, Generic[_V]):
             self._rows.change_many(dict.fromkeys([*stored, *self._entries(stored.values())]))
             self._length -= len(stored)
 
-    def update(self, pairs: Iterable[tuple[bytes, _V]], /) -> None:
+    def update(self, pairs: Iterable[tuple[bytes, V]], /) -> None:
         """Set the values of names."""
         for some in map(dict, batches(pairs)):
             self._check(*some)
@@ -103,19 +102,19 @@ class _RowNames(RowCollection, ABC, Generic[_V]):
             self._rows.change_many(changes)
             self._length += len(keys) - len(stored)
 
-    def copy(self) -> dict[bytes, _V]:
+    def copy(self) -> dict[bytes, V]:
         """All names with their values, as a `dict`."""
         return dict(self.items())
 
-    def items(self) -> Iterator[tuple[bytes, _V]]:
+    def items(self) -> Iterator[tuple[bytes, V]]:
         """All names with their values."""
         return chain.from_iterable(self._items(rows) for _, rows in self._by_name())
 
-    def values(self) -> Iterator[_V]:
+    def values(self) -> Iterator[V]:
         """All values."""
         return map(itemgetter(1), self.items())
 
-    def page(self, cursor: int, count: int) -> tuple[int, Iterable[tuple[bytes, _V]]]:
+    def page(self, cursor: int, count: int) -> tuple[int, Iterable[tuple[bytes, V]]]:
         """A page of a scan."""
         count = max(count, self._length) if self._length <= ONE_PAGE_MAX else count
         cursor, found = layout.page_of(self._rows, self._prefix + BY_NAME, cursor, count)
@@ -131,7 +130,7 @@ class _RowNames(RowCollection, ABC, Generic[_V]):
     def _row(self, digest: bytes) -> bytes | None:
         return self._rows.get(self._prefix + BY_NAME + digest) if self._length else None
 
-    def _find(self, digest: bytes) -> tuple[bytes, _V] | None:
+    def _find(self, digest: bytes) -> tuple[bytes, V] | None:
         row = self._row(digest)
         return None if row is None else next(self._items([row]))
 
@@ -152,7 +151,7 @@ class _RowNames(RowCollection, ABC, Generic[_V]):
         rows = self._rows.get_many(keys) if self._length else ()
         return {key: row for key, row in zip(keys, rows, strict=False) if row is not None}
 
-    def _items(self, rows: Iterable[bytes]) -> Iterator[tuple[bytes, _V]]:
+    def _items(self, rows: Iterable[bytes]) -> Iterator[tuple[bytes, V]]:
         listed = [*rows]
         names = layout.first_parts(listed)
         return zip(names, self._decoded(layout.second_parts(listed, names)), strict=True)

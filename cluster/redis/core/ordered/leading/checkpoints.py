@@ -14,7 +14,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import accumulate, islice
 from math import inf
-from typing import Final, TypeVar
+from typing import Final
 
 from cluster.redis.core.ordered.budget import CACHE_BYTES_MIN, LARGE_WORK_BYTES
 from cluster.redis.core.ordered.commands.layout import GARBAGE, MEMBER, after, below
@@ -33,8 +33,6 @@ from cluster.redis.core.ordered.storing import (
     StoreFailedError,
 )
 from cluster.redis.core.ordered.tree import MissingPagesError, PageCache, PageId, Row, TreeRewrite
-
-T = TypeVar("T")
 
 QUIET_S: Final = 10.0
 """A short tail is written after this time, too: its deletes may free large values."""
@@ -87,7 +85,7 @@ class LoadedTree:
         """The kind and start of a long transaction whose changes are not saved yet."""
         self.is_in_use = False
 
-    def loading(self, read: Callable[[], T], *, needs_all: bool = False) -> Flow[T]:
+    def loading[T](self, read: Callable[[], T], *, needs_all: bool = False) -> Flow[T]:
         """Call `read` until it misses no page, and load pages between the attempts.
 
         No other flow runs between the last call and the return. Neighbours of a missing page are

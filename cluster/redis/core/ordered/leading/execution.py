@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from itertools import count
 from math import inf
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from cluster.core.storage.clock import reading_of
 from cluster.core.types import CoreError, NodeId, Stamp, hash_of
@@ -43,8 +43,6 @@ from cluster.redis.core.ordered.transactions import (
     command_of,
 )
 from cluster.redis.core.ordered.tree import MissingPagesError
-
-T = TypeVar("T")
 
 WATCHED_MAX: Final = 200_000
 """Most watched keys of a database. Beyond that, those that were watched first count as changed."""
@@ -178,7 +176,7 @@ class Executor:
         text = f"ERR {TOO_LARGE} {limits.bytes_max} bytes here (--ordered-bytes-max)"
         return Problem(text, cause=ErrorCause.ORDERED_BYTES_MAX)
 
-    def _whole(self, database: Database, change: Callable[[], T]) -> T:
+    def _whole[T](self, database: Database, change: Callable[[], T]) -> T:
         """Make all of a change or nothing, and tell those that watch or wait."""
         rows, clears, logged_bytes = self._rows, self._rows.clears, self._events.size_bytes
         try:

@@ -6,13 +6,11 @@ to check its condition again. Code that changes such a condition has to `nudge` 
 """
 
 from collections.abc import Generator, Sequence
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias
 
 import attrs
 
 from cluster.core.messages.operations import ClientRequest, FailureCode, Refused
-
-T = TypeVar("T")
 
 
 @attrs.frozen
@@ -56,7 +54,7 @@ class Absentees:
 
 
 FlowRequest: TypeAlias = ClientRequest | ListKeys | RollCall
-Flow: TypeAlias = Generator[FlowRequest | float, Any, T]
+type Flow[T] = Generator[FlowRequest | float, Any, T]
 
 
 def answer_in(reply: Any) -> str:

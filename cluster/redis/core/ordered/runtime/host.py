@@ -106,7 +106,7 @@ class OrderedHost:
     is_port_stopped: Callable[[], bool] = lambda: False
     run_script: ScriptRunner
     has_lua: bool = True
-    as_coroutine: Callable[[Callable[..., None]], Generator[Any, None, None]] | None = None
+    as_coroutine: Callable[[Callable[..., None]], Generator[Any]] | None = None
     budget: BudgetAccess = attrs.field(factory=BudgetAccess)
     session: int = 0
     record: Callable[[str, str, int, int, NodeId, float], None] = lambda *_: None
