@@ -7,6 +7,7 @@ import shlex
 import subprocess
 import sys
 from contextlib import ExitStack
+from itertools import filterfalse
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
@@ -44,10 +45,10 @@ def test_useless_tests_fail_with_their_advice_and_valid_ones_pass(tmp_path, runs
 
 def test_a_run_that_cannot_watch_for_swallowed_errors_says_so():
     with ExitStack() as stack:
-        for tool in TOOL_IDS:
+        for tool in filterfalse(sys.monitoring.get_tool, TOOL_IDS):
             sys.monitoring.use_tool_id(tool, "rival")
             stack.callback(sys.monitoring.free_tool_id, tool)
-        with pytest.raises(NotPossible, match="disable one of rival"):
+        with pytest.raises(NotPossible, match=r"disable one of .*rival"):
             ErrorTracer(stack)
 
 
