@@ -18,6 +18,8 @@ from tests.kit.ports import free_port
 from tests.redis.programs.run import process_group
 
 HERE = Path(__file__).resolve().parent
+PYTHON = "python=3.12"
+"""The applications have their own Python, since their packages have no builds for the newest."""
 BUILD = HERE.parents[2] / "build" / "redis-applications"
 JOB_S = 60
 START_S = 600
@@ -103,13 +105,13 @@ class Application(ExitStack, ABC):
         if not uv.exists():
             subprocess.run([sys.executable, "-m", "venv", BUILD / "uv"], check=True)
             subprocess.run([BUILD / "uv/bin/pip", "install", "--quiet", "uv"], check=True)
-        subprocess.run([sys.executable, "-m", "venv", "--without-pip", self.packages], check=True)
+        self.install_from_conda_forge(PYTHON)
         command = [uv, "pip", "install", "--quiet", "--system-certs", "--python", self.packages]
         subprocess.run([*command, *self.requirements], check=True)
 
-    def install_from_conda_forge(self):
+    def install_from_conda_forge(self, *names):
         command = ["micromamba", "create", "--quiet", "--yes", "--prefix", self.packages]
-        subprocess.run([*command, "--channel", "conda-forge", *self.requirements], check=True)
+        subprocess.run([*command, "--channel", "conda-forge", *names], check=True)
 
     @abstractmethod
     def settings(self):

@@ -8,9 +8,8 @@ these outages hit the node that has all connections, and two hit one that stands
 `JobFailed` then, which is counted. But no process may end, and the application has to work again
 while the node is still away.
 
-It needs `haproxy`, `redis-server`, `sidekiq`, for Vendure `npm`, and for Gitea and Traefik
-`micromamba`. Packages, migrated databases and the logs of the last run stay in
-`build/redis-applications`.
+It needs `haproxy`, `redis-server`, `sidekiq`, `npm` and `micromamba`. Packages, migrated databases
+and the logs of the last run stay in `build/redis-applications`.
 """
 
 import argparse

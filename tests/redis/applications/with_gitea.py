@@ -42,7 +42,7 @@ class Gitea(Application):
     user = "nobody" if os.geteuid() == 0 else None  # Gitea does not run as root
 
     def install(self):
-        self.install_from_conda_forge()
+        self.install_from_conda_forge(*self.requirements)
 
     def settings(self):
         return {"GITEA_WORK_DIR": self.folder}

@@ -21,7 +21,7 @@ class Traefik(Application):
     requirements = ("traefik=3.7.1",)
 
     def install(self):
-        self.install_from_conda_forge()
+        self.install_from_conda_forge(*self.requirements)
 
     def settings(self):
         return {
