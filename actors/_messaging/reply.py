@@ -6,21 +6,23 @@ channel.
 """
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Protocol, Self
+from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, TypeVar
 
 import trio
 
 from actors._errors import ActorStopped, AskError, AskFailed, AskTimeout
 
+A = TypeVar("A")
 
-class Request[R]:
-    """Base class of messages for `ask`. `R` gives type checkers the answer's type."""
+
+class Request(Generic[A]):  # noqa: UP046 - `answer` needs it invariant
+    """Base class of messages for `ask`. `A` gives type checkers the answer's type."""
 
     __slots__ = ()
 
     if TYPE_CHECKING:
 
-        def _with_answer(self) -> tuple[Self, R]: ...
+        def _with_answer(self) -> tuple[Self, A]: ...
 
 
 class Askable[M, R](Protocol):
