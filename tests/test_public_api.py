@@ -4,6 +4,8 @@ import importlib.metadata
 import inspect
 import pkgutil
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -74,3 +76,19 @@ def test_the_manual_and_its_scenarios_use_no_internal_member_of_the_world():
     used = {name for path in paths for name in re.findall(r"\bworld\.(\w+)", path.read_text())}
     assert "workload" in used
     assert not used & INTERNAL_MEMBERS["chaos.world.World"]
+
+
+HELP = """
+import pydoc, sys
+import chaos
+
+pydoc.render_doc(chaos)
+assert [name for name in sys.modules if name.startswith(("chaos.", "pytest"))] == []
+pydoc.render_doc("cluster.client.django")
+"""
+
+
+@pytest.mark.slow
+def test_help_needs_neither_the_simulator_nor_django_settings(monkeypatch):
+    monkeypatch.delenv("DJANGO_SETTINGS_MODULE", raising=False)
+    subprocess.run([sys.executable, "-c", HELP], check=True, cwd=ROOT)

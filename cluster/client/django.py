@@ -20,7 +20,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from asgiref.sync import sync_to_async
-from django.conf import settings
+from django import conf
 from django.contrib.sessions.backends.cache import KEY_PREFIX as SESSION_PREFIX
 from django.core.cache import caches
 from django.core.cache.backends.base import (
@@ -476,7 +476,7 @@ class Cache(BaseCache):
 def _project_caches() -> dict[str, Cache]:
     """Return the project's usable caches that have this backend or a subclass of it."""
     found = {}
-    for alias, params in settings.CACHES.items() if settings.configured else ():
+    for alias, params in conf.settings.CACHES.items() if conf.settings.configured else ():
         # A misconfigured cache has no keys, and raises its error when it is used.
         with suppress(ImportError, ImproperlyConfigured):
             backend = import_string(params["BACKEND"])

@@ -58,7 +58,7 @@ def locate(
         if not isinstance(seed, str):
             raise ConfigError(
                 f"a seed must be a string like '127.0.0.1:7946', not a {type(seed).__name__}: "
-                "pass each one as a separate argument, connect(*seeds)"
+                "pass each one as a separate argument, connect(*seeds), or a local node's `url`"
             )
     text = ",".join(seeds)  # also rejoins a URL that a framework has split at its commas
     if seeds and "://" not in text and "@" not in text:
