@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import flask_caching
 import pytest
 from flask import Flask
+from redis.exceptions import LockNotOwnedError
 
 from chaos.search.findings import shrink
 from chaos.search.trials import SeedTrial
@@ -20,6 +21,8 @@ pytestmark = pytest.mark.nightly
 ADDRESS = "127.0.0.1:1"
 SEEDS = 45
 STALE_S = 0.3
+LOCK_STALL_S = 6
+"""As the manual promises."""
 NEARS = (None, STALE_S, Near(shared=True))
 
 
@@ -119,15 +122,27 @@ async def memoize(world, backend):
 
 
 async def lock(world, backend):
-    """A lock without a timeout is exclusive, and living workers never leave it behind."""
+    """A lock without a timeout is lost only by a stalled holder, who is told, and never stays."""
     cache, holders, done = backend(world), [], []
+
+    def hold():
+        me, began = SimpleNamespace(was_overtaken=False), time.monotonic()
+        try:
+            with cache.lock("job", sleep=0.5, blocking_timeout=100):
+                for each in holders:
+                    each.was_overtaken = True
+                holders.append(me)
+                time.sleep(0.1)
+                holders[:] = [each for each in holders if each is not me]
+        except LockNotOwnedError:
+            assert time.monotonic() - began > LOCK_STALL_S
+        else:
+            assert not me.was_overtaken
 
     def work():
         for _ in range(2):
-            with suppress(TransientError), cache.lock("job", sleep=0.5, blocking_timeout=100):
-                holders.append(1)
-                time.sleep(0.1)
-                assert (holders.pop(), holders) == (1, [])
+            with suppress(TransientError):
+                hold()
         done.append(1)
         while len(done) < 2:  # its background threads may still have to release the lock
             time.sleep(1)

@@ -31,8 +31,8 @@ class Workers:
     async def run(self, count, seconds):
         """Run `count` workers; return each outcome's rate in the second half of the time.
 
-        512 workers that start at once cause a backlog of about 3 s. Clients that hear from no node
-        meanwhile report `Unavailable`, and their number depends on the seed.
+        512 workers that start at once cause a backlog of about 3 s, or up to 6 s at slower nodes.
+        Calls time out or report `Unavailable` meanwhile, and their number depends on the seed.
         """
         until = trio.current_time() + seconds
         async with trio.open_nursery() as nursery:
@@ -75,7 +75,7 @@ async def test_the_excess_is_refused_without_effect_and_the_rest_is_served(count
 
         capacity = (await workers.run(16, 1.5))["ok"]
         for count in counts:
-            crowded = await workers.run(count, 7)
+            crowded = await workers.run(count, 12 if share == SLOW_CORE_SHARE else 7)
             assert crowded["ok"] >= 0.7 * capacity
             assert crowded["ok"] + crowded["Overloaded"] >= 0.95 * crowded.total()
 
