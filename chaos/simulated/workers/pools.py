@@ -68,7 +68,7 @@ def _redirect_pools(patches: Patches) -> None:
     patches.redirect(ThreadPoolExecutor, "submit", _submit)
     patches.redirect(ThreadPoolExecutor, "shutdown", _use)
     patches.redirect(Future, "set_exception", _set_exception)
-    for name in ("result", "exception"):
+    for name in ("result", "exception", "_get_snapshot"):  # asyncio uses the last
         patches.redirect(Future, name, _read)
     patches.redirect(Future, "cancel", _cancel)
     patches.redirect(Future, "add_done_callback", _add_callback)

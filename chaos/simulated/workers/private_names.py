@@ -55,6 +55,7 @@ PRIVATE_NAMES: Final = (
     Names("asyncio.mixins:_LoopBoundMixin", "_get_loop"),
     Names("asyncio.selector_events:_SelectorTransport", "_call_connection_lost"),
     Names("asyncio.tasks", "_GatheringFuture"),
+    Names("concurrent.futures:Future", "_get_snapshot"),
     Names("concurrent.futures:ProcessPoolExecutor", "_processes"),
     Names("concurrent.futures:ThreadPoolExecutor", "_counter _work_queue _threads _shutdown"),
     Names("concurrent.futures:ThreadPoolExecutor", "_idle_semaphore"),

@@ -582,3 +582,16 @@ def test_an_exception_that_a_future_swallows_causes_a_warning(work):
 
     [escape] = holds(scenario).tally.escapes
     assert (escape.kind, "1 / 0" in escape.source) == (NEVER_RETRIEVED, True)
+
+
+def test_an_exception_that_a_task_gets_from_a_thread_causes_no_warning():
+    async def work():
+        with pytest.raises(ZeroDivisionError):
+            await asyncio.to_thread(divmod, 1, 0)
+
+    async def scenario(world):
+        async with world.cache() as cache:
+            await cache.set("key", 1)
+        await world.run_worker(lambda: asyncio.run(work()))
+
+    assert not holds(scenario).tally.escapes
