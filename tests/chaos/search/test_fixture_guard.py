@@ -14,7 +14,7 @@ from tests.chaos.search.test_pytest import run_pytest
 
 RELEASES = (
     "redis==4.1.4", "redis==4.5.1", "redis==4.6.0", "redis==5.0.0", "redis==5.3.1", "redis==6.4.0",
-    "redis==7.4.1", "redis==8.0.0", "valkey==6.2.0",
+    "redis==7.4.1", "redis==8.0.1", "valkey==6.2.0",
 )  # fmt: skip
 
 
