@@ -123,7 +123,7 @@ class OneDistantNode(DistantRegions):
 class BusyNodes(Healthy):
     """Clients keep the processors of all members busy."""
 
-    findings = ("nodes are not overloaded",)
+    findings = ("nodes do not stall",)  # only real nodes measure their CPU time
     possible_findings = (
         "clients reach every member",  # its advice allows for a stall
         "probes are answered in time",

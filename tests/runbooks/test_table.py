@@ -49,7 +49,8 @@ async def test_runbook(condition, runbook, tmp_path, any_seed):
         assert not deployment.failed_calls
     if load_command:
         async with new_deployment(tmp_path / "new", CONDITIONS[condition](), any_seed) as target:
-            ran = await target.run(*load_command, "--json")
+            has_keys = condition == "busy_nodes"  # those of its load
+            ran = await target.run(*load_command, "--json", *["--skip-existing"] * has_keys)
             # Loaded keys have no record of reads, so a full cache may evict any of them.
             evicted = json.loads(ran.out)["evicted"] if condition == "full_cache" else 0
             assert ran.code == bool(evicted), ran.err
