@@ -358,9 +358,7 @@ async def _import_file(
     retry = retrying(shell.output.remark)
     async with _connected(shell) as cache:
         await _check_target(shell, cache, arguments)
-        importer = await _importer(
-            shell, cache, arguments.prefix, skip_existing=arguments.skip_existing
-        )
+        importer = await _importer(shell, cache, arguments)
         importer.done.end = begin
         parts = (
             parts_in(data, begin, importer.value_max, importer.wall_ms, importer.leave_out)
@@ -373,7 +371,8 @@ async def _import_file(
             advice = f"continue with --from-byte {importer.done.end} {_to_resume(arguments)}"
             return _stopped(shell, importer, ended, advice)
         await importer.finish(retry)
-    code = _imported(shell, importer)
+    _print_counts(shell, importer.done.counts())
+    code = _exit_code(shell, arguments, importer.done)
     lacking = importer.done.lacks(len(data), from_start=begin == first)
     if is_lines and importer.done.total is None:
         lacking += f" (no line has {END_MARK}; if that is intended, remove {START_MARK})"
@@ -392,9 +391,7 @@ async def _import_redis(shell: Shell, arguments: argparse.Namespace) -> int:
     retry = retrying(shell.output.remark)
     async with _connected(shell) as cache, linked(url) as link:
         status = await cache.control("status")
-        importer = await _importer(
-            shell, cache, arguments.prefix, skip_existing=arguments.skip_existing
-        )
+        importer = await _importer(shell, cache, arguments)
         with _progress(shell, "import") as show:
             copy = RedisCopy(link, importer, show, retry)
             await copy.plan(url.database, arguments.database, port)
@@ -410,7 +407,8 @@ async def _import_redis(shell: Shell, arguments: argparse.Namespace) -> int:
         if ended is not None:
             return _stopped(shell, importer, ended, f"run it again with {_to_resume(arguments)}")
         await importer.finish(retry)
-    code = _imported(shell, importer)
+    _print_counts(shell, importer.done.counts())
+    code = _exit_code(shell, arguments, importer.done)
     if status[PortKind.ORDERED] and any(x not in DATABASES for x in copy.targets.values()):
         copy.advice.add("clients of --resp-ordered do not see these keys: for them, add --ordered")
     for line in sorted(copy.advice):
@@ -456,9 +454,12 @@ async def _check_target(
             raise ConfigError(f"{arguments.command}: {target} already has keys; {CHOOSE}")
 
 
-async def _importer(shell: Shell, cache: Any, prefix: bytes, *, skip_existing: bool) -> Importer:
+async def _importer(shell: Shell, cache: Any, arguments: argparse.Namespace) -> Importer:
+    """Only `--overwrite` replaces values, since clients may write to a target that was empty."""
     driver = cache._driver  # noqa: SLF001 - as in `_store`
-    importer = Importer(shell, driver, cache.control, prefix=prefix, skip_existing=skip_existing)
+    importer = Importer(
+        shell, driver, cache.control, prefix=arguments.prefix, skip_existing=not arguments.overwrite
+    )
     await importer.begin(retrying(shell.output.remark))
     return importer
 
@@ -493,10 +494,14 @@ def _stopped(shell: Shell, importer: Importer, ended: Exception | int, advice: s
     return ended
 
 
-def _imported(shell: Shell, importer: Importer) -> int:
-    """Print the counts of an import, and return its exit code."""
-    done = importer.done
-    _print_counts(shell, done.counts())
+def _exit_code(shell: Shell, arguments: argparse.Namespace, done: Imported) -> int:
+    """Return the exit code of an import, and report the keys that it skipped without being told."""
+    if not _has_chosen(arguments) and (skipped := done.existing - done.retried):
+        shell.output.remark(
+            f"skipped {skipped} of the keys because they already had a value: a client wrote them "
+            "meanwhile, or the source repeats them; --overwrite would replace those values"
+        )
+        return NOT_FOUND
     return NOT_FOUND if done.has_lost_keys else DONE
 
 
@@ -566,12 +571,12 @@ async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
             shell.output.line(line)
     if name is None:
         done = await _store_restored(shell, arguments, found)
-        counts, has_lost_keys = done.counts(), done.has_lost_keys
+        counts, code = done.counts(), _exit_code(shell, arguments, done)
     else:
         with _written(Path(name), lambda: Path(name)) as (file, _):
             file.truncate()
             writer = ExportWriter(partial(write, file), format_of(name))
-            counts, has_lost_keys = found.export(writer), False
+            counts, code = found.export(writer), DONE
     counts["locks_left_out"] = found.locks
     shown = attrs.filters.exclude("cluster_ids")
     _print_counts(shell, counts, journals=[attrs.asdict(x, filter=shown) for x in found.journals])
@@ -579,7 +584,7 @@ async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
     databases = lacking_databases(each.incomplete for each in found.ordered if each.incomplete)
     if lacking := "; ".join(filter(None, (found.lacking, databases))):
         return _report_missing(shell, lacking, "restored")
-    return DONE if is_whole and not has_lost_keys else NOT_FOUND
+    return code if is_whole else NOT_FOUND
 
 
 async def _store_restored(
@@ -594,7 +599,7 @@ async def _store_restored(
     retry = retrying(shell.output.remark)
     async with _connected(shell) as cache:
         await _check_target(shell, cache, arguments)
-        importer = await _importer(shell, cache, b"", skip_existing=not arguments.overwrite)
+        importer = await _importer(shell, cache, arguments)
         parts = [*parts_with(found.records.items()), *found.ordered]
         numbered = (attrs.evolve(part, end=at) for at, part in enumerate(parts, 1))
         try:

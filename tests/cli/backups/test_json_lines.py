@@ -170,7 +170,7 @@ async def test_the_name_chooses_the_format_and_the_content_is_recognised(tmp_pat
             data = (tmp_path / name).read_bytes()
             assert (gzip.decompress(data) if name.endswith("gz") else data).startswith(start)
             await cache.delete_many(keys)
-            ran = await run(cluster, "import", "-", stdin=data)
+            ran = await run(cluster, "import", "-", "--overwrite", stdin=data)
             assert (ran.code, ran.out, ran.err) == (0, b"2500 written\n", "")
             assert await bodies(cluster, *keys) == before
         assert (await cache.get_entry("n1")).expires_at is not None
@@ -193,7 +193,7 @@ async def test_an_import_counts_bad_lines_and_refuses_damaged_compression(tmp_pa
     async with memory_cluster(1) as cluster, cluster.client() as cache:
         ran = await run(cluster, "import", "-", stdin=gzip.compress(TEXT.encode())[:-8] + bytes(8))
         assert (ran.code, await cache.get("a")) == (2, None)
-        ran = await run(cluster, "import", file)
+        ran = await run(cluster, "import", file, "--overwrite")
         assert (ran.code, ran.out) == (1, b"3 written, 1 left out\n")
         assert ran.err.startswith("hypercache: line 1 is skipped: ")
         assert await cache.get("b") == 2

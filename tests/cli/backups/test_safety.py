@@ -12,6 +12,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.cli import running
+from cluster.cli.backups.importing import Importer
 from cluster.cli.main import parse_line, run_command
 from cluster.cli.shell import client_options
 from cluster.core.identity.proofs import digest_of
@@ -84,6 +85,53 @@ async def test_a_target_with_keys_needs_a_choice(source, tmp_path, monkeypatch):
         assert await cache.get("b") in {"old", b"old"}
         assert (await run(cluster, *command, "--overwrite")).code == 0
         assert await cache.get("a") in {"old", b"old"}
+
+
+@pytest.mark.parametrize("source", ["export", "lines", "redis", "journal"])
+@virtual()
+async def test_a_value_written_after_the_check_is_kept(source, tmp_path, monkeypatch):
+    command = command_for(source, tmp_path, monkeypatch)
+    async with memory_cluster(3) as cluster, cluster.client() as cache:
+        after_the_check(monkeypatch, lambda: cache.set("a", "new"))
+        ran = await run(cluster, *command, "--json")
+        assert await cache.get("a") == "new"
+        assert await cache.get("b") in {"old", b"old"}
+        counts = json.loads(ran.out)
+        assert (ran.code, counts["written"], counts["existing"]) == (1, 1, 1)
+        assert "--overwrite" in ran.err
+
+
+@virtual()
+async def test_an_ordered_key_written_after_the_check_is_kept(monkeypatch):
+    Redis(monkeypatch, {0: dict.fromkeys((b"a", b"b"), (b"string", b"old", -1))})
+    async with memory_cluster(3) as cluster:
+        after_the_check(monkeypatch, lambda: call(cluster, ["set", "a", "new"]))
+        assert (await run(cluster, "import", URL, "--ordered")).code == 1
+        assert await call(cluster, ["get", "a"], ["get", "b"]) == [b"new", b"old"]
+
+
+def after_the_check(monkeypatch, write):
+    """Call `write` between the check that the target is empty and the first imported key."""
+    importer_write = Importer.write
+
+    async def write_first(self, *arguments):
+        monkeypatch.setattr(Importer, "write", importer_write)
+        await write()
+        await importer_write(self, *arguments)
+
+    monkeypatch.setattr(Importer, "write", write_first)
+
+
+@pytest.mark.parametrize(
+    ("options", "code", "stored"),
+    [([], 1, "first"), (["--skip-existing"], 0, "first"), (["--overwrite"], 0, "last")],
+)
+@virtual()
+async def test_a_repeated_key_needs_a_choice(options, code, stored):
+    lines = "\n".join(json.dumps({"key": "a", "value": each}) for each in ("first", "last"))
+    async with memory_cluster(1) as cluster, cluster.client() as cache:
+        ran = await run(cluster, "import", "-", *options, stdin=lines.encode())
+        assert (ran.code, await cache.get("a")) == (code, stored)
 
 
 @virtual()
