@@ -26,6 +26,7 @@ from typing import Any, Final
 from cluster.client.caching.keys.definitions import digest
 from cluster.client.caching.keys.descriptions import Details, text_of
 from cluster.client.caching.keys.equality import canonical_text
+from cluster.client.caching.keys.escapes import with_stable_escapes
 from cluster.client.caching.keys.identity import FunctionIdentity
 from cluster.client.caching.keys.names import parts_of
 from cluster.client.caching.keys.receivers import receiver_classes_of
@@ -267,7 +268,7 @@ class CallKeys:
 
 def group_key(name: str, texts: list[str]) -> str:
     """Return the key of the group of calls with these canonical texts."""
-    return f"{name}({digest(str(texts))}):group"
+    return f"{name}({digest(with_stable_escapes(str(texts)))}):group"
 
 
 def _text_of_argument(parameter: Parameter | None, value: Any) -> str:

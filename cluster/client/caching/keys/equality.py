@@ -19,6 +19,7 @@ from typing import Any, Final
 import attrs
 
 from cluster.client.caching.keys.descriptions import NAMED_TYPES, bases_of, text_of
+from cluster.client.caching.keys.escapes import with_stable_escapes
 from cluster.client.caching.keys.hashes import attributes_of
 from cluster.errors import InvalidKey
 
@@ -31,7 +32,7 @@ def canonical_text(value: Any) -> str:
     """Return a text that is the same for equal values, in every process."""
     kind: Any = type(value)
     if value is None or kind is str:
-        return repr(value)
+        return with_stable_escapes(repr(value))
     if kind is int or kind is bool:
         return _text_of_number(value)
     if _has_custom_equality(kind):
@@ -41,12 +42,15 @@ def canonical_text(value: Any) -> str:
                 "plain string, or use cached(..., name=..., key=...)"
             )
         return _ANY
-    if issubclass(kind, str | bytes):
-        return str.__repr__(value) if issubclass(kind, str) else bytes.__repr__(value)
+    if issubclass(kind, str):
+        return canonical_text(str.__str__(value))
+    if issubclass(kind, bytes):
+        return bytes.__repr__(value)
     if issubclass(kind, list | tuple | set | frozenset | dict):
         return _text_of_items(value)
     if issubclass(kind, PurePath):
-        return f"Path[{str(value).lower() if isinstance(value, PureWindowsPath) else str(value)!r}]"
+        path = str(value).lower() if isinstance(value, PureWindowsPath) else str(value)
+        return f"Path[{canonical_text(path)}]"
     return _text_of_object(value, kind)
 
 
