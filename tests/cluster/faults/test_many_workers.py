@@ -27,6 +27,8 @@ class Workers:
         self.caches = caches
         self.rng = random.Random(1)
         self.outcomes = Counter()
+        self.onset_rate = 0
+        """Successful calls per second in the first half of the last run."""
 
     async def run(self, count, seconds):
         """Run `count` workers; return each outcome's rate in the second half of the time.
@@ -34,12 +36,13 @@ class Workers:
         512 workers that start at once cause a backlog of about 3 s, or up to 6 s at slower nodes.
         Calls time out or report `Unavailable` meanwhile, and their number depends on the seed.
         """
-        until = trio.current_time() + seconds
+        until, served = trio.current_time() + seconds, self.outcomes["ok"]
         async with trio.open_nursery() as nursery:
             for cache in self.caches[:count]:
                 nursery.start_soon(self.work, cache, until)
             await trio.sleep(seconds / 2)
             before = self.outcomes.copy()
+            self.onset_rate = (before["ok"] - served) / (seconds / 2)
             await trio.sleep_until(until)
             counted = self.outcomes - before
         return Counter({name: each / (seconds / 2) for name, each in counted.items()})
@@ -76,7 +79,7 @@ async def test_the_excess_is_refused_without_effect_and_the_rest_is_served(count
         capacity = (await workers.run(16, 1.5))["ok"]
         for count in counts:
             crowded = await workers.run(count, 12 if share == SLOW_CORE_SHARE else 7)
-            assert crowded["ok"] >= 0.7 * capacity
+            assert min(workers.onset_rate, crowded["ok"]) >= 0.7 * capacity
             assert crowded["ok"] + crowded["Overloaded"] >= 0.95 * crowded.total()
 
         await trio.sleep(4)
