@@ -3,8 +3,15 @@
 import pytest
 import trio
 
-from chaos._selftest.swarm.loads.django_locks import DjangoLockLoad
+from chaos._selftest.swarm.loads.django_locks import (
+    DAY_S,
+    HOLD_S,
+    KEY_S,
+    DjangoLockLoad,
+    _lifetime_s,
+)
 from chaos.history.violation import EXCLUSION, LIVENESS
+from cluster.client.methods.fixed_lease import FixedLease
 from tests.chaos.planted.expiry import django_lock_bugs as bugs
 from tests.chaos.scripted.kit import shows
 
@@ -26,6 +33,19 @@ async def test_each_node_pauses_in_turn(world):
         await load.judge()
 
 
+async def until_a_lasting_lock_is_taken(world, load):
+    """Return just after a client has taken a lock that will not expire during the run."""
+    async with world.client() as client:
+        was_lasting = True
+        while True:
+            key = f"{load.lock}:{int(world.now_s() / KEY_S)}".encode()
+            is_lasting = _lifetime_s(await FixedLease.read(client.cache, key)) > DAY_S / 2
+            if is_lasting and not was_lasting:
+                return
+            was_lasting = is_lasting
+            await world.sleep(HOLD_S / 10)
+
+
 @shows(
     {bugs.failed_releases_are_not_retried: LIVENESS, bugs.any_holder_counts_as_oneself: EXCLUSION}
 )
@@ -35,6 +55,7 @@ async def test_the_clients_are_cut_off_while_they_hold_locks(world):
         for load in loads:
             nursery.start_soon(load.run)
         await world.sleep(2)
+        await until_a_lasting_lock_is_taken(world, loads[0])
         with world.partition("c*", world.nodes):
             await world.sleep(20)
             nursery.cancel_scope.cancel()
