@@ -499,7 +499,8 @@ def _exit_code(shell: Shell, arguments: argparse.Namespace, done: Imported) -> i
     if not _has_chosen(arguments) and (skipped := done.existing - done.retried):
         shell.output.remark(
             f"skipped {skipped} of the keys because they already had a value: a client wrote them "
-            "meanwhile, or the source repeats them; --overwrite would replace those values"
+            "meanwhile, or the source repeats them; do nothing to keep those values, or run it "
+            "again with --overwrite to replace them"
         )
         return NOT_FOUND
     return NOT_FOUND if done.has_lost_keys else DONE
