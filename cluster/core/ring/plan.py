@@ -257,8 +257,8 @@ def _check_founders(ring: RingSpec, target: RingTarget, reports: Reports) -> Non
 def lone_founder_advice(founder: NodeId, other: NodeId) -> str:
     """Return how to grow a one-node cluster that refuses joins."""
     return (
-        f"start all N nodes with --bootstrap-expect N; or, to keep the data, run hypercache plan "
-        f"replace {founder} --with {other} --commit, and then {_rejoin(founder)}"
+        f"run hypercache plan replace {founder} --with {other} --commit; then {_rejoin(founder)}; "
+        "if you do not need the data, start all N nodes with --bootstrap-expect N instead"
     )
 
 

@@ -406,13 +406,18 @@ def _strays(nodes: Sequence[NodeAnswers]) -> list[NodeAnswers]:
     with_ring = [each for each in nodes if each.has_ring]
     if not with_ring:
         return []
-    largest = max(with_ring, key=_size_of)
+    answered = {each.id for each in nodes}
+    largest = max(with_ring, key=lambda each: _size_of(each, answered))
     return [each for each in with_ring if _are_in_conflict(each, largest)]
 
 
-def _size_of(node: NodeAnswers) -> tuple[int, int]:
-    """Return the members of a node's ring, and its records, which decide between equal rings."""
-    return len(node.ring.get("nodes", ())), node.status["records"]
+def _size_of(node: NodeAnswers, answered: set[str]) -> tuple[int, bool, int]:
+    """Rank a node's cluster by its owners, and then by its records.
+
+    If no owner has answered, the records can be neither counted nor exported, so they rank highest.
+    """
+    owners = {each["id"] for each in node.ring.get("nodes", ())}
+    return len(owners), owners.isdisjoint(answered), node.status["records"]
 
 
 def _are_in_conflict(one: NodeAnswers, other: NodeAnswers) -> bool:

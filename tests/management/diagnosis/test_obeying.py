@@ -10,6 +10,7 @@ import pytest
 import trio
 
 from actors.testing import run_virtual, virtual
+from cluster.client.control.link import TargetsAsker
 from cluster.core.ring_automation import absence
 from cluster.management.diagnosis import advice, situation
 from cluster.management.diagnosis.situation import BEHIND_S
@@ -134,6 +135,15 @@ async def a_first_node_without_its_disk(night):
     await night.write()
 
 
+async def an_only_owner_without_a_disk(night):
+    """It refuses joins, and has the only replicas."""
+    await night.begin(3, has_disks=False, is_by_hand=True)
+    night.kill("n1")
+    await night.start("n1", data_dir=None)
+    await trio.sleep(NOTICED_S)
+    await night.write()
+
+
 def restarting_behind_a_cut(patch):
     mending = advice.for_cuts
     restarting = "start n1, n2 again, with the same options"
@@ -167,6 +177,7 @@ NIGHTS = {
         a_wrong_option_at_the_first_node,
         a_second_cluster_with_a_full_disk,
         a_first_node_without_its_disk,
+        an_only_owner_without_a_disk,
     ],
 )
 def test_the_last_replicas_are_kept(faults, any_seed):
@@ -263,3 +274,19 @@ async def test_doctor_does_not_advise_a_join_that_a_lone_founder_refuses():
         advice = (await BadNight(cluster, generator(1)).shell.run("doctor")).out.decode()
         assert "plan replace n1 --with n2 --commit" in advice
         assert "plan join" not in advice
+
+
+@virtual()
+async def test_a_cluster_is_not_taken_for_empty_because_its_only_owner_is_off():
+    async with empty_cluster() as cluster:
+        night = BadNight(cluster, generator(1))
+        await night.begin(3, has_disks=True, is_by_hand=True)
+        await night.write()
+        await night.restart_as_a_new_cluster("n3")
+        await night.write()
+        await night.lose_power("n1")
+        await trio.sleep(NOTICED_S)
+        night.shell.ask = TargetsAsker(["n2:7946", "n3:7946"], environment=night.shell.environment)
+        advice = (await night.shell.run("doctor")).out.decode()
+        assert "abandon the cluster formed by n3" in advice
+        assert "check on n1" in advice

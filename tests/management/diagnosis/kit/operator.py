@@ -174,6 +174,11 @@ class Operator:
         for name in names_in(text):
             await self._start(f"n{name[1:]}", options)
 
+    async def rejoin(self, name):
+        seeds = tuple(each for each in self._night.names if each != name)
+        await self.stop(name)
+        await self._night.start(name, seeds=seeds, join=True, bootstrap_expect=None)
+
     async def find_other_nodes(self):
         await self.look_for(" ".join(self._night.names))
         await self.start_if_exited("with the same options")
