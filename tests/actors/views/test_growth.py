@@ -1,7 +1,6 @@
 """The console explains calls in a node's event loop, so the work must grow only with their size."""
 
 import random
-import sys
 from typing import NamedTuple
 
 import pytest
@@ -9,6 +8,7 @@ import pytest
 from actors._calls.intervals import Intervals
 from actors.calls import CallRecords, CallStructure, explain
 from cluster.services.vocabulary import VOCABULARY
+from tests.kit.counting import counted_events
 
 CHAIN = 0xABC
 
@@ -42,21 +42,10 @@ def large_write(rounds):
 
 def lines_to_explain(records):
     """Count the executed lines, including each turn of a loop."""
-    count = 0
-
-    def on_event(*_):
-        nonlocal count
-        count += 1
-        return on_event
-
-    previous = sys.gettrace()
-    sys.settrace(on_event)
-    try:
+    with counted_events() as events:
         why = explain(CallStructure(CHAIN, records))
-    finally:
-        sys.settrace(previous)
     assert "n3: it stalled for 20 ms" in why
-    return count
+    return events.total()
 
 
 @pytest.mark.slow

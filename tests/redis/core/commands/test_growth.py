@@ -1,7 +1,6 @@
 """A command on a large value does not do work for each member or byte that it does not need."""
 
 import random
-import sys
 from math import inf, nan
 
 import msgpack
@@ -13,6 +12,7 @@ from cluster.redis.core.commands.calls import body_of_calls, calls_of_body, exec
 from cluster.redis.core.commands.cell import KeyCell
 from cluster.redis.core.commands.packed import Hash, List, Set, SortedSet, body_of_collection
 from cluster.redis.port.handlers import inspected
+from tests.kit.counting import counted_events
 from tests.redis.core.commands.run import WALL_MS, Key
 
 SIZES = 300, 3_000
@@ -50,18 +50,9 @@ def arguments_of_calls(monkeypatch, module, name):
 
 def events_in(function, *arguments):
     """Count the calls of Python functions, and the lines that they execute."""
-    events, before = [], sys.gettrace()
-
-    def note(_frame, event, _):
-        events.append(event)
-        return note
-
-    sys.settrace(note)
-    try:
+    with counted_events() as events:
         function(*arguments)
-    finally:
-        sys.settrace(before)
-    return events.count("call"), events.count("line")
+    return events["call"], events["line"]
 
 
 @pytest.mark.parametrize("size", SIZES)
