@@ -385,7 +385,10 @@ class FrameworkStore:
             now_s = cluster_time_s(driver)
             failed_s = now_s - (driver.now() - at)
             latest_s = now_s + AGREE_MS / MS_PER_S
-            if entry and not failed_s <= entry.stamp.wall_ms / MS_PER_S <= latest_s:
+            if entry is None:
+                level = self._deciding_level
+                result_of(self._calls._read_to_delete(key, level, self.left_s, "delete"))  # noqa: SLF001 - as above
+            elif not failed_s <= entry.stamp.wall_ms / MS_PER_S <= latest_s:
                 client.delete(key, expected=entry.stamp, timeout=self.left_s)
         self._old.pop(key, None)
 

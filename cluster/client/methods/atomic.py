@@ -238,7 +238,7 @@ class AtomicCache(DataCache):
         """Atomically delete a key and return its value, or `default` if it is absent.
 
         At most one caller gets a stored value. After a `Timeout`, it may have been deleted without
-        reaching anyone.
+        reaching anyone. Like every delete, this stops a running load from storing its result.
 
         Raises:
             Contended: other clients changed the key during every attempt. Nothing was deleted.
@@ -248,7 +248,7 @@ class AtomicCache(DataCache):
         waiting = Waiting(self._driver, self._seconds(timeout))
         with one_call(self._driver, "pop"):
             while True:
-                record = await self._read_record(key, Consistency.LINEARIZABLE, timeout, "pop")
+                record = await self._read_to_delete(key, Consistency.LINEARIZABLE, timeout, "pop")
                 if not has_value(record):
                     return default
                 value, condition = self._values.decode(record), has_stamp(stamp_of(record))

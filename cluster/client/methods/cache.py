@@ -252,25 +252,29 @@ class Cache(AtomicCache):
         self,
         prefix: Key,
         *,
+        match: Key = "",
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> None:
         """Delete all keys with a prefix, except held locks. `""` matches all this client's keys.
 
-        This is not atomic, so concurrent writes may survive. `timeout` applies to each request.
+        With `match`, only keys that also match this pattern are deleted, as listed by `keys`. This
+        is not atomic, so concurrent writes may survive. `timeout` applies to each request.
 
         Raises:
-            InvalidKey: the client's prefix and `prefix` together do not end in a separator such as
-                `:`, so they would also match a longer name. Nothing was deleted.
+            InvalidKey: `match` is invalid, or the client's prefix and `prefix` together do not end
+                in a separator such as `:`, so they would also match a longer name. Nothing was
+                deleted.
             Forbidden: the client lacks the `read` or `write` scope.
             Unavailable: the reachable keys were deleted, but others may remain.
         """
         from cluster.client.methods.listing import check_clearable  # noqa: PLC0415 - most programs do without
 
-        check_clearable(self._prefix + encode_prefix(prefix))
+        where = "" if prefix else " on a client without a prefix"
+        check_clearable(self._prefix + encode_prefix(prefix), f'clear("", match="PREFIX*"){where}')
         level, _ = self._level_and_deadline(consistency, timeout)
         delete_many = partial(self.delete_many, consistency=level, timeout=timeout)
-        await self._clear(prefix, "", timeout, delete_many)
+        await self._clear(prefix, match, timeout, delete_many)
 
     async def _clear(
         self,

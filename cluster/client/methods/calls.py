@@ -26,9 +26,11 @@ from cluster.client.values import (
     check_timeout,
     encode_key,
     encode_keys,
+    has_stamp,
     ttl_to_ms,
 )
 from cluster.core.messages.operations import AtomicKind
+from cluster.core.storage.claims import is_claim, token_of
 from cluster.core.storage.record import ENCODING_BYTES, FIXED_EXPIRY, has_value
 from cluster.core.telemetry.calls import Call
 from cluster.core.types import MS_PER_S
@@ -100,6 +102,21 @@ class Calls:
         reading = self._read_operation([encode_key(key, self._prefix)], level, timeout_s)
         await self._runner.run(reading, name)
         record: bytes | None = single(reading.outcomes)
+        return record
+
+    async def _read_to_delete(
+        self, key: Key, level: Consistency, timeout_s: Duration | None, name: str
+    ) -> bytes | None:
+        """Like `_read_record`, but cancel a running load of the key, or return what it has stored.
+
+        A claim that replaces the one found here belongs to a load that began after this call.
+        """
+        record = await self._read_record(key, level, timeout_s, name)
+        if is_claim(record, wall_ms=0):  # the nodes decide whether it has expired
+            condition = has_stamp(token_of(record))
+            _, record = await self._decide(
+                key, AtomicKind.DELETE, condition=condition, timeout=timeout_s
+            )
         return record
 
     async def _read_value(self, key: Key, timeout_s: float | None) -> bytes | None:

@@ -5,7 +5,7 @@ from math import inf
 from typing import Any, Final, NoReturn, overload
 
 from cluster.client.drivers.time_check import check_time
-from cluster.client.entry import Entry, Stamp
+from cluster.client.entry import Consistency, Entry, Stamp
 from cluster.client.machine.operation import (
     DeleteOperation,
     ExpireOperation,
@@ -14,7 +14,14 @@ from cluster.client.machine.operation import (
     WriteOperation,
 )
 from cluster.client.methods.awaitables import must_be_awaited
-from cluster.client.methods.calls import Calls, all_or_raise, cluster_time_s, single, stamps_of
+from cluster.client.methods.calls import (
+    Calls,
+    all_or_raise,
+    cluster_time_s,
+    one_call,
+    single,
+    stamps_of,
+)
 from cluster.client.near.outcomes import ABSENT, MISSED
 from cluster.client.values import (
     OMITTED,
@@ -244,7 +251,12 @@ class DataCache(Calls):
         if consistency is not None:
             raise InvalidValue("delete with `expected` is always LINEARIZABLE: omit consistency")
         condition = has_stamp(expected)
-        stamp, _ = await self._decide(key, AtomicKind.DELETE, condition=condition, timeout=timeout)
+        with one_call(self._driver, "delete"):
+            stamp, found = await self._decide(
+                key, AtomicKind.DELETE, condition=condition, timeout=timeout
+            )
+            if not stamp and not has_value(found):
+                await self._read_to_delete(key, Consistency.LINEARIZABLE, timeout, "delete")
         return Stamp(stamp) if stamp else None
 
     @must_be_awaited

@@ -43,7 +43,7 @@ CHECKED_AT_ONCE: Final = 16
 """The number of keys per existence check. It is small because the check fetches the values."""
 
 
-def check_clearable(prefix: bytes, instead: str = "a client's delete_many(keys(prefix))") -> None:
+def check_clearable(prefix: bytes, instead: str) -> None:
     """Check that clearing a prefix cannot delete the keys of a neighbouring namespace.
 
     Args:

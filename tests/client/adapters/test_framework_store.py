@@ -155,6 +155,16 @@ def test_after_a_change_that_failed_the_old_value_goes_as_soon_as_nodes_answer(
     assert store.get(KEY, None) is None
 
 
+def test_a_retried_delete_cancels_a_running_load(town, store):
+    miss = store.begin_miss(KEY)
+    refuse(town)
+    with pytest.raises(Unavailable):
+        store.delete(KEY)
+    serve(town)
+    block_until(lambda: KEY not in store._old)
+    assert not store.fill(miss, "outdated", 60)
+
+
 def test_an_old_value_goes_although_its_stamp_is_ahead_of_the_time(town, store):
     node = town.nodes[0]
     in_an_hour_ms = time.time_ns() // 1_000_000 + 3_600_000

@@ -76,10 +76,24 @@ async def test_a_command_rejects_an_ambiguous_selection():
 
 @pytest.mark.parametrize("prefix", ["shop1", "user:1", "re", "café", "redis-", "redis-db1"])
 def test_a_prefix_that_reaches_a_neighbour_is_not_clearable(prefix):
-    with pytest.raises(InvalidKey, match="delete_many"):
-        check_clearable(prefix.encode())
+    with pytest.raises(InvalidKey, match="with a pattern"):
+        check_clearable(prefix.encode(), "a pattern")
 
 
 @pytest.mark.parametrize("prefix", ["", "shop1:", "a/", "café_", "redis-db1:", "redis-script:"])
 def test_a_whole_namespace_is_clearable(prefix):
-    check_clearable(prefix.encode())
+    check_clearable(prefix.encode(), "a pattern")
+
+
+@pytest.mark.slow
+@virtual()
+async def test_clear_takes_a_pattern_within_its_prefix():
+    async with memory_cluster(1) as cluster, cluster.client(prefix="[a]:") as cache:
+        await cache.set_many(dict.fromkeys(["user:1", "user:12", "user:2", "x:1", "y:1"], 1))
+        with pytest.raises(InvalidKey, match=r'clear\("", match='):
+            await cache.clear("user:1")
+        with pytest.raises(InvalidKey, match="separator"):
+            await cache.clear("user", match="*:1")
+        await cache.clear("", match="user:1*")
+        await cache.clear("x:", match="*:1")
+        assert await listed(cache) == ["user:2", "y:1"]

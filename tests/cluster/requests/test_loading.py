@@ -8,6 +8,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.client.methods.lease import Lease
+from cluster.client.methods.loading.misses import begin_miss
 from cluster.core.storage import record as rec
 from tests.cluster.kit.memory_cluster import memory_cluster
 
@@ -46,6 +47,46 @@ async def test_a_loader_that_has_lost_its_lease_still_stores_its_value():
                 assert await other.get_or_load("k", lambda: after(8, "second")) == "second"
         assert await other.get("k") == "first"
         assert other.statistics().loads.superseded == 1
+
+
+@pytest.mark.slow
+@virtual()
+async def test_every_kind_of_delete_cancels_a_running_load():
+    async with memory_cluster(3) as cluster, cluster.client() as cache, cluster.client() as other:
+        stamp = await other.set("unrelated", 1)
+        deletes = {
+            "delete": other.delete,
+            "conditional": lambda key: other.delete(key, expected=stamp),
+            "many": lambda key: other.delete_many([key]),
+            "pop": other.pop,
+            "clear": lambda _: other.clear("price:"),
+            "match": lambda _: other.clear("", match="pri*"),
+        }
+        for name, delete in deletes.items():
+
+            async def load(key=f"price:{name}", delete=delete):
+                await delete(key)
+                return "outdated"
+
+            assert await cache.get_or_load(f"price:{name}", load) == "outdated"
+            assert await other.get(f"price:{name}") is None, name
+        assert await other.get("unrelated") == 1
+
+
+@pytest.mark.slow
+@virtual()
+async def test_pop_removes_a_value_that_is_loaded_while_it_runs():
+    async with memory_cluster(3) as cluster, cluster.client() as cache:
+        miss, read = await begin_miss(cache, "k"), cache._read_record
+
+        async def read_then_store(*arguments):
+            record = await read(*arguments)
+            assert await miss.store(cache._encode_value("outdated"), None)
+            return record
+
+        with patch.object(cache, "_read_record", read_then_store):
+            assert await cache.pop("k") == "outdated"
+        assert not await cache.exists("k")
 
 
 @pytest.mark.slow
