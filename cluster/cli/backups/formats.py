@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.cli.backups.json_lines import END_MARK, START_MARK, line_of, line_of_piece, with_mark
+from cluster.core.journal.frames import PREFIX as JOURNAL_PREFIX
 from cluster.management.exports.export_file import START, START_ORDERED, ExportPart, frame_of
 from cluster.management.exports.unpacking import GZIP
 
@@ -13,6 +14,10 @@ BINARY: Final = "hc"
 LINES: Final = "jsonl"
 FORMATS: Final = (BINARY, f"{BINARY}.gz", LINES, f"{LINES}.gz")
 _THROUGH_REDIS: Final = "start a Redis server on a copy of it, and import its redis:// URL"
+_RESTORE: Final = (
+    "run hypercache restore DIR, which reads .old and .damaged files, or with --snapshots the "
+    "current journal"
+)
 _FROM_CSV: Final = (
     'for CSV, convert each row to a line like {"key": "user:1", "value": "Ada"}, and import those'
 )
@@ -30,6 +35,8 @@ def advice_for_file(name: str, start: bytes) -> str:
     plain = name.lower().removesuffix(".gz")
     if start.startswith(b"REDIS") or plain.endswith((".rdb", ".aof", ".aof.manifest")):
         return f"for a dump or append-only file of Redis, {_THROUGH_REDIS}"
+    if start.startswith(JOURNAL_PREFIX) or Path(plain).name.startswith("journal-"):
+        return f"for a node's journal, {_RESTORE}"
     if plain.endswith((".csv", ".tsv")):
         return _FROM_CSV
     return f"if it is compressed other than by gzip, unpack it first; {_FROM_CSV}"
@@ -40,6 +47,8 @@ def advice_for_folder(folder: Path) -> str:
     if any(folder.glob("*.manifest")):
         options = "--appendonly yes --dir PARENT --appenddirname NAME"
         return f"it is an append-only directory of Redis; {_THROUGH_REDIS} (redis-server {options})"
+    if any(folder.glob("journal-*")):
+        return f"it is a node's data directory; {_RESTORE}"
     return f"it is a folder; name an export file in it, or for data of Redis, {_THROUGH_REDIS}"
 
 

@@ -1,7 +1,8 @@
-"""Gathers the keys for `hypercache restore` from set-aside journals or disk snapshots."""
+"""Gathers the keys for `hypercache restore` from old or damaged journals or snapshots."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
+from functools import partial
 from itertools import combinations, groupby
 from pathlib import Path
 from typing import TypeAlias
@@ -19,7 +20,7 @@ from cluster.core.ring.cluster_ids import are_strangers
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.record import is_client_lease, is_tombstone, is_visible, value_of
-from cluster.core.types import CoreError
+from cluster.core.types import CoreError, has_bit, partition_of, partition_shift
 from cluster.errors import ConfigError
 from cluster.management.diagnosis.answers import time_text
 from cluster.management.exports.export_file import PART_BYTES, ExportPart
@@ -32,10 +33,12 @@ from cluster.redis.core.ordered.tree import PageCache
 from cluster.services.journal.files import HISTORY
 from cluster.services.journal.offline import (
     ALL,
+    DAMAGED,
     OfflineJournal,
     all_states,
     journals_in,
     merge_journal,
+    salvage_journal,
     segments_in,
 )
 
@@ -72,12 +75,18 @@ class RestoredRecords:
         for each in self.journals:
             text = "no records"
             if each.until_ms:
-                text = f"records of {each.node}, the newest from {time_text(each.until_ms)}"
+                node = each.node or "an unknown node"
+                text = f"records of {node}, the newest from {time_text(each.until_ms)}"
             if each.is_outdated:
                 extent = "partly ignored" if each.is_used else "ignored"
                 text += f"; {extent}, because it predates a tombstone purge or ring change"
+            elif not each.is_used:
+                text += "; ignored, because other snapshots have complete replicas"
             if each.is_used and not each.is_whole:
                 text += "; parts are damaged or missing, so keys may be absent or out of date"
+                if each.lost_bytes:
+                    since = each.lost_after_ms and f", saved after {time_text(each.lost_after_ms)}"
+                    text += f" ({each.lost_bytes:,} unreadable bytes{since or ''})"
             yield harmless(f"{each.file}: {text}")
 
     def export(self, writer: ExportWriter) -> dict[str, int]:
@@ -93,6 +102,8 @@ async def read_offline_journals(
     directories: Sequence[str], prefix: bytes, *, snapshots: bool = False
 ) -> RestoredRecords:
     """Read the quarantined journals in these directories, or with `snapshots` the active ones.
+
+    Damaged files are read in both cases.
 
     Raises:
         ConfigError: a directory has none or cannot be read, or they are of several clusters.
@@ -111,6 +122,8 @@ async def read_offline_journals(
         if snapshots:
             _refuse_strangers(journals)
             journals, lacking = await _merge_trusted(files, read, newest)
+        else:
+            journals = _salvaged(files, journals, newest)
     except NotADirectoryError as error:
         raise ConfigError(
             f"restore: {error.filename} is not a directory: name a --data-dir; a backup is read by "
@@ -135,9 +148,11 @@ async def read_offline_journals(
     values = {key: value_of(each) for key, each in reserved.items() if is_visible(each, wall_ms)}
     databases = [each for each in DATABASES if may_have(each, prefix)]
     outdated = list[int]()
-    if snapshots:
+    if snapshots or not all(each.is_whole for each in journals):
+        history = [segments_in(Path(name), HISTORY) for name in directories if snapshots]
+        paths = [path for each in (*history, *files) for _, path in each]
         first_ms = min((x.until_ms for x in journals if x.until_ms and x.is_used), default=0)
-        outdated = _use_complete_commits(directories, databases, values, first_ms)
+        outdated = _use_complete_commits(paths, databases, values, first_ms)
     ordered = [part for each in databases for part in _ordered_parts(each, values, prefix, wall_ms)]
     ordered += [ExportPart(incomplete=each) for each in outdated]
     for key in {*locks, *unwanted, *reserved}:
@@ -151,13 +166,24 @@ async def read_offline_journals(
 def _files_in(name: str, *, is_snapshot: bool) -> list[_Files]:
     """Return the segments of each journal to restore from a directory."""
     listed = [segments_in(Path(name))] if is_snapshot else journals_in(Path(name))
-    if found := [each for each in listed if each]:
+    if found := [each for each in (*listed, segments_in(Path(name), DAMAGED)) if each]:
         return found
     if is_snapshot:
         raise ConfigError(f"restore: {name} has no journal: name a copy of a --data-dir")
     raise ConfigError(
-        f"restore: there are no quarantined records in {name}: it has no journal-*.old"
+        f"restore: there are no quarantined records in {name}: it has no journal-*.old or "
+        f"journal-*{DAMAGED}; to read its current journal, add --snapshots"
     )
+
+
+def _salvaged(
+    files: Sequence[_Files], journals: Sequence[OfflineJournal], newest: dict[bytes, bytes]
+) -> list[OfflineJournal]:
+    """Merge all that is readable of the journals that are not whole."""
+    return [
+        journal if journal.is_whole else salvage_journal(journal, each, newest)
+        for journal, each in zip(journals, files, strict=True)
+    ]
 
 
 async def _merge_trusted(
@@ -167,23 +193,40 @@ async def _merge_trusted(
 ) -> tuple[list[OfflineJournal], str]:
     """Merge the trusted replicas of snapshots; returns the journals and what is missing."""
     journals = [journal for journal, _ in read]
-    replays = {at: replay for at, (_, replay) in enumerate(read) if replay and replay.ring}
+    paths = [Path(each.file) for each in journals]
+    replays = {
+        at: replay
+        for at, (_, replay) in enumerate(read)
+        if replay and replay.ring and paths[at].suffix != DAMAGED
+    }
     if not replays:  # damage has left no ring to judge by
         for each in files:
             await merge_journal(each, newest, ALL)
-        return journals, ""
+        return _salvaged(files, journals, newest), ""
     rings = (RingSpec.from_wire(each.ring) for each in replays.values())
     ring = RingView.of(max(rings, key=lambda each: each.epoch))
     disks = {at: DiskSnapshot(journals[at].node, each, ring) for at, each in replays.items()}
     merged = list[DiskSnapshot]()
+    trusted_in = dict[Path, int]()
     for at, disk in disks.items():
-        if trusted := disk.trusted_among(list(disks.values())):
+        trusted = trusted_in[paths[at].parent] = disk.trusted_among(list(disks.values()))
+        if trusted:
             own = dict[bytes, bytes]()
-            await merge_journal(files[at], own, trusted, salvaged=~complete_in(disks.values()))
+            await merge_journal(files[at], own, trusted)
             disk.merge(own, newest, merged)
             merged.append(disk)
         if trusted != disk.held:
             journals[at] = attrs.evolve(journals[at], is_outdated=True, is_used=bool(trusted))
+    # The damage may have hidden deletes, so it is a last resort. A node that had nobody to recover
+    # from calls its replicas complete, too.
+    damaged = {at: paths[at].parent for at, each in enumerate(journals) if not each.is_whole}
+    intact = complete_in(x for at, x in disks.items() if paths[at].parent not in damaged.values())
+    for at, directory in damaged.items():
+        if needed := trusted_in.get(directory, (1 << ring.virtual_nodes) - 1) & ~intact:
+            is_wanted = partial(_is_in, needed, partition_shift(ring.virtual_nodes))
+            journals[at] = salvage_journal(journals[at], files[at], newest, is_wanted)
+        elif at not in disks:
+            journals[at] = attrs.evolve(journals[at], is_used=False)
     present = {disk.node for disk in disks.values() if disk.kept or not disk.held}
     if absent := ", ".join(sorted({each.id for each in ring.members} - ring.void - present)):
         return (
@@ -191,6 +234,10 @@ async def _merge_trusted(
             f"there is no usable snapshot of {absent}, so keys may be missing or outdated",
         )
     return journals, ""
+
+
+def _is_in(partitions: int, shift: int, key: bytes) -> bool:
+    return has_bit(partitions, partition_of(key, shift))
 
 
 def _refuse_strangers(journals: Sequence[OfflineJournal]) -> None:
@@ -203,7 +250,7 @@ def _refuse_strangers(journals: Sequence[OfflineJournal]) -> None:
 
 
 def _use_complete_commits(
-    directories: Sequence[str], databases: Sequence[int], values: dict[bytes, bytes], first_ms: int
+    paths: Sequence[Path], databases: Sequence[int], values: dict[bytes, bytes], first_ms: int
 ) -> list[int]:
     """Put the newest complete commit of each database into `values`, if it has one.
 
@@ -219,9 +266,8 @@ def _use_complete_commits(
     outdated = list[int]()
     try:
         with closing(CommitIndex()) as index:
-            for directory in map(Path, directories):
-                for number, path in segments_in(directory, HISTORY) + segments_in(directory):
-                    index.add(all_states(number, path))
+            for path in paths:
+                index.add(all_states(path))
             for database in used:
                 if commit := index.newest_complete(database, first_ms):
                     values.update(commit.values)

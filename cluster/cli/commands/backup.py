@@ -145,7 +145,7 @@ def add_commands(commands: Commands) -> None:
         type=checked(path),
         metavar="DIR",
         nargs="+",
-        help="a --data-dir or a copy of its .old files; the newest state of each key wins",
+        help="a --data-dir or a copy of its .old or .damaged files; a key's newest state wins",
     )
     restore.add_argument(
         "--snapshots",
