@@ -6,20 +6,26 @@ The simulated clock starts shortly after a sample was written, so today's date d
 import json
 import re
 import tarfile
+from collections import Counter
 from contextlib import asynccontextmanager
+from itertools import batched
 from pathlib import Path
 
 import attrs
+import hiredis
 import msgpack
 import pytest
+import trio
 
 from actors.__main__ import main as show_traces
 from actors.testing import virtual
 from actors.tracing import Kind, TraceReader
+from chaos.clients.redis.stream import FRAME_BYTES_MAX
 from chaos.simulated import cluster as simulation
 from cluster.client import blocking
 from cluster.client.caching import cached
 from cluster.client.django import Cache as DjangoCache
+from cluster.core.reserved_keys import DATABASES
 from cluster.core.storage import record
 from cluster.core.storage.claims import is_claim
 from cluster.core.storage.protection import is_protected
@@ -30,12 +36,13 @@ from tests.cli.backups.test_backup import bodies, run
 from tests.cluster.kit.memory_cluster import ALL, empty_cluster
 from tests.process.cluster.test_rolling_upgrade import LAST_RELEASE
 from tests.process.kit.raw import PATIENCE_S
-from tests.released.samples import content
+from tests.released.samples import content, ordered
 from tests.released.samples.content import DAY_S, NODES, up_to
 
 pytestmark = pytest.mark.slow
 
 ARCHIVES = sorted(Path(__file__).with_name("samples").glob("*.tar.xz"))
+FIVE_NODES = sorted((Path(__file__).with_name("samples") / "five-nodes").glob("*.tar.xz"))
 OPTIONS = {"resp": "0.0.0.0:6379"}
 DOWNTIME_S = 60
 KINDS = {
@@ -66,7 +73,7 @@ def release_of(archive):
     return tuple(map(int, archive.name.partition("-")[0].split(".")))
 
 
-def since(*release, in_ci=("",)):
+def since(*release, in_ci=("",), archives=ARCHIVES):
     """Run a test with the samples of this release and all later ones.
 
     Those whose names contain none of the strings `in_ci` run only nightly.
@@ -77,7 +84,7 @@ def since(*release, in_ci=("",)):
 
     cases = [
         pytest.param(each, id=each.name.partition("-")[0], marks=marks(each))
-        for each in ARCHIVES
+        for each in archives
         if release_of(each) >= release
     ]
     return pytest.mark.parametrize("sample", cases, indirect=True)
@@ -95,8 +102,9 @@ def sample(request, tmp_path, monkeypatch):
 
 
 def test_every_release_has_a_sample():
-    assert {(0, minor, 0) for minor in range(10)} <= {*map(release_of, ARCHIVES)}
-    assert any(each.name.endswith(f"-{LAST_RELEASE}.tar.xz") for each in ARCHIVES)
+    assert {(0, minor, 0) for minor in range(11)} <= {*map(release_of, ARCHIVES)}
+    for archives in ARCHIVES, FIVE_NODES:
+        assert any(each.name.endswith(f"-{LAST_RELEASE}.tar.xz") for each in archives)
 
 
 async def disk_of(directory):
@@ -108,16 +116,16 @@ async def disk_of(directory):
 
 @asynccontextmanager
 async def restarted(sample, directories):
-    """Start the three nodes with these data directories."""
+    """Start n1, n2 and so on with these data directories."""
     async with empty_cluster(boots_max=3) as cluster:
-        for node, directory in zip(NODES, directories, strict=True):
-            cluster.set_disk(node, await disk_of(sample.folder / directory))
-        await cluster.found(len(NODES), data_dir="disk", **OPTIONS)
+        for number, directory in enumerate(directories, 1):
+            cluster.set_disk(f"n{number}", await disk_of(sample.folder / directory))
+        await cluster.found(len(directories), data_dir="disk", **OPTIONS)
         yield cluster
 
 
 def quarantined(cluster):
-    return [node for node in NODES if cluster.disks[node].aside]
+    return [node for node, disk in cluster.disks.items() if disk.aside]
 
 
 def assert_values(release, found):
@@ -150,6 +158,7 @@ async def assert_python_data(cluster, sample, is_imported):
         keys = [key for key, _ in up_to(release, content.VALUES)]
         assert_values(release, await cache.get_many(keys, consistency=ALL))
         gone = [*content.DELETED, *content.PURGED, "sealed", "sealed again", "claimed", "filler"]
+        gone += ["popped"]
         assert await cache.get_many([*gone, "changed"], consistency=ALL) == {"changed": "new"}
         for key in keys:
             assert (await cache.get_entry(key)).expires_at is None
@@ -185,6 +194,17 @@ async def assert_redis_data(cluster, sample):
                 assert (question, await ask(*question)) == (question, expected)
 
 
+async def assert_marks(cluster, sample):
+    """Counters and locks are still protected from eviction, and cached values are not."""
+    for key, value, must_be_protected in up_to(sample.release, content.MARKED):
+        (stored,) = await bodies(cluster, key.encode(), part=bytes)
+        async with cluster.client() as cache:
+            found = await cache.get(key)
+        assert (key, found, is_protected(stored)) == (key, value, must_be_protected)
+    if sample.release >= (0, 10):
+        assert all(await bodies(cluster, b"counter", b"number", part=is_protected))
+
+
 async def keys_in(cluster):
     async with cluster.client() as cache:
         keys = [key async for key in cache.keys(b"")]
@@ -194,6 +214,7 @@ async def keys_in(cluster):
 async def assert_whole(cluster, sample, *, is_imported=False):
     """Check everything that both directories and exports have. This changes some values."""
     assert await keys_in(cluster) - LOCKS == {*sample.facts["keys"]} - LOCKS
+    await assert_marks(cluster, sample)
     await assert_redis_data(cluster, sample)
     await assert_python_data(cluster, sample, is_imported)
 
@@ -213,11 +234,11 @@ async def assert_locks_and_claims(cluster, sample):
                 pass
 
 
-async def assert_event_setting(cluster):
+async def assert_event_setting(cluster, flags):
     async with cluster.redis_link("events", tuple) as link:
         await link.open("n2")
         commands = [["SELECT", content.ORDERED], ["CONFIG", "GET", "notify-keyspace-events"]]
-        assert await link.ask(commands, PATIENCE_S) == ["OK", ["notify-keyspace-events", "lK"]]
+        assert await link.ask(commands, PATIENCE_S) == ["OK", ["notify-keyspace-events", flags]]
 
 
 @since(0, 1)
@@ -228,7 +249,7 @@ async def test_data_directories_open_whole(sample):
         if sample.release >= (0, 5):
             ring = await cluster.ask("n1", "ring")
             assert ring["epoch"] >= 3, "two decisions have made n3 void"
-            await assert_event_setting(cluster)
+            await assert_event_setting(cluster, "lK")
         await assert_whole(cluster, sample)
         assert quarantined(cluster) == []
 
@@ -257,6 +278,18 @@ async def test_exports_are_imported_whole(sample):
             await assert_whole(cluster, sample, is_imported=True)
 
 
+@since(0, 10)
+@virtual()
+async def test_a_truncated_json_lines_export_is_reported(sample):
+    export = sample.folder / "export.jsonl"
+    export.write_bytes(b"".join(export.read_bytes().splitlines(keepends=True)[:-1]))
+    async with empty_cluster() as cluster:
+        await cluster.found(1, **OPTIONS)
+        ran = await run(cluster, "import", export)
+    assert ran.code == 1
+    assert "the end of the file is missing" in ran.err
+
+
 @since(0, 1, in_ci=[LAST_RELEASE])
 @virtual()
 async def test_snapshots_are_restored_whole(sample):
@@ -265,6 +298,110 @@ async def test_snapshots_are_restored_whole(sample):
         ran = await run(cluster, "restore", "--snapshots", *(sample.folder / x for x in NODES))
         assert ran.code == 0, ran.err
         await assert_whole(cluster, sample)
+
+
+async def stream_at(ask, key):
+    """Read a stream with its groups."""
+    fields = as_dict(await ask("XINFO", "STREAM", key, "FULL", "COUNT", 10_000))
+    last_id = fields["last-generated-id"]
+    assert (fields["entries-added"], fields["max-deleted-entry-id"]) == (
+        fields["length"] + 1,
+        last_id,
+    )
+    groups = {}
+    for group in map(as_dict, fields["groups"]):
+        pending = tuple((entry, owner, count) for entry, owner, _, count in group["pending"])
+        consumers = {each["name"]: each["pel-count"] for each in map(as_dict, group["consumers"])}
+        assert +Counter(consumers) == Counter(owner for _, owner, _ in pending)
+        groups[group["name"]] = ordered.Group(
+            group["last-delivered-id"], tuple(sorted(consumers)), pending
+        )
+    return ordered.Stream(dict(fields["entries"]), last_id, groups)
+
+
+def as_dict(words):
+    return dict(batched(words, 2, strict=True))
+
+
+async def value_at(ask, key):
+    """Read a key of an ordered database, in the form that `ordered.DATABASES` has."""
+    match await ask("TYPE", key):
+        case "string":
+            return await ask("GET", key)
+        case "list":
+            return await ask("LRANGE", key, 0, -1)
+        case "set":
+            return {*await ask("SMEMBERS", key)}
+        case "hash":
+            return as_dict(await ask("HGETALL", key))
+        case "zset":
+            scores = as_dict(await ask("ZRANGE", key, 0, -1, "WITHSCORES"))
+            assert await ask("ZMSCORE", key, *scores) == [*scores.values()]  # these are other rows
+            return ordered.SortedSet({member: float(score) for member, score in scores.items()})
+        case _:
+            return await stream_at(ask, key)
+
+
+async def assert_ordered_databases(cluster, expected):
+    reader = hiredis.Reader(encoding="utf-8", errors="surrogateescape")  # `link` reads only text
+    async with cluster.redis_link("redis", tuple) as link:
+
+        async def ask(*command):
+            await link.send(command)
+            with trio.fail_after(PATIENCE_S):
+                while (answer := reader.gets()) is False:
+                    reader.feed(await link._stream.receive_some(FRAME_BYTES_MAX))
+            return answer
+
+        await link.open("n1")
+        for database in DATABASES:
+            assert await ask("SELECT", database) == "OK"
+            keys = expected.get(database, {})
+            assert ({*await ask("KEYS", "*")}, await ask("DBSIZE")) == ({*keys}, len(keys))
+            for key, value in keys.items():
+                found = await value_at(ask, key), await ask("PEXPIRETIME", key)
+                assert found == (value, ordered.EXPIRIES.get((database, key), -1)), key
+                assert type(found[0]) is type(value)
+
+
+@since(0, 10, archives=FIVE_NODES)
+@virtual()
+async def test_ordered_databases_of_five_nodes_open_whole(sample):
+    async with restarted(sample, ordered.NODES) as cluster:
+        await trio.sleep(PATIENCE_S)  # a leader puts the popped task back
+        await assert_ordered_databases(cluster, ordered.after_last_writes())
+        await assert_event_setting(cluster, ordered.EVENTS)
+        assert quarantined(cluster) == []
+
+
+@since(0, 10, archives=FIVE_NODES)
+@pytest.mark.parametrize(
+    "name", ["export.hc", pytest.param("export.jsonl", marks=pytest.mark.nightly)]
+)
+@virtual()
+async def test_exports_of_five_nodes_are_imported_whole(sample, name):
+    async with empty_cluster() as cluster:
+        await cluster.found(1, **OPTIONS)
+        ran = await run(cluster, "import", sample.folder / name)
+        assert (ran.code, ran.err) == (0, "")
+        await assert_ordered_databases(cluster, ordered.DATABASES)
+
+
+@since(0, 10, archives=FIVE_NODES)
+@virtual()
+async def test_snapshots_of_different_ages_are_restored_whole_from_their_history(sample):
+    snapshots = [sample.folder / "snapshots" / node for node in ordered.NODES]
+    async with empty_cluster() as cluster:
+        await cluster.found(1, **OPTIONS)
+        ran = await run(cluster, "restore", "--snapshots", *snapshots)
+        assert ran.code == 0, ran.err
+        await assert_ordered_databases(cluster, ordered.DATABASES)
+
+        for history in sample.folder.glob("snapshots/*/*.history"):
+            history.unlink()
+        to_file = "--to-file", sample.folder / "restored.hc"
+        ran = await run(cluster, "restore", "--snapshots", *snapshots, *to_file)
+        assert ran.code == 1, "the sample does not depend on its history"
 
 
 @pytest.mark.process
@@ -295,6 +432,15 @@ def test_every_trace_record_is_read(sample):
         assert (reader.header.node, reader.header.boot_id) == (node, header["boot_id"])
         kinds |= {Kind(each[2]) for each in stored}
     assert kinds >= {*up_to(sample.release, KINDS)}
+
+
+@since(0, 10)
+def test_the_codes_in_a_trace_are_explained_by_its_header(sample, capsys):
+    with TraceReader(sample.folder / "traces" / "n1.trace") as reader:
+        codes = {each.type for each in reader if each.kind == Kind.PROBLEM}
+    assert codes >= {"quorum_lost", "requests_fail"}
+    assert show_traces([str(sample.folder / "traces"), "--story"]) == 0
+    assert "lacks a quorum (n1 has no quorum for all keys)" in capsys.readouterr().out
 
 
 @since(0)

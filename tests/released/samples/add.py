@@ -2,7 +2,7 @@
 
     python -m tests.released.samples.add COMMIT
 
-This takes about four minutes, most of them waiting for a purge. The archive contains:
+This takes about six minutes, half of them waiting for a purge. The archive contains:
 
 * `n1/`, `n2/`, `n3/`: data directories. n3 was killed before the last changes.
 * `n3-outdated/`: an earlier copy, with keys that the other nodes have purged since.
@@ -10,6 +10,12 @@ This takes about four minutes, most of them waiting for a purge. The archive con
 * `shared/`: the directory of a shared local node.
 * `traces/`: the trace files of another cluster of two nodes, which loses its quorum.
 * `facts.json`: what differs in each run, such as the time, and the release's own list of keys.
+
+A second archive of that name, in `five-nodes/`, has the ordered databases of `ordered.py`:
+
+* `n1/` to `n5/`: data directories with history files. All nodes were killed at once.
+* `snapshots/n1/` to `snapshots/n5/`: earlier copies from three different times.
+* `export.hc`, `export.jsonl` and `facts.json`.
 """
 
 import argparse
@@ -23,6 +29,7 @@ import tempfile
 import time
 import tomllib
 from contextlib import suppress
+from itertools import cycle
 from pathlib import Path
 
 import attrs
@@ -30,16 +37,25 @@ import msgpack
 import redis
 import trio
 
-from cluster.launch import launch_cluster
-from tests.process.cluster.test_rolling_upgrade import ROOT, lay_out, python_with, redis_at
+from cluster.launch import NodeProcess, launch_cluster
+from tests.process.cluster.test_rolling_upgrade import (
+    ROOT,
+    at_all_nodes,
+    lay_out,
+    python_with,
+    redis_at,
+)
 from tests.process.kit.breaking import wait_until
 from tests.process.kit.raw import UNHURRIED
 from tests.process.programs.test_long_absence import has_void
+from tests.released.samples import ordered
 
 FLUSH_S = 3
 PURGE_S = 150
 PROBLEM_S = 12
 """Long enough for the nodes to record a dead peer as a problem."""
+CHECKPOINT_S = 15
+"""Long enough for an ordered database to write its tail into pages, and to remove the old ones."""
 
 
 @attrs.frozen
@@ -64,12 +80,20 @@ class Release:
 
 
 async def compact(node, sample):
-    """Overwrite a key until all nodes have replaced their first segment."""
+    """Overwrite keys until all nodes have replaced their current segments."""
+    segments = [*sample.glob("n?/journal-??????????")]
+    fillers = ["filler", *(f"filler:{number}" for number in range(19))]
     with redis_at(node) as client, trio.fail_after(PURGE_S):
-        while any(sample.glob("n?/journal-0000000001")):
-            client.set("filler", bytes(200_000))
-            await trio.sleep(0.6)
-        client.delete("filler")
+        while any(map(Path.exists, segments)):
+            client.mset(dict.fromkeys(fillers, bytes(10_000)))
+            await trio.sleep(0.3)
+        client.delete(*fillers)
+
+
+def copy_directory(node, sample, target):
+    node.pause()
+    shutil.copytree(sample / node.id, target)
+    node.resume()
 
 
 async def write_data(release):
@@ -80,9 +104,7 @@ async def write_data(release):
         first, second, third = cluster.nodes
         facts = json.loads(await release.write("store", first.ws, first.resp))
         await trio.sleep(FLUSH_S)
-        third.pause()
-        shutil.copytree(sample / "n3", sample / "n3-outdated")
-        third.resume()
+        copy_directory(third, sample, sample / "n3-outdated")
         await release.write("expire", first.ws)
         purged_at = trio.current_time() + PURGE_S
         await compact(first, sample)
@@ -99,6 +121,46 @@ async def write_data(release):
         await second.kill()
         assert await first.terminate() == 0
     (sample / "facts.json").write_text(json.dumps(facts | {"written_at": time.time()}))
+
+
+def commit(node, database, commands):
+    """Execute commands in one transaction."""
+    with redis_at(node, database) as client, client.pipeline() as transaction:
+        for command in commands:
+            words = (str(word).encode(errors="surrogateescape") for word in command[1:])
+            transaction.execute_command(command[0], *words)
+        transaction.execute()
+
+
+def store_databases(nodes):
+    """Replace all keys, each in one commit, so that a repetition changes only the pages."""
+    for database, keys in ordered.DATABASES.items():
+        for node, key in zip(cycle(nodes), keys):
+            commit(node, database, [["DEL", key], *ordered.commands_for(database, key)])
+
+
+async def write_five_nodes(release):
+    sample = release.sample
+    async with release.cluster(5, *UNHURRIED, "--data-dir", f"{sample}/{{node}}") as cluster:
+        first, second, *_ = cluster.nodes
+        with redis_at(first, ordered.FLUSHED) as client:
+            client.config_set("notify-keyspace-events", ordered.EVENTS)
+            client.sadd("flushed", *range(2000))
+            client.flushdb()
+        for group in ordered.SNAPSHOTS:
+            store_databases(cluster.nodes)
+            await trio.sleep(CHECKPOINT_S)
+            if group != ordered.SNAPSHOTS[0]:
+                await compact(first, sample)
+            for name in group:
+                copy_directory(cluster.node(name), sample, sample / "snapshots" / name)
+        for name in ("export.hc", "export.jsonl"):
+            await release.run("cluster", "export", sample / name, "--target", first.ws)
+        with redis_at(second, ordered.QUEUES) as worker:
+            assert worker.brpop(["celery", "celery\x06\x163"])
+            commit(first, ordered.MAIN, ordered.LAST_WRITES)
+            await at_all_nodes(cluster, NodeProcess.kill)
+    (sample / "facts.json").write_text(json.dumps({"written_at": time.time()}))
 
 
 async def write_shared(release):
@@ -130,7 +192,7 @@ def pack(sample, archive):
     for path in filter(Path.is_file, paths):
         if found := [each for each in private if each in path.read_bytes()]:
             sys.exit(f"{path.relative_to(sample)} contains {found}, so no sample was saved")
-    with tarfile.open(archive, "x:xz", format=tarfile.USTAR_FORMAT) as packed:
+    with tarfile.open(archive, "x:xz", format=tarfile.USTAR_FORMAT, preset=9) as packed:
         for path in paths:
             packed.add(path, path.relative_to(sample), recursive=False, filter=anonymous)
 
@@ -161,17 +223,19 @@ def main():
     parser.add_argument("commit", help="the commit of the release")
     commit = parser.parse_args().commit
     version = version_of(commit)
-    archive = Path(__file__).with_name(f"{version}-{commit}.tar.xz")
-    if archive.exists():
-        parser.error(f"{archive.name} exists, and samples are never rewritten")
-    with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
-        lay_out(folder, commit)
-        release = Release(version, folder / "earlier", folder / "sample")
-        release.sample.mkdir()
-        set_version(release)
-        trio.run(write_sample, release)
-        pack(release.sample, archive)
+    samples, name = Path(__file__).parent, f"{version}-{commit}.tar.xz"
+    writers = {samples / "five-nodes" / name: write_five_nodes, samples / name: write_sample}
+    if not (missing := [archive for archive in writers if not archive.exists()]):
+        parser.error(f"{name} exists, and samples are never rewritten")
+    for archive in missing:
+        with tempfile.TemporaryDirectory() as temporary:
+            folder = Path(temporary)
+            lay_out(folder, commit)
+            release = Release(version, folder / "earlier", folder / "sample")
+            release.sample.mkdir()
+            set_version(release)
+            trio.run(writers[archive], release)
+            pack(release.sample, archive)
 
 
 if __name__ == "__main__":

@@ -108,8 +108,19 @@ COMMANDS = {
     ],
     (0, 4): [(["PFADD", "visitors", "a", "b", "c"], ["PFCOUNT", "visitors"], 3)],
     (0, 5): [(["SETBIT", "bits", 1, 1], ["GET", "bits"], "@")],
+    (0, 10): [(["HINCRBY", "article", "views", 5], ["HINCRBY", "article", "views", 1], 6)],
 }
 """For both databases: a write, a command to run after all writes, and the answer to that."""
+
+MARKED = {
+    (0, 10): [
+        ("added", "worker 1", True),
+        ("added page", LONG, False),
+        ("reset", 0, True),
+        ("cached number", 7, False),
+    ],
+}
+"""Keys, values, and whether the stamp protects them from eviction; see `writer.store_marks`."""
 
 ORDERED_COMMANDS = {
     (0, 2): [

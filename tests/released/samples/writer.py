@@ -28,6 +28,17 @@ def store_django(location):
     assert django.lock("import").acquire(token="job-7")
 
 
+def store_marks(cache):
+    """Store values whose stamps say whether they are protected from eviction."""
+    assert cache.add("added", "worker 1")
+    assert cache.add("added page", content.LONG)
+    cache.incr("reset")
+    cache.set("reset", 0, consistency=Consistency.LINEARIZABLE)
+    cache.set("cached number", 7, consistency=Consistency.LINEARIZABLE)
+    cache.set("popped", "code")
+    assert cache.pop("popped") == "code"
+
+
 def store(release, address, redis_address):
     """Store everything, and print what only the release can know."""
     with connect(address, timeout=PATIENCE_S, serializer=content.Reversing()) as cache:
@@ -43,6 +54,8 @@ def store(release, address, redis_address):
     with connect(address, timeout=PATIENCE_S) as cache:
         store_values(release, cache)
         cache.set_many(dict.fromkeys([*DELETED, *PURGED, "changed"], "old"), consistency=ALL)
+        if release >= (0, 10):
+            store_marks(cache)
         cache.set("expiring", "soon", ttl=DAY_S)
         cache.incr("counter", 5, ttl=DAY_S)
         cache.incr("counter")
