@@ -5,8 +5,7 @@ gives the reason. The pure function `judge` makes that decision. Both sides then
 protocol version that both support. Handshake messages always use version 1 frames.
 
 Each side sends its release, and refuses one before `OLDEST_RELEASE`. Releases up to 0.9.0 send
-none, so they are told apart by other fields. Those identify every older peer that dials, and nodes
-up to 0.6.0 that answer. The `Hello` of a client is the same in all of these releases.
+none.
 
 Peers must agree on everything that determines data placement: the cluster name, partition count and
 replication factor. A client learns these from the `Welcome`. Clusters with identical settings are
@@ -26,7 +25,7 @@ from cluster.core.ring.ring_spec import check_address
 from cluster.core.types import CoreError, check_node_id
 
 RELEASE: Final = (0, 11, 0)
-OLDEST_RELEASE: Final = (0, 9, 0)
+OLDEST_RELEASE: Final = (0, 10, 0)
 """The oldest release whose nodes and clients can work with this one."""
 
 PROTOCOL_VERSION_MIN: Final = 1
@@ -43,7 +42,6 @@ NONCE_BYTES: Final = 32
 ROLE_PEER: Final = "peer"
 ROLE_CLIENT: Final = "client"
 
-_REQUEST_TAG_MAX_OF_0_7: Final = 29
 _CLONE_ADVICE: Final = "give the nodes of a clone only each other as --seed"
 
 
@@ -74,8 +72,7 @@ class Hello:
         journal_ends_ms: when the journal was last written in each of `journal_boots`.
         journal_position: one tuple of the journal's boot, its flush number and whether the node
             considers it intact; empty without a journal.
-        runs_detector: whether the node answers SWIM probes. None if the row ends before this field,
-            as a peer's does only up to release 0.8.0.
+        runs_detector: whether the node answers SWIM probes.
         connected: the id and boot of the node's reachable peers, if it is dialling a seed; empty up
             to release 0.9.0.
         seeds: the addresses of its seeds, under the same conditions.
@@ -105,7 +102,7 @@ class Hello:
     knows_void: bool = False
     journal_ends_ms: list[int] = attrs.field(factory=list)
     journal_position: list[tuple[int, int, bool]] = attrs.field(factory=list)
-    runs_detector: bool | None = None
+    runs_detector: bool = False
     connected: list[tuple[str, int]] = attrs.field(factory=list)
     seeds: list[str] = attrs.field(factory=list)
     release: list[int] = attrs.field(factory=list)
@@ -309,7 +306,6 @@ def client_hello(session_id: int, cluster: str = "", compression: str = "") -> H
         replication_factor=0,
         address="",
         compression=compression,
-        runs_detector=False,
         release=list(RELEASE),
     )
 
@@ -410,12 +406,10 @@ def objection(welcome: Welcome, hello: Hello) -> str | None:
 
 
 def _unsupported_release(message: Hello | Welcome) -> str:
-    """Name the sender's release if it is known to be too old; otherwise return ""."""
-    if message.release:
-        return _dotted(message.release) if tuple(message.release) < OLDEST_RELEASE else ""
-    if isinstance(message, Welcome):
-        return "0.6.0 or earlier" if message.request_tag_max < _REQUEST_TAG_MAX_OF_0_7 else ""
-    return "0.8.0 or earlier" if message.role == ROLE_PEER and message.runs_detector is None else ""
+    """Name the sender's release if it is too old; otherwise return ""."""
+    if tuple(message.release) >= OLDEST_RELEASE:
+        return ""
+    return _dotted(message.release) or "0.9.0 or earlier"
 
 
 def _upgrade_advice(older: str, release: str, newer: str) -> str:

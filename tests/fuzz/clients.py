@@ -24,7 +24,7 @@ from cluster.errors import InvalidValue, ProtocolError
 from cluster.net.websocket.frames import BINARY, frame_of
 from cluster.wire.client_messages import ProtocolFailure, RingState
 from cluster.wire.control import ControlReply
-from cluster.wire.handshake import REQUEST_TAG_MAX
+from cluster.wire.handshake import RELEASE, REQUEST_TAG_MAX
 from tests.client.kit.fakes import address_of, ring_of
 from tests.fuzz.changes import changed, spoilt
 from tests.fuzz.parser import Parser
@@ -87,7 +87,8 @@ class Sockets:
 
 def welcome():
     ring = msgpack.unpackb(msgpack.packb(ring_of("n1").as_wire()))
-    return [52, 1, "default", "n1", 5, 256, 1 << 20, 1 << 22, ring, 3, 0, REQUEST_TAG_MAX]
+    row = [52, 1, "default", "n1", 5, 256, 1 << 20, 1 << 22, ring, 3, 0, REQUEST_TAG_MAX]
+    return [*row, b"", "", False, [], 0, 0, [], False, [*RELEASE]]
 
 
 def conversation(rng):

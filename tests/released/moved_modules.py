@@ -3,7 +3,7 @@
 import re
 
 MOVED = {
-    "5791e9e5": {},
+    "f38cb472c": {},
 }
 """For each release, the old and new names, in the order in which they are replaced."""
 

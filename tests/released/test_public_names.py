@@ -15,7 +15,7 @@ from tests.released.history import released_files
 from tests.test_public_api import members_of
 
 PAGE = "docs/public-api.md"
-REMOVED = {("chaos", "SimulationWarning")}
+REMOVED = set()
 """The changelog has an upgrade step for each."""
 
 
@@ -28,10 +28,7 @@ def names_of(owner):
 @pytest.mark.slow
 def test_no_public_name_is_gone():
     page = released_files(".", PAGE)[PAGE]
-    # 0.9.0 also has a table of classes, whose last column lists internal members.
-    modules, _, classes = page.partition("## Members of classes")
-    rows = re.findall(r"^\| `([\w.]+)` \|.*\|(.*)\|$", modules, re.MULTILINE)
-    rows += re.findall(r"^\| `([\w.]+)` \|(.*)\|.*\|$", classes, re.MULTILINE)
+    rows = re.findall(r"^\| `([\w.]+)` \|.*\|(.*)\|$", page, re.MULTILINE)
     released = {(owner, name) for owner, names in rows for name in re.findall(r"`(\w+)`", names)}
     assert ("cluster.client", "Stamp") in released
     assert released - {(owner, name) for owner, _ in rows for name in names_of(owner)} <= REMOVED

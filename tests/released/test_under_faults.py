@@ -34,20 +34,8 @@ OPTIONS = ("--chaos", "--probe-interval", "3s", "--probe-timeout", "3s", "--requ
 NODES = ("n1", "n2", "n3")
 COMMANDS = ("status", "ring", "top", "doctor")
 STALLED = ("replicator", "hint_queue", "ring_keeper")
-SECOND_NAMES = (
-    "access_unrestricted", "changes_told_total", "evicted_forgotten_total", "partitions_recovering",
-    "permissive_modes", "registers_given_up",
-)  # fmt: skip
 EXCEPTIONS = {
-    "5791e9e5": {
-        **{f"*_dist_{each} is missing": "a metric has one name" for each in SECOND_NAMES},
-        "*/dist/report: *_possible_data_loss_total is missing": (
-            "the report's undocumented `stats` has only the metrics that `doctor` reads"
-        ),
-        "stalled replicator, /dist/large_keys: code *200* became *504*": (
-            "a quick search is repeated, where 0.9.0 answered from its last result for a minute"
-        ),
-    },
+    "f38cb472c": {},
 }
 """For each release, patterns of the lines of `changes` that are intended, and why."""
 

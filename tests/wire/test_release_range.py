@@ -34,7 +34,7 @@ MINE = LocalNode(
     address="n1:7946",
 )
 OURS = ".".join(map(str, RELEASE))
-ADVICE = "needs at least 0.9.0: upgrade one release at a time (docs/operating/upgrading.md)"
+ADVICE = "needs at least 0.10.0: upgrade one release at a time (docs/operating/upgrading.md)"
 
 PEER = [51, 1, 1, "blue", "peer", "n2", 200, 1024, 3, "n2:7946", True, b"", "", True]
 OLD_PEERS = {
@@ -43,6 +43,7 @@ OLD_PEERS = {
     "0.4.0": [*PEER, [], 0, True, 93, [], "", False],
     "0.6.0": [*PEER, [], 0, True, 96, [], "", False, True, []],
     "0.8.0": [*PEER, [], 0, True, 96, [], "", False, True, [], []],
+    "0.9.0": [*PEER, [], 0, True, 96, [], "", False, True, [], [], True],
 }
 CLIENT = [51, 1, 1, "", "client", "", 5, 0, 0, "", False, b"", "", False]
 NODE = [52, 1, "blue", "n2", 200, 1024, 1 << 20, 1 << 22, None, 3, 0]
@@ -50,6 +51,7 @@ OLD_NODES = {
     "0.1.0": [*NODE, 16, b"", ""],
     "0.4.0": [*NODE, 18, b"", "", False, [], 0],
     "0.6.0": [*NODE, 19, b"", "", False, [], 0, 0],
+    "0.9.0": [*NODE, 29, b"", "", False, [], 0, 0, [], True],
 }
 
 
@@ -74,36 +76,36 @@ def test_both_messages_carry_the_version_of_the_package():
 
 
 @pytest.mark.parametrize("release", OLD_PEERS)
-def test_a_peer_before_0_9_is_refused(release):
+def test_a_peer_before_0_10_is_refused(release):
     assert answer_to(OLD_PEERS[release]) == Reject(
-        f"node n2 runs release 0.8.0 or earlier, but node n1 runs {OURS} and {ADVICE}"
+        f"node n2 runs release 0.9.0 or earlier, but node n1 runs {OURS} and {ADVICE}"
     )
 
 
-@pytest.mark.parametrize("runs_detector", [False, True])
-def test_a_peer_of_0_9_is_accepted_with_either_kind_of_membership(runs_detector):
-    assert isinstance(answer_to([*OLD_PEERS["0.8.0"], runs_detector]), Welcome)
+def test_a_peer_of_0_10_is_accepted():
+    assert isinstance(answer_to([*OLD_PEERS["0.9.0"], [], [], [0, 10, 0]]), Welcome)
 
 
-def test_a_client_of_0_9_is_accepted():
-    assert isinstance(answer_to(CLIENT), Welcome)
+def test_a_client_before_0_10_is_refused():
+    assert answer_to(CLIENT) == Reject(
+        f"the client runs release 0.9.0 or earlier, but node n1 runs {OURS} and {ADVICE}"
+    )
 
 
 @pytest.mark.parametrize(
     ("hello", "name"), [(client_hello(5), "this client"), (MINE.hello(), "node n1")]
 )
 @pytest.mark.parametrize("release", OLD_NODES)
-def test_a_dialler_refuses_a_node_before_0_7(release, hello, name):
+def test_a_dialler_refuses_a_node_before_0_10(release, hello, name):
     with pytest.raises(HandshakeRefused) as refusal:
         dial(hello, OLD_NODES[release])
     assert str(refusal.value).endswith(
-        f"node n2 runs release 0.6.0 or earlier, but {name} runs {OURS} and {ADVICE}"
+        f"node n2 runs release 0.9.0 or earlier, but {name} runs {OURS} and {ADVICE}"
     )
 
 
-@pytest.mark.parametrize("rest", [[], [[], True]], ids=["static", "swim"])
-def test_a_dialler_accepts_a_node_of_0_9(rest):
-    welcome = dial(client_hello(5), [*NODE, 29, b"", "", False, [], 0, 0, *rest])
+def test_a_dialler_accepts_a_node_of_0_10():
+    welcome = dial(client_hello(5), [*OLD_NODES["0.9.0"], [0, 10, 0]])
     assert welcome.node_id == "n2"
 
 
@@ -122,5 +124,5 @@ def test_a_stated_release_is_compared_by_its_numbers():
     assert refusal == Reject(
         f"the client runs release 0.8.12, but node n1 runs {OURS} and {ADVICE}"
     )
-    for release in ([0, 9, 0], [0, 11, 0], [1, 0, 0]):
+    for release in ([0, 10, 0], [0, 12, 0], [1, 0, 0]):
         assert isinstance(judge(attrs.evolve(client_hello(5), release=release), MINE), Welcome)

@@ -680,7 +680,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             self._options.known_boots.note_proven(hello.id, proven, began_empty=is_empty)
             reader_context.replicator.tell_control(BootProven(hello.id, proven, is_empty))
         up = PeerConnection(
-            hello.id, hello.boot, hello.address, up=True, runs_detector=bool(hello.runs_detector)
+            hello.id, hello.boot, hello.address, up=True, runs_detector=hello.runs_detector
         )
         self._peer_sessions[number], self._peer_hellos[number] = up, hello
         self._node.refs.peers.tell_control(up)

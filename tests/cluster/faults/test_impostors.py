@@ -12,7 +12,7 @@ from cluster.net.handshake import dial_handshake
 from cluster.services.messages.replicator import ClientBatch
 from cluster.wire.client_messages import FrameHeader, RingState
 from cluster.wire.codec import Codec
-from cluster.wire.handshake import Hello
+from cluster.wire.handshake import RELEASE, Hello
 from cluster.wire.messages import MembersUpdate
 from tests.cluster.kit.memory_cluster import ALL, empty_cluster, memory_cluster
 
@@ -60,7 +60,7 @@ async def test_bad_members_and_a_bad_ring_from_a_peer_are_refused():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
         await cache.set("key", "value")
         transport, codec = cluster.network.transport("evil"), Codec("msgpack")
-        hello = Hello(1, 1, "default", "peer", "n9", 77, 256, 3, "evil:7946", runs_detector=False)
+        hello = Hello(1, 1, "default", "peer", "n9", 77, 256, 3, "evil:7946", release=[*RELEASE])
         async with transport.dial("n1:7946", timeout_s=1) as connection:
             await dial_handshake(connection, hello, codec)
             wall_boot = (1_700_000_000_000 + 20_000) << COUNTER_BITS
@@ -88,7 +88,7 @@ async def test_bad_members_and_a_bad_ring_from_a_peer_are_refused():
 async def test_bad_warm_bits_and_boots_from_a_peer_are_refused():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
         transport, codec = cluster.network.transport("evil"), Codec("msgpack")
-        hello = Hello(1, 1, "default", "peer", "n9", 77, 256, 3, "evil:7946", runs_detector=False)
+        hello = Hello(1, 1, "default", "peer", "n9", 77, 256, 3, "evil:7946", release=[*RELEASE])
         async with transport.dial("n1:7946", timeout_s=1) as connection:
             await dial_handshake(connection, hello, codec)
             boots = [("n2", (1 << 64) - 1), ("n3", (1 << 64) - 1)]

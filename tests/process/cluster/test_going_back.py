@@ -1,6 +1,5 @@
 """The last release takes over what this one has stored; see docs/operating/upgrading.md."""
 
-import json
 import re
 import shutil
 import subprocess
@@ -62,7 +61,7 @@ class Machines:
         for node_id in ("n1", "n2", "n3"):
             install(source, folder, node_id)
         command = (*python_with(folder / "{node}"), "-m", "cluster.node")
-        disk = ("--data-dir", str(folder / "{node}-data"), "--fsync-interval", "0")
+        disk = ("--data-dir", str(folder / "{node}-data"))
         async with launch_cluster(
             3, options=(*OPTIONS, *disk, *options), command=command, log_dir=folder / "logs"
         ) as cluster:
@@ -167,16 +166,11 @@ async def test_the_last_release_opens_the_disks_of_crashed_nodes_and_a_backup(
 
 
 @pytest.mark.nightly
-async def test_the_last_release_imports_json_lines_without_the_new_fields(machines):
+async def test_the_last_release_imports_json_lines(machines):
     backup = machines.folder / "backup.jsonl"
     async with launch_cluster(1, options=OPTIONS) as cluster:
         hyperloglogs = await store_everything(cluster.nodes[0])
         await export(cluster.nodes[0], backup)
-    with pytest.raises(subprocess.CalledProcessError, match="exit status 1"):
-        await assert_the_last_release_imports(machines, backup, hyperloglogs)
-    rows = map(json.loads, backup.read_bytes().splitlines())
-    known = ({x: row[x] for x in row.keys() - {"protected", "export"}} for row in rows)
-    backup.write_text("\n".join(map(json.dumps, known)))
     await assert_the_last_release_imports(machines, backup, hyperloglogs)
 
 

@@ -24,7 +24,7 @@ from tests.process.kit.raw import PATIENCE_S, UNHURRIED
 pytestmark = pytest.mark.process
 
 ROOT = Path(__file__).parents[3]
-LAST_RELEASE = "5791e9e5"
+LAST_RELEASE = "f38cb472c"
 CALLERS = 6
 TASK = b'{"properties": {"delivery_tag": "t"}}'
 QUEUE_DATABASE = 19
@@ -249,7 +249,7 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
     lay_out(tmp_path, LAST_RELEASE)
     earlier, backup = python_with(tmp_path / "earlier"), tmp_path / "backup"
     command = (*python_with(tmp_path / "{node}"), "-m", "cluster.node")
-    disk = ("--data-dir", str(tmp_path / "{node}-data"), "--fsync-interval", "0")
+    disk = ("--data-dir", str(tmp_path / "{node}-data"))
     options = (*UNHURRIED, *disk, *every_kind.OPTIONS)
     async with launch_cluster(
         3, options=options, command=command, log_dir=tmp_path / "logs"

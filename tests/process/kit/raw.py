@@ -14,7 +14,7 @@ import trio_websocket
 
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.codec import Codec
-from cluster.wire.handshake import PROTOCOL_VERSION, Hello, Welcome, client_hello
+from cluster.wire.handshake import PROTOCOL_VERSION, RELEASE, Hello, Welcome, client_hello
 
 NOBODY = FrameHeader(0, 0, 0)
 CODEC = Codec("msgpack")
@@ -47,7 +47,7 @@ def peer_hello(**changes):
         "virtual_nodes": 1024,
         "replication_factor": 3,
         "address": "127.0.0.1:1",
-        "runs_detector": False,
+        "release": list(RELEASE),
     }
     return Hello(**(fields | changes))
 
