@@ -58,7 +58,7 @@ from cluster.process.output import add_output_metrics, output_in_threads
 from cluster.process.service_manager import EXIT_UNSAVED, READY, STOPPING, notify
 from cluster.process.signals import follow_signals, receive_signals
 from cluster.process.stall_detector import StallDetector
-from cluster.process.starting import SEED_ON_STDIN
+from cluster.process.starting import LAUNCHED, SEED_ON_STDIN
 from cluster.unix import require_unix
 
 EXIT_FAILED: Final = 1
@@ -95,6 +95,8 @@ def _configure(arguments: Sequence[str]) -> Config:
         container_bytes=limit.size_bytes,
         program=AS_COMMAND if sys.argv[0] == AS_COMMAND else AS_MODULE,
     )
+    if LAUNCHED not in os.environ:
+        config = config.for_deployment()
     set_up_logging(config)
     if config.otlp is not None:
         check_exporter()

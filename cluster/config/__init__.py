@@ -17,7 +17,7 @@ from typing import Any, Final
 import attrs
 
 from cluster.config.command_line import AS_COMMAND, parse_flags
-from cluster.config.disk import DiskOptions
+from cluster.config.disk import NEEDS_DISK, DiskOptions
 from cluster.config.encryption import EncryptionOptions
 from cluster.config.file import TOML_BYTES_MAX, options_in
 from cluster.config.guessed_flags import option_meant
@@ -112,6 +112,8 @@ class Config(
             )
         if self.join and not self.has_seeds:
             raise ConfigError("--join: needs --seed, the address of a node to join")
+        if self.memory_only and self.data_dir is not None:
+            raise ConfigError(f"--memory-only: contradicts --data-dir {self.data_dir}; remove one")
         if self.frame_max_bytes < FRAME_VALUES_MIN * self.value_max_bytes:
             raise ConfigError(
                 f"--frame-max: {self.frame_max_bytes} bytes is too small for --value-max "
@@ -136,6 +138,18 @@ class Config(
             )
         self.check_encryption()
         self._check_addresses()
+
+    def for_deployment(self) -> "Config":
+        """Return options that serve ordered databases only with a disk or `--memory-only`.
+
+        Raises:
+            ConfigError: the ordered port is to be opened without either.
+        """
+        if self.memory_only or self.data_dir is not None:
+            return self
+        if self.resp_ordered is not None:
+            raise ConfigError(f"--resp-ordered: {NEEDS_DISK}")
+        return attrs.evolve(self, refuses_ordered=True)
 
     def memory_max_in(self, container_bytes: int) -> int:
         """Return the `--memory-max` that applies in a container of this size."""
@@ -211,7 +225,7 @@ class Config(
         from cluster.parsing.converter import plain  # noqa: PLC0415 - as in `load`
 
         shown: dict[str, Any] = plain(self)
-        del shown["is_memory_max_derived"]  # it is no option
+        del shown["is_memory_max_derived"], shown["refuses_ordered"]  # they are no options
         for name in ("seed_source", "transport"):
             if shown[name] is not None:
                 shown[name], _ = parts_of(shown[name])  # its options may hold a secret
@@ -275,6 +289,8 @@ def load(
     config = structured(Config, usual | given)
     if not config.node_id:
         config = attrs.evolve(config, node_id=_default_node_id(config.bind, host_name))
+    if config.data_dir is None and not config.memory_only:
+        config = attrs.evolve(config, data_dir=config.default_data_dir)
     config = _with_memory_defaults(config, {*usual, *given}, container_bytes)
     config.validate()
     return config

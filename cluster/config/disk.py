@@ -7,6 +7,11 @@ import attrs
 from cluster.parsing.option_table import option, switch
 from cluster.parsing.values import between, duration_s, path
 
+NEEDS_DISK: Final = (
+    "ordered databases would lose their queues when the nodes restart; start every node with "
+    "--data-dir DIR, or accept that with --memory-only"
+)
+
 _INTERVAL: Final = between(duration_s, "10ms", "1h")
 
 
@@ -35,6 +40,18 @@ class DiskOptions:
     )
     """Created if missing; each node needs its own. Acknowledged writes survive even a power
     cut of all nodes. See docs/operating/disk.md."""
+
+    memory_only: bool = switch(
+        "memory-only", "serve ordered databases without --data-dir; a full restart empties them"
+    )
+
+    default_data_dir: str | None = option(
+        "default-data-dir", path, "DIR", None, "used without --data-dir and --memory-only"
+    )
+    """For images and templates, whose users can then choose either in any way."""
+
+    refuses_ordered: bool = False
+    """Whether the cache port refuses databases 16 to 31 for lack of a disk. It is no option."""
 
     fsync_interval_s: float = option(
         "fsync-interval",

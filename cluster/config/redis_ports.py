@@ -47,7 +47,7 @@ class RedisOptions:
         "address of the cache port, for Redis clients that only need a large cache",
         unset="off",
     )
-    """Requires the `redis` extra."""
+    """Requires the `redis` extra. Its databases 16 to 31 need `--data-dir` or `--memory-only`."""
 
     resp_ordered: str | None = option(
         "resp-ordered",
@@ -58,7 +58,8 @@ class RedisOptions:
         unset="off",
     )
     """Its 16 databases support transactions, scripts and blocking pops on any keys. Metrics,
-    identities, backups and the cache port number them 16 to 31. Requires the `redis` extra."""
+    identities, backups and the cache port number them 16 to 31. Requires the `redis` extra, and
+    `--data-dir` or `--memory-only`."""
 
     resp_master: str = option(
         "resp-master",

@@ -30,7 +30,13 @@ from loguru import logger
 
 from cluster.errors import ClusterError
 from cluster.process.service_manager import EXIT_UNSAVED
-from cluster.process.starting import SEED_ON_STDIN, STOPPED_WITHIN_S, kept_port, node_environment
+from cluster.process.starting import (
+    LAUNCHED,
+    SEED_ON_STDIN,
+    STOPPED_WITHIN_S,
+    kept_port,
+    node_environment,
+)
 from cluster.unix import require_unix
 
 __all__ = ["LaunchError", "LocalCluster", "NodeProcess", "launch_cluster"]
@@ -114,7 +120,7 @@ class NodeProcess:
             if address and flag in named:  # the port that it got before
                 named[named.index(flag) + 1] = address
         command = [*named, "--node-id", self.id, "--bind", bind, "--http", http]
-        environment = dict(node_environment())
+        environment = {**node_environment(), LAUNCHED: "1"}
         if seed_pipe is not None:
             environment[SEED_ON_STDIN] = "1"
         with ExitStack() as files:

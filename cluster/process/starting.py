@@ -20,6 +20,9 @@ SEED_ON_STDIN: Final = "_HYPERCACHE_SEED_ON_STDIN"
 Imports take most of a node's start-up time. This way they overlap with those of the first node,
 whose address is not known until it listens."""
 
+LAUNCHED: Final = "_HYPERCACHE_LAUNCHED"
+"""Set by the launcher, whose temporary clusters need neither a disk nor `--memory-only`."""
+
 STOPPED_WITHIN_S: Final = 45.0
 """How long to wait for a node to exit: longer than all timeouts of a clean shutdown together."""
 

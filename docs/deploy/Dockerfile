@@ -23,11 +23,13 @@ COPY --from=build /opt/hypercache /opt/hypercache
 ENV PATH=/opt/hypercache/bin:$PATH \
     HYPERCACHE_BIND=[::]:7946 \
     HYPERCACHE_HTTP=[::]:8946 \
+    HYPERCACHE_DEFAULT_DATA_DIR=/var/lib/hypercache \
     HYPERCACHE_RESP_REDELIVER=all
-# For --data-dir; a new volume takes over the owner. The import saves byte code of the standard library, which the image
+# A new volume takes over the owner. The import saves byte code of the standard library, which the image
 # of Python lacks: otherwise each start would compile it
 RUN install --directory --owner=10001 --group=10001 --mode=700 /var/lib/hypercache \
     && python -c "import cluster.node, urllib.request"
+VOLUME /var/lib/hypercache
 WORKDIR /var/lib/hypercache
 USER 10001:10001
 EXPOSE 7946 8946

@@ -77,12 +77,13 @@ def test_every_option_can_come_from_each_source(tmp_path):
         "tls-cert": "/c", "tls-key": "/k", "tls-ca": "/a", "tls-client-auth": "required",
         "tls-mode": "prefer", "allowed-host": "cache.example",
         "transport": "a:B,c=d", "seed-source": "e:F", "also-tcp": "true",
-        "data-dir": "/d", "fsync-interval": "2s",
+        "data-dir": "/d", "default-data-dir": "/e", "fsync-interval": "2s",
         "resp": "127.0.0.1:3", "resp-master": "web", "resp-redeliver": "all",
         "notify-keyspace-events": "KEA",
         "resp-spread": "true", "resp-request-max": "2MiB", "resp-ordered": "127.0.0.1:4",
     }  # fmt: skip
-    assert set(texts) == {each.name for each in options_of(Config)}
+    # It contradicts `data-dir`; see `test_disk_choice.py`.
+    assert {*texts, "memory-only"} == {each.name for each in options_of(Config)}
     switches = {each.name for each in options_of(Config) if each.switch}
     by_flag = load(
         [
@@ -101,7 +102,7 @@ def test_every_option_can_come_from_each_source(tmp_path):
     assert by_flag.seeds == ("b.example:3",)
     assert by_flag.http is None
     assert (by_flag.request_timeout_s, by_flag.value_max_bytes) == (0.25, 65536)
-    changed = [each.field for each in options_of(Config)]
+    changed = [each.field for each in options_of(Config) if each.name in texts]
     default = load([], {}, host_name="h")
     assert all(getattr(by_flag, name) != getattr(default, name) for name in changed)
 
@@ -510,7 +511,7 @@ def test_version(capsys):
 
 def test_as_json_is_plain():
     shown = load(["--seed", "a:1"], {}, host_name="h").as_json()
-    assert set(shown) == {field.name for field in attrs.fields(Config)} - {"is_memory_max_derived"}
+    assert set(shown) == {each.field for each in options_of(Config)}
     assert shown["seeds"] == ["a:1"]
     assert shown["bootstrap_expect"] is None
     assert shown["read_consistency"] == "QUORUM"

@@ -57,6 +57,7 @@ def test_the_image_has_all_packages_and_asks_for_the_health_of_its_node():
 
     config = load([], IMAGE | {"HYPERCACHE_ADVERTISE": "127.0.0.1:7946"})
     assert config.resp_redeliver == "all"
+    assert re.findall(r"^VOLUME (\S+)$", DOCKERFILE, re.MULTILINE) == [config.data_dir]
     ports = [port_of(config.bind), port_of(config.http)]
     assert re.findall(r"^EXPOSE (\d+) (\d+)$", DOCKERFILE, re.MULTILINE) == [tuple(map(str, ports))]
     assert f"127.0.0.1:{ports[1]}" in (DEPLOY / "healthcheck.py").read_text()

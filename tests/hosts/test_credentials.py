@@ -128,7 +128,7 @@ def test_required_certificates_protect_every_port(is_inside, tmp_path):
     files = Office(tmp_path).files(names=(HOST,))
     given = dict.fromkeys(("BIND", "HTTP", "RESP", "RESP_ORDERED"), f"{HOST}:0")
     given |= {"TLS_CERT": files.cert, "TLS_KEY": files.key, "TLS_CA": files.ca}
-    given |= {"TLS_CLIENT_AUTH": "required"}
+    given |= {"TLS_CLIENT_AUTH": "required", "MEMORY_ONLY": "1"}
     stranger, member = (ssl.create_default_context(cafile=files.ca) for _ in range(2))
     member.load_cert_chain(files.cert, files.key)
 

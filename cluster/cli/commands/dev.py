@@ -30,7 +30,7 @@ from rich.text import Text
 from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
 from cluster.client.control.link import ask_node
-from cluster.config import load
+from cluster.config import Config, load
 from cluster.config.redis_ports import PortKind
 from cluster.errors import ClusterError, ConfigError, Unauthorized
 from cluster.launch import LaunchError, LocalCluster, NodeProcess, launch_cluster
@@ -139,7 +139,7 @@ async def run(arguments: argparse.Namespace) -> int:
     binds = pick_binds(arguments.nodes, arguments.base_port)
     resp, no_resp = pick_resp(arguments.nodes, arguments.base_port, is_required=arguments.resp)
     ordered, no_ordered = pick_resp(arguments.nodes, arguments.base_port, PortKind.ORDERED)
-    check_options(arguments.options)
+    config = check_options(arguments.options)
     kept = check_kept(arguments.keep, arguments.nodes)
     log_dir = None if arguments.log_dir is None else Path(arguments.log_dir)
     code = DONE
@@ -156,7 +156,7 @@ async def run(arguments: argparse.Namespace) -> int:
             nursery.start_soon(_until_signal, signals, nursery.cancel_scope)
             try:
                 files = await make_certificate(Path(directory)) if arguments.tls else TlsFiles()
-                options = (*_tls_options(files), *_data_dir_options(kept), *arguments.options)
+                options = (*_tls_options(files), *_disk_options(kept, config), *arguments.options)
                 launched = launch_cluster(
                     arguments.nodes,
                     options=options,
@@ -196,9 +196,11 @@ def check_kept(directory: str | None, nodes: int) -> str | None:
     return str(kept)
 
 
-def _data_dir_options(directory: str | None) -> tuple[str, ...]:
-    """Return the options of the nodes for keeping their data."""
-    return () if directory is None else ("--data-dir", str(Path(directory) / "{node}"))
+def _disk_options(directory: str | None, config: Config) -> tuple[str, ...]:
+    """Return the options that choose a disk or none, unless `config` already has one."""
+    if directory is not None:
+        return "--data-dir", str(Path(directory) / "{node}")
+    return () if config.memory_only or config.data_dir else ("--memory-only",)
 
 
 def _redis_ports(resp: str | None, ordered: str | None) -> list[str]:
@@ -214,8 +216,8 @@ def _tls_options(files: TlsFiles) -> tuple[str, ...]:
     return ("--tls-cert", files.cert, "--tls-key", files.key, "--tls-ca", files.ca)
 
 
-def check_options(options: Sequence[str]) -> None:
-    """Check the options that all nodes get.
+def check_options(options: Sequence[str]) -> Config:
+    """Check and parse the options that all nodes get.
 
     Raises:
         ConfigError: a node would refuse them, or this command sets one of them itself.
@@ -226,7 +228,7 @@ def check_options(options: Sequence[str]) -> None:
             raise ConfigError(f"dev: {name} cannot be set for all nodes: {INSTEAD[name]}")
     if options and not options[0].startswith("-"):
         raise ConfigError(f"dev: takes options only, not {options[0]!r:.80}")
-    load(options, {})
+    return load(options, {})
 
 
 def pick_binds(nodes: int, base_port: int) -> list[tuple[str, str]]:

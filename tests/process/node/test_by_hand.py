@@ -70,11 +70,19 @@ def test_the_example_of_the_help_keeps_three_replicas():
     assert not [line for line in output if "holds no keys" in line]
 
 
+def test_the_ordered_port_does_not_open_without_a_choice_about_the_disk():
+    options = (*FREE, "--resp-ordered", "127.0.0.1:0")
+    refused = hypercache("node", *options)
+    assert (refused.returncode, refused.stdout) == (2, "")
+    with node(*options, refused.stderr.split()[-1]) as started:
+        assert "resp_ordered=" in lines_until(started, "listening node=")[-1]
+
+
 @pytest.mark.nightly
 def test_a_node_starts_with_the_ports_that_its_error_gives():
     flags = ["--bind", "--http", "--resp", "--resp-ordered"]
     with ExitStack() as stack:
-        options = []
+        options = ["--memory-only"]
         for flag in flags:
             taken = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
             options += [flag, str(taken.getsockname()[1])]
@@ -82,7 +90,7 @@ def test_a_node_starts_with_the_ports_that_its_error_gives():
         assert refused.returncode == 1
         advised = refused.stderr.rpartition("use: ")[2].split()
         assert advised[::2] == flags
-        with node(*advised) as second:
+        with node("--memory-only", *advised) as second:
             lines_until(second, "listening node=")
 
 
