@@ -74,3 +74,9 @@ def reserved_prefix(key: bytes) -> bytes:
 def database_label(database: int) -> str:
     """Return an ordered database's display name, including its number on the ordered port."""
     return f"{database} ({database - DATABASES.start} at the ordered port)"
+
+
+def cuts_a_name(prefix: bytes) -> bool:
+    """Whether a prefix lacks a final separator, so that `shop1` also matches `shop12:cart`."""
+    last = prefix[-1:]
+    return last.isalnum() or not last.isascii()

@@ -136,7 +136,7 @@ async def test_an_identity_hears_only_of_its_keys_and_no_messages_of_other_chann
     def with_prefix(prefix):
         return rules("all", more=TENANT.format(digest_of("tenant").hex(), prefix))
 
-    async with redis_cluster(1, with_prefix("redis-db16:own"), **ORDERED_PORT) as cluster:
+    async with redis_cluster(1, with_prefix("redis-db16:own*"), **ORDERED_PORT) as cluster:
         tenant = await at(cluster, "n1", "AUTH tenant")
         assert (await tenant(f"{SET} KEA")).startswith("-NOPERM")
         assert (await tenant("PSUBSCRIBE *")).startswith("-NOPERM")
@@ -152,7 +152,7 @@ async def test_an_identity_hears_only_of_its_keys_and_no_messages_of_other_chann
 
 @virtual()
 async def test_a_message_to_a_channel_of_events_cuts_off_no_other_subscriber():
-    identities = rules("all", more=TENANT.format(digest_of("tenant").hex(), "own"))
+    identities = rules("all", more=TENANT.format(digest_of("tenant").hex(), "own*"))
     async with redis_cluster(1, identities, **ORDERED_PORT) as cluster:
         tenant = await at(cluster, "n1", "AUTH tenant", "PSUBSCRIBE own*")
         await at(cluster, "n1", "AUTH all", "PUBLISH __keyspace@0__:a set", "PUBLISH own news")

@@ -77,7 +77,8 @@ def add_commands(commands: Commands) -> None:
         action="append",
         metavar="TEXT",
         default=[],
-        help="only keys with this prefix; repeatable (default: all keys)",
+        help="only keys with this prefix, which ends in a separator such as : or in * for any "
+        "ending; repeatable (default: all keys)",
     )
     token.add_argument(
         "--expires",

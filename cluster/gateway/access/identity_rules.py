@@ -17,6 +17,7 @@ from attrs.validators import and_, ge, max_len, min_len, optional
 from cluster.core.identity.identity import Identity, Scope
 from cluster.core.identity.proofs import hint_of, key_of
 from cluster.core.identity.rules import Rules, RulesError, TokenRule, VerifierRule, parse_secrets
+from cluster.core.reserved_keys import cuts_a_name
 from cluster.core.scheduling.usage import Quota
 from cluster.core.types import KEY_BYTES_MAX
 from cluster.parsing.converter import FieldError, exact, strict_converter, structure
@@ -51,13 +52,24 @@ def _optional_limit() -> Any:
     return attrs.field(default=None, validator=optional(ge(1)))
 
 
+def _check_separators(_: Any, __: Any, prefixes: list[Prefix]) -> None:
+    """Refuse a prefix that opens a neighbour's keys, unless a `*` after it asks for that."""
+    for prefix in prefixes:
+        if cuts_a_name(prefix) and prefix + b"*" not in prefixes:
+            text = prefix.decode()
+            raise ValueError(
+                f"the key prefix {text!r} also matches longer names, such as {text + '2'!r}; end "
+                f"it with a separator, as in {text + ':'!r}, or allow those with {text + '*'!r}"
+            )
+
+
 @attrs.frozen(kw_only=True)
 class _Grant:
     """The permissions and limits of one entry."""
 
     scopes: list[Scope] = attrs.field(validator=min_len(1))
     key_prefixes: list[Prefix] | None = attrs.field(
-        default=None, validator=optional(and_(min_len(1), max_len(PREFIXES_MAX)))
+        default=None, validator=optional(and_(min_len(1), max_len(PREFIXES_MAX), _check_separators))
     )
     connections_max: int | None = _optional_limit()
     requests_max: int | None = _optional_limit()
@@ -67,7 +79,8 @@ class _Grant:
         """Return an identity with this name and the entry's permissions and limits."""
         given = {each.name: getattr(self, f"{each.name}_max") for each in attrs.fields(Quota)}
         quota = Quota(**{name: limit for name, limit in given.items() if limit is not None})
-        return Identity(name, frozenset(self.scopes), tuple(self.key_prefixes or ()), quota)
+        prefixes = dict.fromkeys(each.removesuffix(b"*") for each in self.key_prefixes or ())
+        return Identity(name, frozenset(self.scopes), tuple(prefixes), quota)
 
 
 @attrs.frozen(kw_only=True)
@@ -228,8 +241,8 @@ def _seconds(value: Any, _: Any) -> int:
 
 def _prefix(value: Any, _: Any) -> bytes:
     prefix = exact(value, str).encode()
-    if not 1 <= len(prefix) <= KEY_BYTES_MAX:
-        raise FieldError(f"expected a string of 1 to {KEY_BYTES_MAX} bytes")
+    if not 1 <= len(prefix.removesuffix(b"*")) <= KEY_BYTES_MAX:
+        raise FieldError(f"expected a string of 1 to {KEY_BYTES_MAX} bytes before any final *")
     return prefix
 
 

@@ -32,9 +32,9 @@ async def test_a_token_and_all_that_nodes_need_are_made_at_once(tmp_path, capsys
         "--scopes",
         "admin,read",
         "--prefix",
-        'a"\\b',
+        'a"\\b:',
         "--prefix",
-        "é\U000e0001",
+        "é\U000e0001*",
         "--expires",
         "2090-01-01",
     )
@@ -44,7 +44,7 @@ async def test_a_token_and_all_that_nodes_need_are_made_at_once(tmp_path, capsys
     web, ops = (rules.tokens[hint_of(digest_of(each))] for each in (first, second.out.strip()))
     assert web.identity.scopes == {Scope.READ, Scope.WRITE}
     assert ops.identity.scopes == {Scope.READ, Scope.ADMIN}
-    assert ops.identity.key_prefixes == (b'a"\\b', "é\U000e0001".encode())
+    assert ops.identity.key_prefixes == (b'a"\\b:', "é\U000e0001".encode())
     assert ops.expires_ms > 0
     assert stat.S_IMODE(path.stat().st_mode) == 0o640, "who could read it still can"
     assert stat.S_IMODE((tmp_path / "peer.secret").stat().st_mode) == 0o600
@@ -96,7 +96,7 @@ async def test_an_invalid_identity_is_refused_and_not_written(tmp_path):
     path = tmp_path / "auth.toml"
     await make("web", "--file", path)
     before = path.read_text()
-    for arguments in (("two words",), ("x", "--prefix", "")):
+    for arguments in (("two words",), ("x", "--prefix", ""), ("x", "--prefix", "tenant1")):
         with pytest.raises(ConfigError):
             await make(*arguments, "--file", path)
     assert path.read_text() == before

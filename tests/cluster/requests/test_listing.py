@@ -167,7 +167,7 @@ async def test_a_failed_delete_is_reported_as_keys_that_may_be_left():
 def test_an_identity_lists_and_clears_its_own_keys(identities):  # noqa: F811 - the fixture
     path = identities(
         web=scopes("read", "write"),
-        job=scopes("read", "write") + '\nkey_prefixes = ["a", "c"]',
+        job=scopes("read", "write") + '\nkey_prefixes = ["a*", "c*"]',
         reader=scopes("read"),
         writer=scopes("write"),
     )

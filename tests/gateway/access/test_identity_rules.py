@@ -2,6 +2,7 @@
 
 import enum
 import hashlib
+import json
 
 import pytest
 from hypothesis import given
@@ -186,6 +187,43 @@ def test_texts_of_a_verifier_may_be_of_classes_of_their_own():
     identity, _ = parse_verified(row)
     assert identity == Identity("a", frozenset({Scope.READ}), (b"a:",))
     assert type(identity.name) is str
+
+
+@pytest.fixture(params=["token", "certificate", "anonymous", "verifier"])
+def granted(request):
+    """Return a function that parses an identity with some key prefixes, from each source."""
+
+    def identity(*prefixes):
+        grant = f'scopes = ["read"]\nkey_prefixes = {json.dumps(prefixes)}\n'
+        match request.param:
+            case "token":
+                return parse(PEER + TOKEN + grant).tokens[hint_of(digest_of("a token"))].identity
+            case "certificate":
+                entry = '[[identity]]\ncertificate_name = "web"\n'
+                return parse(PEER + entry + grant).certificates["web"]
+            case "anonymous":
+                return parse(f"{PEER}[anonymous]\n{grant}").anonymous
+        return parse_verified({"id": "web", "scopes": ["read"], "key_prefixes": [*prefixes]})[0]
+
+    return identity
+
+
+@pytest.mark.parametrize("prefix", ["tenant1", "redis-db1", "redis-db16:celery", "café"])
+def test_a_key_prefix_without_a_separator_is_refused(granted, prefix):
+    with pytest.raises(RulesError, match=rf"'{prefix}' also matches .* '{prefix}\*'"):
+        granted("other:", "other*", prefix)
+
+
+def test_a_key_prefix_may_end_in_any_separator(granted):
+    prefixes = "redis-db16:", "/0.", "celery-task-meta-", "flask_cache_"
+    assert granted(*prefixes).key_prefixes == tuple(map(str.encode, prefixes))
+
+
+def test_a_star_allows_any_ending_but_not_all_keys(granted):
+    assert granted("unacked*").key_prefixes == (b"unacked",)
+    assert granted("unacked", "unacked*").key_prefixes == (b"unacked",)
+    with pytest.raises(RulesError, match="1 to 1024 bytes"):
+        granted("*")
 
 
 def test_a_verifier_result_that_toml_could_not_express_is_refused():

@@ -137,7 +137,7 @@ SCOPES = [head.split()[0] for head, _ in ROWS]
 WORDS = [head.split()[1:] for head, _ in ROWS]
 ANSWERS = [json.loads(answer) for _, answer in ROWS]
 
-PREFIXES = {"inside": ["own:", "redis-db16:own:"], "outside": ["x", "redis-db16:x"]}
+PREFIXES = {"inside": ["own:", "redis-db16:own:"], "outside": ["x:", "redis-db16:x:"]}
 LIMITED = "".join(
     f'[[token]]\nid = "{name}"\nsha256 = "{digest_of(name).hex()}"\nscopes = ["read", "write"]\n'
     f"key_prefixes = {json.dumps(prefixes)}\n"
