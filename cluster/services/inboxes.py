@@ -76,6 +76,7 @@ from cluster.services.messages.rebalancer import (
 )
 from cluster.services.messages.replicator import (
     AcknowledgeLoss,
+    AwaitSaved,
     BootsKnown,
     ClientBatch,
     ClientGone,
@@ -97,6 +98,7 @@ from cluster.services.messages.replicator import (
     MergeRecords,
     Missed,
     PeerBatch,
+    RescueRecords,
     ScanKeys,
     UncertainWrites,
     WaitIdle,
@@ -175,6 +177,8 @@ ToReplicator: TypeAlias = (
     | GetRecord
     | ScanKeys
     | CountKeys
+    | AwaitSaved
+    | RescueRecords
     | FindLargeKeys
     | GetDigests
     | GetEvictions

@@ -1,8 +1,10 @@
 """Writes all keys of a running cluster into an export, page by page.
 
 The keys of each page are read at level QUORUM. Ordered databases come first, see `ordered_keys`.
+If the only disk of some keys has failed, they are taken from memory instead; see `rescuing`.
 """
 
+from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from functools import partial
 from typing import Final
@@ -12,6 +14,7 @@ import trio
 
 from cluster.cli.backups.formats import ExportWriter
 from cluster.cli.backups.ordered_keys import ordered_parts
+from cluster.cli.backups.rescuing import Rescue, needs_rescue
 from cluster.cli.backups.retrying import Retry
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.progress import Show
@@ -23,7 +26,7 @@ from cluster.core.storage.record import has_value, is_client_lease
 from cluster.core.types import KEY_BYTES_MAX
 from cluster.errors import ClusterError, ConfigError, Forbidden
 from cluster.gateway.own_client import ClientStore
-from cluster.management.exports.export_file import PART_BYTES, check_start, parts_of
+from cluster.management.exports.export_file import PART_BYTES, ExportPart, check_start, parts_of
 
 KEYS_FIRST: Final = 16
 """Keys that are read first, while it is unknown how large values are."""
@@ -121,9 +124,13 @@ class Exporter:
             ClusterError: the cluster does not answer, or the file cannot be written.
         """
         place = self.place
+        remark = self._shell.output.remark
+        if await retry(partial(needs_rescue, self._control, remark)):
+            await self._rescue(Rescue(self._control, self._prefix, retry, remark))
+            return
         await retry(self._check_access)
         if not place.end:
-            await self._begin(retry)
+            await self._begin(ordered_parts(self._control, self._prefix, retry, remark))
         page = None
         if place.cursor is not None:
             page = await retry(partial(self._list, place.cursor))
@@ -133,6 +140,16 @@ class Exporter:
             page = next_page
         self._writer.put(total=place.keys)
 
+    async def _rescue(self, rescue: Rescue) -> None:
+        """Write the whole file from the nodes' memory."""
+        if self.place.end:
+            raise ConfigError("export: cannot resume while a disk is failing; omit --resume")
+        await self._begin(rescue.ordered_parts(int(self._shell.wall_s() * 1000)))
+        async with aclosing(rescue.pages()) as pages:
+            async for records in pages:
+                self._put(records)
+        self._writer.put(total=self.place.keys)
+
     async def _check_access(self) -> None:
         """Refuse a token that may read only some of the keys: nodes would list just those."""
         (outcome,) = await self._store.read([self._prefix[:KEY_BYTES_MAX] or b"\0"])
@@ -141,10 +158,9 @@ class Exporter:
         if isinstance(outcome, ClusterError):
             raise outcome
 
-    async def _begin(self, retry: Retry) -> None:
+    async def _begin(self, parts: AsyncGenerator[ExportPart]) -> None:
         """Write the first frame, and the keys of the ordered databases."""
         wall_ms = int(self._shell.wall_s() * 1000)
-        parts = ordered_parts(self._control, self._prefix, retry, self._shell.output.remark)
         async with aclosing(parts):
             part = await anext(parts, None)
             self._writer.put(wall_ms=wall_ms, prefix=self._prefix, has_ordered=part is not None)
@@ -203,21 +219,23 @@ class Exporter:
             raise
         size = sum(map(len, records.values()))
         self._keys_per_read = max(1, min(LISTED_KEYS_MAX, PART_BYTES * count // max(1, size)))
-        if records:
-            self._writer.put(keys=list(records), records=list(records.values()))
-            self.place.keys += len(records)
+        self._put(records)
         return count
 
+    def _put(self, records: dict[bytes, bytes]) -> None:
+        """Write records, except locks, whose holders are gone by the time of an import."""
+        kept = {key: each for key, each in records.items() if not is_client_lease(key, each)}
+        self.leases += len(records) - len(kept)
+        if kept:
+            self._writer.put(keys=list(kept), records=list(kept.values()))
+            self.place.keys += len(kept)
+
     async def _read(self, keys: list[bytes]) -> dict[bytes, bytes]:
-        """Return the records of these keys, without those that have disappeared, and locks."""
+        """Return the records of these keys, without those that have disappeared."""
         found: dict[bytes, bytes] = {}
         for key, record in zip(keys, await self._store.read(keys), strict=True):
             if isinstance(record, ClusterError):
                 raise record
-            if not has_value(record):
-                continue
-            if is_client_lease(key, record):  # its holder is gone by the time of an import
-                self.leases += 1
-            else:
+            if has_value(record):
                 found[key] = record
         return found

@@ -29,6 +29,9 @@ class AwaitedDisk(Protocol):
     def hold_own(self, round_id: int, keys: Sequence[bytes]) -> bool:
         """Return whether an answer must wait. If so, `Coordinator.own_saved` is called later."""
 
+    def trouble(self, since: float | None = None) -> str:
+        """Return why the disk holds up answers, or "" if it works; see `HeldReplies.trouble`."""
+
 
 class OwnReplicas:
     """Applies writes to one node's local replicas, and decides whether they vote."""

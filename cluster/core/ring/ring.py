@@ -103,6 +103,11 @@ class RingView(RingSpec):
     def _place(self, members: Iterable[RingMember]) -> Table:
         return place(map(_placed, members), self.virtual_nodes, self.replication_factor)
 
+    @property
+    def has_one_replica(self) -> bool:
+        """Whether each key has a single owner, on whose disk it therefore depends."""
+        return self.quorum_size == 1
+
     def partition_of(self, key: bytes) -> int:
         """Return the partition that a key belongs to."""
         return partition_of(key, self.shift)

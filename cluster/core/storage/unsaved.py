@@ -14,10 +14,12 @@ fails, they become unsaved again (`failed`).
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 from typing import Final, Protocol
 
 import attrs
 
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.types import Stamp, partition_of, partition_shift
 
 NOTED_KEYS_MAX: Final = 1 << 17
@@ -109,6 +111,21 @@ class Unsaved:
     def is_taken(self, keys: Sequence[bytes]) -> bool:
         """Whether the current flush saves any of these keys."""
         return self._has_any(self._taken_keys, self._taken_partitions, keys)
+
+    def has_changed(self, key: bytes) -> bool:
+        """Whether a key is unsaved itself, rather than as part of a whole partition."""
+        return key in self._keys or key in self._taken_keys
+
+    def affects_listing(self, prefixes: tuple[bytes, ...], partitions: range) -> bool:
+        """Whether a listing of these prefixes in these partitions may cover an unsaved key."""
+        if any(each in partitions for each in chain(self._partitions, self._taken_partitions)):
+            return True
+        lists_reserved = any(each.startswith(PREFIX) for each in prefixes)
+        return any(
+            partition_of(key, self._shift) in partitions
+            for key in chain(self._keys, self._taken_keys)
+            if key.startswith(prefixes) and (lists_reserved or not key.startswith(PREFIX))
+        )
 
     def _has_any(
         self, noted: dict[bytes, None], partitions: dict[int, None], keys: Sequence[bytes]

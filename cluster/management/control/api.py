@@ -272,9 +272,16 @@ class ControlAccess:
         recovery = await ask(self._node.refs.replicator, GetRecovery(), timeout_s)
         unreachable = await ask(self._node.refs.peers, GetUnreachable(), timeout_s)
         reason = self._why_not_ready(ring, recovery, unreachable)
-        if reason or not needs_quorum:
+        if reason:
             return reason
         assert ring.view is not None, "a node without a ring has a reason"
+        # With more replicas, the node serves through the other disks. If those fail too, removing
+        # every node from a load balancer would only stop the reads that still work.
+        needs_disk = ring.view.has_one_replica and not self._config.fsync_interval_s
+        if needs_disk and recovery.disk_trouble:
+            return f"this node cannot save writes, because {recovery.disk_trouble}"
+        if not needs_quorum:
+            return ""
         total = ring.view.virtual_nodes
         if is_cut_off(recovery.without_quorum, total):
             return (
@@ -503,6 +510,7 @@ class ControlApi(ControlAccess):
         the number that `memory_max` limits; 0 there means no limit. With a limit it leaves out
         `tombstone_bytes`, the memory of keys that are gone, up to `tombstone_bytes_max`.
         `disk` is None without `--data-dir`. `loss` is a `PossibleLoss`, or None.
+        `disk.trouble` says why the disk holds up answers, and is empty if it does not.
         """
         refs, skipped = self._node.refs, self._skipped(given)
         body = self._process_status()
@@ -525,6 +533,8 @@ class ControlApi(ControlAccess):
             body |= _records_status(statistics, recovery)
         if "journal" not in skipped:
             body["disk"] = await self._disk(timeout_s)
+            if body["disk"] and recovery is not None:
+                body["disk"]["trouble"] = recovery.disk_trouble
         reason = f"no answer from its actor {', '.join(skipped)}"
         unsafe = [reason]
         if ring is not None and members is not None and recovery is not None:

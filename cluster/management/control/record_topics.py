@@ -2,7 +2,8 @@
 
 import base64
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 import attrs
@@ -28,15 +29,18 @@ from cluster.gateway.topics import KEYS_ASKS_MAX, NUMBER_MAX, Topic
 from cluster.services.asking import ask
 from cluster.services.inboxes import ToReplicator
 from cluster.services.messages.replicator import (
+    AwaitSaved,
     CountedKeys,
     CountKeys,
     GetDigests,
     GetEvictions,
     GetRecord,
     RecordPage,
+    RescueRecords,
     ScanKeys,
 )
 from cluster.services.node_context import NodeContext
+from cluster.services.saved_listings import await_saved, partitions_between
 
 KEYS_LIMIT_DEFAULT: Final = 100
 LONG_PAGE_BYTES_MAX: Final = 1 << 20
@@ -126,6 +130,8 @@ class RecordTopics:
 
     async def _keys(self, given: Arguments, timeout_s: float) -> Any:
         """A page of this node's own keys: `cursor`, `limit`, `prefix`, `match` (a glob)."""
+        if given.flag("rescue"):
+            return await self._rescue(given, timeout_s)
         limit = given.whole("limit", KEYS_LIMIT_DEFAULT, 1, LONG_PAGE_KEYS_MAX)
         prefix, match = given.raw("prefix"), given.raw("match")
         if portable(match) != match:
@@ -141,6 +147,7 @@ class RecordTopics:
         if not prefixes and given.flag("claims"):  # an empty list would pass for a finished clear
             raise Forbidden("cannot clear the prefix: it is outside this identity's key_prefixes")
         prefix_index, cursor = parse_cursor(given, len(prefixes))
+        first_cursor = cursor
         keys = list[bytes]()
         pages = list[RecordPage]()
         deadline = trio.current_time() + SEARCH_SHARE * timeout_s
@@ -164,18 +171,35 @@ class RecordTopics:
                 break
         if len(keys) > LISTED_KEYS_MAX and sum(map(len, keys)) > LONG_PAGE_BYTES_MAX:
             raise InvalidValue(f"keys: with keys this long, limit must be 1 to {LISTED_KEYS_MAX}")
+        covered = range(self._partitions)
+        if len(prefixes) == 1:
+            covered = partitions_between(first_cursor, cursor, self._partitions)
+        await self._await_saved(pages, AwaitSaved(prefixes, covered), timeout_s)
         as_json = bytes.decode if b"".join(keys).isascii() else text_or_b64  # thrice as fast
         next_cursor = format_cursor(prefix_index, cursor)
         return {"keys": [*map(as_json, keys)], "cursor": next_cursor, **state_of(pages)}
 
+    async def _rescue(self, given: Arguments, timeout_s: float) -> Any:
+        """A page of this node's `keys` and `records` as they are in memory; see `RescuedPage`."""
+        prefix = given.raw("prefix")
+        given.check_keys([prefix])
+        return attrs.asdict(await self._ask(RescueRecords(given.text("cursor"), prefix), timeout_s))
+
+    async def _await_saved(
+        self, pages: Sequence[RecordPage | CountedKeys], listed: AwaitSaved, timeout_s: float
+    ) -> None:
+        await await_saved(partial(self._ask, timeout_s=timeout_s), pages, listed, timeout_s)
+
     async def _key_counts(self, given: Arguments, timeout_s: float) -> Any:
         """Number and digest of this node's own keys in each of some partitions."""
-        partition = given.whole("partition", default=0, low=0, high=self._partitions - 1)
+        partition = first = given.whole("partition", default=0, low=0, high=self._partitions - 1)
         selection = KeySelection(given.raw("prefix"), given.flag("first_database"))
         pages = list[CountedKeys]()
         while partition < self._partitions and len(pages) < COUNT_ASKS_MAX:
             pages.append(await self._ask(CountKeys(partition, selection), timeout_s))
             partition += len(pages[-1].counts)
+        counted = AwaitSaved((selection.prefix,), range(first, partition))
+        await self._await_saved(pages, counted, timeout_s)
         return {"counts": [[*each] for page in pages for each in page.counts], **state_of(pages)}
 
     async def _matching(

@@ -47,6 +47,10 @@ class Endpoint:
         return self.path.endswith("{key}")
 
 
+LISTING: Final = tuple(each for each in ARGUMENTS["keys"] if each.name != "rescue")
+"""The arguments of the topic `keys` that HTTP offers. JSON cannot carry raw records."""
+
+
 def _question(path: str, summary: str, topic: str) -> Endpoint:
     """A GET that answers like a control topic, with its arguments in the query."""
     return Endpoint(path, summary, topic, ARGUMENTS.get(topic, ()))
@@ -205,7 +209,7 @@ ENDPOINTS: Final = (
         content=ANY,
         failures=(400, 404),
     ),
-    _question("/internal/keys", "A page of this node's own keys.", "keys"),
+    Endpoint("/internal/keys", "A page of this node's own keys.", "keys", LISTING),
     _question(
         "/internal/merkle",
         "The digests used to compare this node's replicas.",
@@ -221,7 +225,7 @@ ENDPOINTS: Final = (
     Endpoint(
         "/v1/cache",
         "Lists a page of keys, and any nodes that did not respond.",
-        parameters=tuple(each for each in ARGUMENTS["keys"] if each.name != "claims"),
+        parameters=tuple(each for each in LISTING if each.name != "claims"),
         failures=(400, 503),
     ),
     Endpoint(

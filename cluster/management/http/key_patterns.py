@@ -35,6 +35,8 @@ async def keys_of_node(
     given: Mapping[str, Any], ask: Callable[[Mapping[str, Any]], Awaitable[Any]]
 ) -> Any:
     """Return a page of one node's keys. `ask` answers the control topic `keys`."""
+    if "rescue" in given:
+        raise InvalidValue("keys: rescue is not available over HTTP; use hypercache export")
     pattern = checked_pattern(Arguments("keys", given).raw("match"))
     if (sent := portable(pattern)) == pattern:
         return await ask(given)

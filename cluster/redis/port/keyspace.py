@@ -19,6 +19,7 @@ from typing import Any, Final, TypeAlias
 import attrs
 import trio
 
+from actors import Askable
 from cluster.client.control.key_listing import KeyListing
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.core.globs import fixed_prefix
@@ -42,7 +43,9 @@ from cluster.redis.core.commands.patterns import glob
 from cluster.redis.port.records.key_counts import OwnerCounts
 from cluster.redis.port.records.local_requests import LocalCall
 from cluster.redis.port.records.store import RecordStore
-from cluster.services.messages.replicator import RecordPage, ScanKeys
+from cluster.services.inboxes import ToReplicator
+from cluster.services.messages.replicator import AwaitSaved, RecordPage, ScanKeys
+from cluster.services.saved_listings import await_saved, partitions_between
 
 DATABASES: Final = 16
 PAGE_KEYS_MIN: Final = 100
@@ -93,8 +96,8 @@ class ScanResult:
 Chosen: TypeAlias = Callable[[Sequence[bytes]], Sequence[bytes]]
 OnDeleted: TypeAlias = Callable[[Sequence[bytes], Sequence[object]], None]
 """Takes keys, and the stamp or error of each one's delete."""
-ScanOwn: TypeAlias = Callable[[ScanKeys], Awaitable[RecordPage]]
-"""Scans the records that this node stores. Raises `ClusterError`."""
+ScanOwn: TypeAlias = Callable[[Askable[ToReplicator, Any]], Awaitable[Any]]
+"""Asks this node's replicator about its records. Raises `ClusterError`."""
 
 
 class StoredKeys:
@@ -165,6 +168,9 @@ class StoredKeys:
             pages.append(await self._scan_own(ScanKeys(cursor, room, prefix, b"", with_claims)))
             keys += pages[-1].keys
             cursor = pages[-1].cursor
+        covered = partitions_between(arguments["cursor"], cursor, self._partitions)
+        listed = AwaitSaved((prefix,), covered)
+        await await_saved(self._scan_own, pages, listed, self._store.timeout_s)
         return {"keys": keys, "cursor": cursor or None, **state_of(pages)}
 
     async def _existing(self, keys: Sequence[bytes]) -> list[bytes]:

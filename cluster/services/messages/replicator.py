@@ -299,6 +299,8 @@ class RecordPage:
     """Whether some of this node's replicas may still lack keys."""
     voting: int = 0
     """The partitions whose replicas vote, as a bitmap."""
+    is_saved: bool = True
+    """If False, the page may reflect unsaved changes, and only counts after `AwaitSaved`."""
 
 
 @attrs.frozen
@@ -323,6 +325,7 @@ class CountedKeys:
     epoch: int
     is_recovering: bool
     voting: int
+    is_saved: bool = True
 
 
 @attrs.frozen
@@ -331,6 +334,35 @@ class CountKeys(Request[CountedKeys]):
 
     partition: int
     selection: KeySelection
+
+
+@attrs.frozen
+class AwaitSaved(Request[None]):
+    """Asks `replicator` to answer once all changes so far to a range of keys are on the disk.
+
+    It fails with `Unavailable` if there are such changes and the disk does not work.
+    """
+
+    prefixes: tuple[bytes, ...]
+    partitions: range
+
+
+@attrs.frozen
+class RescuedPage:
+    """Values in this node's memory, as readers see them, and the keys whose changes are unsaved."""
+
+    keys: list[bytes]
+    records: list[bytes]
+    unsaved: list[bytes]
+    cursor: str
+
+
+@attrs.frozen
+class RescueRecords(Request[RescuedPage]):
+    """Asks `replicator` for one page of its records, without waiting for the disk."""
+
+    cursor: str
+    prefix: bytes
 
 
 @attrs.frozen
@@ -404,6 +436,7 @@ class RecoveryStatus:
         without_room: the undersized peers that have no room for new keys.
         is_too_small: whether this node is undersized and has recently rejected records.
         needing_void: the peers that need the void members back in order to form quorums.
+        disk_trouble: why the disk holds up answers; empty if it works or there is none.
     """
 
     recovering: int
@@ -414,6 +447,7 @@ class RecoveryStatus:
     without_room: frozenset[str] = frozenset()
     is_too_small: bool = False
     needing_void: frozenset[str] = frozenset()
+    disk_trouble: str = ""
 
     @property
     def without_quorum(self) -> int:

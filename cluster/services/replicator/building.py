@@ -126,7 +126,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
     ring = RingFollower(coordinator, links, digests, recovering, readiness, journal)
     followers = Followers(replicas.table, node.registry)
     queries = RecordQueries(
-        coordinator, dispatcher.replica, digests, dispatcher.recovery.counters, voting
+        coordinator, dispatcher.replica, digests, dispatcher.recovery.counters, voting, held
     )
 
     parts = ReplicatorParts(

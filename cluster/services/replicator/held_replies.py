@@ -8,6 +8,9 @@ Example: n1 coordinates a write. It sends the record to n2 and n3 immediately, s
 sync in parallel. Its own answer is held like theirs, and the first two to be released complete the
 write. If the disk of n1 hangs, these are the answers of n2 and n3.
 
+A listing reveals deletes by omitting keys, so each of its pages waits too (`hold_listing`). It
+waits only for the changes made before it was read, so that later writes cannot starve it.
+
 With an `--fsync-interval`, only answers about reserved keys (`core.reserved_keys`) are held.
 
 While the disk is busy, many answers wait for the same flush. If the disk hangs or fails, they are
@@ -21,7 +24,7 @@ from typing import Final
 
 import attrs
 
-from actors import TraceLog
+from actors import Reply, TraceLog
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.messages.operations import (
     DirectRead,
@@ -33,7 +36,9 @@ from cluster.core.messages.operations import (
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.output import NodeReply, NodeRequest
 from cluster.core.storage.promises import AWAITED
+from cluster.errors import Unavailable
 from cluster.services.hops import flush_id
+from cluster.services.messages.replicator import AwaitSaved
 from cluster.services.replicator.destinations import AnswersByNode, RepliesBySession
 
 HELD_MAX_S: Final = 60.0
@@ -53,6 +58,7 @@ class ReplyBatch:
         answers: for peers, by node.
         replies: for clients, by session.
         rounds: the ids of this node's rounds whose local answers wait.
+        listings: the `AwaitSaved` requests that wait.
     """
 
     flush: int
@@ -61,6 +67,7 @@ class ReplyBatch:
     answers: AnswersByNode = attrs.field(factory=dict)
     replies: RepliesBySession = attrs.field(factory=dict)
     rounds: list[int] = attrs.field(factory=list)
+    listings: list[Reply[None]] = attrs.field(factory=list)
 
     def trace_wait(self, trace: TraceLog, actor: str, took_s: float, disk_s: float) -> None:
         """Trace each request's wait, split into disk I/O and the rest of the flush.
@@ -116,6 +123,35 @@ class HeldReplies:
         """Return whether an answer about these keys would have to wait."""
         return self._ledger.awaited_by(keys) is not None
 
+    @property
+    def may_hold_listings(self) -> bool:
+        """Whether a page of a listing that is read now must be followed by `AwaitSaved`."""
+        return self._ledger.is_strict and not self._ledger.unsaved.is_empty
+
+    def trouble(self, since: float | None = None) -> str:
+        """Return why the disk holds up answers, or "" if it works.
+
+        With `since`, a disk also counts as slow if it has saved no change made after that time.
+        """
+        ledger, now = self._ledger, self._time.now
+        if ledger.saved.failure:
+            return f"its disk is failing ({ledger.saved.failure})"
+        is_late = since is not None and ledger.saved.at < since
+        if is_late or ledger.holds_up_quorums(now, self._time.wall_ms):
+            return f"its disk is slow or hangs ({now - ledger.saved.at:.1f} s behind)"
+        return ""
+
+    def hold_listing(self, request: AwaitSaved, reply: Reply[None]) -> None:
+        """Answer once the listed range is saved, or fail at once if the disk does not work."""
+        ledger = self._ledger
+        if not ledger.unsaved.affects_listing(request.prefixes, request.partitions):
+            reply.send(None)
+        elif trouble := self.trouble():
+            reply.fail(Unavailable(f"it cannot list unsaved changes, because {trouble}"))
+        else:
+            flush = ledger.flush + 1 if len(ledger.unsaved) else ledger.flush
+            self._batch_of(flush).listings.append(reply)
+
     def hold_own(self, round_id: int, keys: Sequence[bytes]) -> bool:
         """Hold the local answer in a round if it must wait. Return whether it is held."""
         batch = self._batch_for(keys)
@@ -148,8 +184,9 @@ class HeldReplies:
     def _batch_for(self, keys: Sequence[bytes]) -> ReplyBatch | None:
         """Request the flush that saves these keys, and return its batch; None if none is needed."""
         flush = self._ledger.awaited_by(keys)
-        if flush is None:
-            return None
+        return None if flush is None else self._batch_of(flush)
+
+    def _batch_of(self, flush: int) -> ReplyBatch:
         held, now = self._held, self._time.now
         if (flush, now) not in held:
             self._ledger.await_flush(flush)

@@ -11,9 +11,12 @@ from cluster.core.replicator.recovery.counters import RecoveryCounters
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.replicator.requests.replica import Replica
 from cluster.core.storage.counting import KeyCounter
+from cluster.core.storage.record import as_seen, has_value, is_tombstone
 from cluster.core.storage.scanning import largest, scan
-from cluster.core.types import CoreError
+from cluster.core.types import CoreError, has_bit, partition_of, partition_shift
+from cluster.errors import Unavailable
 from cluster.services.messages.replicator import (
+    AwaitSaved,
     CountedKeys,
     CountKeys,
     FindLargeKeys,
@@ -22,9 +25,12 @@ from cluster.services.messages.replicator import (
     LargeKeys,
     MergeRecords,
     RecordPage,
+    RescuedPage,
+    RescueRecords,
     ScanKeys,
 )
 from cluster.services.replicator.digest_answers import DigestAnswers
+from cluster.services.replicator.held_replies import HeldReplies
 
 
 class RecordQueries:
@@ -37,6 +43,7 @@ class RecordQueries:
         digests: DigestAnswers,
         recovery_counters: RecoveryCounters,
         voting: VotingReplicas,
+        held: HeldReplies | None,
     ) -> None:
         self._coordinator: Final = coordinator
         self._time: Final = coordinator.time
@@ -47,6 +54,7 @@ class RecordQueries:
         self._digests: Final = digests
         self._recovery_counters: Final = recovery_counters
         self._voting: Final = voting
+        self._held: Final = held
         self._counter: Final = KeyCounter(self._replicas.table)
 
     def get_record(self, ctx: Context[Never], message: GetRecord) -> None:
@@ -75,13 +83,50 @@ class RecordQueries:
         counts = self._counter.count(message.selection, message.partition, self._time.wall_ms)
         ctx.answer(message, CountedKeys(counts, *self._state_of_replicas()))
 
-    def _state_of_replicas(self) -> tuple[int, bool, int]:
-        """Return the epoch, whether any replica is recovering, and a bitmap of voting replicas."""
+    def await_saved(self, ctx: Context[Never], message: AwaitSaved) -> None:
+        """Answer once the changes that a listing may have seen are on the disk."""
+        assert self._held is not None, "without a disk, every page counts as saved"
+        self._held.hold_listing(message, ctx.answer_later(message))
+
+    def rescue_records(self, ctx: Context[Never], message: RescueRecords) -> None:
+        """Answer with a page of the values in the voting replicas, whether saved or not."""
+        table = self._replicas.table
+        _, is_recovering, voting, _ = self._state_of_replicas()
+        if is_recovering:
+            ctx.fail(Unavailable("the node is recovering its replicas, so it may lack keys"))
+            return
+        try:
+            page = scan(table, message.cursor, prefix=message.prefix)
+        except CoreError as error:
+            ctx.fail(error)
+            return
+        values, unsaved, cursor = dict[bytes, bytes](), list[bytes](), page.cursor
+        room = self._coordinator.settings.round_bytes_max // 2  # the last value may exceed it
+        shift = partition_shift(table.partitions)
+        for key, stored in zip(page.keys, table.peek_many(page.keys), strict=True):
+            partition = partition_of(key, shift)
+            if stored is None or not has_bit(voting, partition):
+                continue
+            record = as_seen(stored, self._time.wall_ms)
+            if has_value(record):
+                values[key] = record
+            is_changed = table.unsaved is not None and table.unsaved.has_changed(key)
+            if is_changed and (key in values or is_tombstone(record)):  # not an expired value
+                unsaved.append(key)
+            room -= 2 * len(key) + len(record)
+            if room <= 0:
+                cursor = f"{partition:x}.{key.hex()}"
+                break
+        ctx.answer(message, RescuedPage([*values], [*values.values()], unsaved, cursor))
+
+    def _state_of_replicas(self) -> tuple[int, bool, int, bool]:
+        """Return the fields of `RecordPage` from `epoch` on."""
         view = self._routes.view
         epoch = 0 if view is None else view.epoch
         recovering = self._voting.recovering_bits
         voting = self._voting.replicas.current & ~recovering
-        return epoch, bool(recovering), voting
+        is_saved = self._held is None or not self._held.may_hold_listings
+        return epoch, bool(recovering), voting, is_saved
 
     def find_large_keys(self, ctx: Context[Never], message: FindLargeKeys) -> None:
         """Answer with the largest records in a slice of partitions, from `message.partition` on."""

@@ -455,6 +455,7 @@ class ReplicaRecovery:
         """Return the recovery status of this node and its peers, including any possible loss."""
         voting = self.voting
         limit = self._coordinator.replicas.memory_limit
+        disk = self._coordinator.replicas.disk
         return RecoveryStatus(
             recovering=voting.recovering_count,
             owned=voting.owned,
@@ -466,6 +467,7 @@ class ReplicaRecovery:
             needing_void=frozenset(
                 node for node, needs in self.recovery.peer_news.needs_void.items() if needs
             ),
+            disk_trouble="" if disk is None else disk.trouble(),
         )
 
     def _recovering_at_peers(self) -> dict[str, int]:

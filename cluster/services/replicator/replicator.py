@@ -30,6 +30,7 @@ from cluster.services.messages.rebalancer import (
 )
 from cluster.services.messages.replicator import (
     AcknowledgeLoss,
+    AwaitSaved,
     BootsKnown,
     ClientBatch,
     ClientGone,
@@ -49,6 +50,7 @@ from cluster.services.messages.replicator import (
     GetSlowRequests,
     MergeRecords,
     PeerBatch,
+    RescueRecords,
     ScanKeys,
     WaitIdle,
 )
@@ -295,6 +297,10 @@ class Replicator(Behaviour[ReplicatorMessage]):
                 parts.queries.scan_keys(ctx, message)
             case CountKeys():
                 parts.queries.count_keys(ctx, message)
+            case AwaitSaved():
+                parts.queries.await_saved(ctx, message)
+            case RescueRecords():
+                parts.queries.rescue_records(ctx, message)
             case FindLargeKeys():
                 parts.queries.find_large_keys(ctx, message)
             case GetReplicatorStatistics():

@@ -42,6 +42,7 @@ from cluster.core.messages.operations import (
     ClientRequest,
     Delete,
     Expire,
+    Failure,
     FailureCode,
     Inquiry,
     InquiryReply,
@@ -130,6 +131,9 @@ _OP_AND_FIRST_STAGE: Final = {
 }
 """The operation name and usual first stage of each request type."""
 
+_OUT_OF_TIME: Final = frozenset((FailureCode.TIMEOUT, FailureCode.UNAVAILABLE))
+_DISK_ADVICE: Final = "keep the node running, and see hypercache doctor"
+
 
 class Coordinator:
     """Coordinates one node's client requests. The actor sets `time` before each batch."""
@@ -168,6 +172,8 @@ class Coordinator:
         self._reply_cache: Final = ReplyCache()
         self._begun = 0
         """The number of client requests that have started and are not yet answered."""
+        self._has_only_disk = False
+        """Whether this node has a disk, and each key has a single replica."""
         self._taken_over = 0
         """The highest clock reading among the writes taken over from the direct path. It may be
         ahead of the local clock."""
@@ -233,7 +239,8 @@ class Coordinator:
         """Start the first stage of a request that arrived at `since`."""
         op, stage = _OP_AND_FIRST_STAGE[type(request)]
         deadline = min(request.deadline, self.time.now + self.settings.timeout_max_s)
-        if len(request.keys) > 1:  # answer early, so that partial results arrive in time
+        # Answer early, so that partial results, or an error that names the disk, arrive in time.
+        if len(request.keys) > 1 or self._has_only_disk:
             deadline = answer_by(deadline, self.time.now)
         pending = PendingRequest(
             op,
@@ -666,6 +673,8 @@ class Coordinator:
         self._begun -= 1
         if request.failures:
             self._count_failure(request.outcome)
+            if self._has_only_disk:
+                self._blame_disk(request)
         is_get = request.op == GET
         # For a get, check expiry against the time when the request started, because a TTL may have
         # been extended since the records were read.
@@ -677,6 +686,21 @@ class Coordinator:
             self._reply_cache.end_read(request.session_id, request.request_id)
         else:
             self._reply_cache.end(request.session_id, request.request_id, reply)
+
+    def _blame_disk(self, request: PendingRequest) -> None:
+        """Name the disk in the errors of the keys that have run out of time waiting for it."""
+        disk, failures = self.replicas.disk, request.failures
+        assert disk is not None
+        assert failures is not None
+        if self.time.now < request.deadline or not (trouble := disk.trouble(request.started)):
+            return
+        node = self.settings.node_id
+        cause = f"{request.verb} at {request.level_name}: {node} cannot save the key: {trouble}"
+        for index, failure in failures.items():
+            if failure.code in _OUT_OF_TIME and disk.is_unsaved([request.keys[index]]):
+                may_apply = failure.code is FailureCode.TIMEOUT and request.op != GET
+                effect = "; it may or may not have taken effect" if may_apply else ""
+                failures[index] = Failure(index, failure.code, f"{cause}{effect}; {_DISK_ADVICE}")
 
     def _count_failure(self, outcome: str) -> None:
         """Count a failed request by its `PendingRequest.outcome`."""
@@ -697,6 +721,7 @@ class Coordinator:
         while self.flush():  # start the unsent rounds under the old ring
             pass
         self.routes.set_view(view)
+        self._has_only_disk = self.replicas.disk is not None and view.has_one_replica
         if known is None or known.digest == view.digest:
             return
         self.output.send_held()

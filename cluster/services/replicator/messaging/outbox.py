@@ -118,6 +118,8 @@ class ReplicatorOutbox:
         for round_id in batch.rounds:
             self._own_saved(round_id)
         self._output.replies = queued
+        for listing in batch.listings:
+            listing.send(None)
         header = self._links.header()
         batch.trace_wait(self._trace, ctx.path, self._time.now - batch.at, disk_s)
         for node, answers in batch.answers.items():
