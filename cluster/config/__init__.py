@@ -113,7 +113,7 @@ class Config(
         if self.join and not self.has_seeds:
             raise ConfigError("--join: needs --seed, the address of a node to join")
         if self.memory_only and self.data_dir is not None:
-            raise ConfigError(f"--memory-only: contradicts --data-dir {self.data_dir}; remove one")
+            raise ConfigError(f"--memory-only: --data-dir is set to {self.data_dir!r}; remove one")
         if self.frame_max_bytes < FRAME_VALUES_MIN * self.value_max_bytes:
             raise ConfigError(
                 f"--frame-max: {self.frame_max_bytes} bytes is too small for --value-max "

@@ -42,7 +42,7 @@ def test_the_cache_port_opens_without_a_choice_but_not_its_ordered_databases():
 
 
 def test_both_choices_together_are_refused(load_with):
-    with pytest.raises(ConfigError, match="--memory-only: contradicts --data-dir /data"):
+    with pytest.raises(ConfigError, match="--memory-only: --data-dir is set to '/data'"):
         load_with("memory_only", "true", ["--data-dir", "/data"])
 
 
