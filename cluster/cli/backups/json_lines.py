@@ -48,6 +48,7 @@ from cluster.redis.core.commands.packed import (
     body_of_collection,
     collection_of,
 )
+from cluster.redis.core.ordered.commands.layout import digest_of
 from cluster.redis.core.ordered.pieces import (
     STREAM,
     STRING,
@@ -67,12 +68,15 @@ START_MARK: Final = '"export": "start"'
 END_MARK: Final = '"export": "end"'
 ESCAPED_MAX: Final = 8
 """Most characters of a line for each byte that is stored."""
+EPOCH_S_MIN: Final = 1_000_000_000
+"""Separates durations (up to 31 years) from times in seconds since 1970 (from 2001 on)."""
 _ENCODINGS: Final = {"bytes": rec.BYTES, "serializer": rec.CUSTOM, "msgpack": rec.MSGPACK}
 _NAMES: Final = {encoding: name for name, encoding in _ENCODINGS.items()}
 _UNFIT: Final = (ValueError, TypeError, OverflowError, RecursionError, CoreError, InvalidValue)
 _PYTHON: Final = "python"
 """The type of a value in which objects such as `{"$date": "2030-01-31"}` stand for other types."""
 _MARK: Final = re.compile(r'"export": ?"(start|end)"}\s*$')
+_NUMBER: Final = re.compile(r"\s*[-+]?(inf|(\d+(\.\d*)?|\.\d+)(e[-+]?\d+)?)\s*", re.IGNORECASE)
 _MARK_CHARS: Final = 64
 _LAYOUT_CHARS: Final = 4096
 """How much of a file `wrong_layout` needs."""
@@ -249,6 +253,17 @@ def parts_in(
         yield ExportPart(total=total_keys, end=len(data))
 
 
+def has_undeclared_keys(
+    data: Stored, value_max: int, wall_ms: Callable[[], int], prefix: bytes
+) -> bool:
+    """Whether a file has ordinary keys with a prefix, and no mark shows that it is an export."""
+    lines = _lines(data, ESCAPED_MAX * value_max + PART_BYTES)
+    if any(_exports_opened_by(line) for line, _ in lines if line):
+        return False
+    parts = parts_in(data, 0, value_max, wall_ms, lambda *_: None)  # the import reports bad lines
+    return any(key.startswith(prefix) for part in parts for key in part.keys)
+
+
 def _exports_opened_by(line: str) -> int:
     """Return 1 for the first line of an export, -1 for its last, and 0 for any other."""
     found = _MARK.search(line[-_MARK_CHARS:])
@@ -322,6 +337,11 @@ def _parsed(line: str | None, wall_ms: Callable[[], int]) -> _RecordLine | _Piec
         if name not in known:
             raise ValueError(f"the field {name!r:.80} is not one of {', '.join(known)}")
     key = _bytes(fields["key"], "the key")
+    if fields.get("type") == "zset" and _may_be_swapped(fields, database):
+        raise ValueError(
+            "its rows have two numbers, so they may be [score, member] or [member, score]; write "
+            'the value as an object: {"member": score, ...}'
+        )
     if database in DATABASES:
         return _PieceLine(database, _piece_in(key, fields, _expiry_in(fields, wall_ms)))
     key = check_key(name_of(database, key) if database else key)
@@ -330,6 +350,23 @@ def _parsed(line: str | None, wall_ms: Callable[[], int]) -> _RecordLine | _Piec
         raise ValueError('"protected" must be true or false')
     record = record_of(_body_in(fields), _expiry_in(fields, wall_ms), protect=protect)
     return _RecordLine(key, record)
+
+
+def _may_be_swapped(fields: dict[str, Any], database: int) -> bool:
+    """Whether a sorted set consists of rows of two quoted numbers that no export has written.
+
+    An export has rows only in ordered databases, begins such a line with the database, and sorts
+    the rows by the digests of their members.
+    """
+    rows = fields["value"]
+    if type(rows) is not list or not all(type(row) is list and len(row) == 2 for row in rows):  # noqa: PLR2004 - pairs
+        return False
+    if not all(type(word) is str and _NUMBER.fullmatch(word) for row in rows for word in row):
+        return False
+    digests = [digest_of(member.encode()) for _, member in rows]
+    if database in DATABASES and next(iter(fields)) == "database" and digests == sorted(digests):
+        return False
+    return any(score != member for score, member in rows)
 
 
 def _database_in(given: Any) -> int:
@@ -435,7 +472,12 @@ def _expiry_in(fields: dict[str, Any], wall_ms: Callable[[], int]) -> int:
     if ttl not in (None, -1):  # Redis answers -1 for a key without expiry
         if at is not None:
             raise ValueError('it has both "expires_at" and "ttl"')
-        if type(ttl) not in {int, float} or not 0 < ttl * 1000 <= WALL_MS_MAX - wall_ms():
+        if type(ttl) in {int, float} and ttl >= EPOCH_S_MIN:
+            raise ValueError(
+                f'"ttl" is {ttl!r:.80} seconds, over 31 years; for a point in time, write '
+                '"expires_at" in seconds since 1970, and for no expiry, null'
+            )
+        if type(ttl) not in {int, float} or not ttl > 0:
             raise ValueError(
                 f'"ttl" must be a positive number of seconds, -1 or null, not {ttl!r:.80}'
             )
@@ -451,4 +493,6 @@ def _expiry_in(fields: dict[str, Any], wall_ms: Callable[[], int]) -> int:
             '"expires_at" must be seconds since 1970, a timestamp with a time zone such as '
             f'"2030-01-31T12:00:00Z", or null, not {at!r:.80}'
         )
+    if not isinstance(fields["expires_at"], str) and at < EPOCH_S_MIN <= wall_ms() / 1000:
+        raise ValueError(f'"expires_at" is {at} seconds after 1970; for a duration, write "ttl"')
     return max(1, round(float(at) * 1000))

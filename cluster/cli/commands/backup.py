@@ -34,6 +34,7 @@ from cluster.cli.backups.json_lines import (
     END_MARK,
     START_MARK,
     check_encoding,
+    has_undeclared_keys,
     is_json_lines,
     parts_in,
     wrong_layout,
@@ -80,6 +81,8 @@ PARTIAL: Final = ".partial"
 MODE: Final = 0o600
 """An export holds what only its owner should read."""
 OFFSET_MAX: Final = 1 << 62
+UNREACHABLE: Final = "only the ordered port is open, so Redis clients would not see these keys"
+FOR_PYTHON: Final = "for HyperCache's Python client and its adapters, add --unordered"
 CHOOSE: Final = (
     "add --skip-existing to keep existing values, or --overwrite to replace them; either one "
     "brings back deleted keys"
@@ -128,6 +131,11 @@ def add_commands(commands: Commands) -> None:
         action="store_true",
         help="import each Redis database under the same number on the ordered port "
         "(--resp-ordered)",
+    )
+    load.add_argument(
+        "--unordered",
+        action="store_true",
+        help="import for Python clients, although Redis clients have only the ordered port",
     )
     load.add_argument(
         "--from-byte",
@@ -331,6 +339,8 @@ async def _write_keys(
 
 async def _import(shell: Shell, arguments: argparse.Namespace) -> int:
     _check_choice(arguments)
+    if arguments.ordered and arguments.unordered:
+        raise ConfigError("import: give either --ordered or --unordered")
     if is_url(arguments.file):
         return await _import_redis(shell, arguments)
     if arguments.ordered or arguments.database is not None:
@@ -357,8 +367,17 @@ async def _import_file(
         raise ConfigError(f"import: --from-byte: the file has {len(data)} bytes")
     retry = retrying(shell.output.remark)
     async with _connected(shell) as cache:
-        await _check_target(shell, cache, arguments)
         importer = await _importer(shell, cache, arguments)
+        if (
+            is_lines
+            and _needs_ordered(arguments, await retry(partial(cache.control, "status")))
+            and has_undeclared_keys(data, importer.value_max, importer.wall_ms, arguments.prefix)
+        ):
+            raise ConfigError(
+                f'import: {UNREACHABLE}: for them, give each line a "database" from 16 to '
+                f"31 (16 is their 0), as jq -c '.database += 16' does; {FOR_PYTHON}"
+            )
+        await _check_target(shell, cache, arguments)
         importer.done.end = begin
         parts = (
             parts_in(data, begin, importer.value_max, importer.wall_ms, importer.leave_out)
@@ -391,6 +410,10 @@ async def _import_redis(shell: Shell, arguments: argparse.Namespace) -> int:
     retry = retrying(shell.output.remark)
     async with _connected(shell) as cache, linked(url) as link:
         status = await cache.control("status")
+        # Database 0 is how the keys of Django's Redis backend are moved to ours.
+        is_chosen = arguments.ordered or arguments.database in {0, *DATABASES}
+        if not is_chosen and _needs_ordered(arguments, status):
+            raise ConfigError(f"import: {UNREACHABLE}: for them, add --ordered; {FOR_PYTHON}")
         importer = await _importer(shell, cache, arguments)
         with _progress(shell, "import") as show:
             copy = RedisCopy(link, importer, show, retry)
@@ -409,11 +432,17 @@ async def _import_redis(shell: Shell, arguments: argparse.Namespace) -> int:
         await importer.finish(retry)
     _print_counts(shell, importer.done.counts())
     code = _exit_code(shell, arguments, importer.done)
-    if status[PortKind.ORDERED] and any(x not in DATABASES for x in copy.targets.values()):
+    is_unordered = any(each not in DATABASES for each in copy.targets.values())
+    if status[PortKind.ORDERED] and is_unordered and not arguments.unordered:
         copy.advice.add("clients of --resp-ordered do not see these keys: for them, add --ordered")
     for line in sorted(copy.advice):
         shell.output.remark(line)
     return NOT_FOUND if copy.is_stale else code
+
+
+def _needs_ordered(arguments: argparse.Namespace, status: dict[str, Any]) -> bool:
+    """Whether Redis clients reach only ordered databases, and the user has not ruled them out."""
+    return bool(status[PortKind.ORDERED]) and not (status[PortKind.ALL] or arguments.unordered)
 
 
 def _check_choice(arguments: argparse.Namespace) -> None:

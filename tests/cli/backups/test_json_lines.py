@@ -19,6 +19,7 @@ from cluster.cli.backups.importing import record_of
 from cluster.core.storage.record import body_of, expiry_of
 from cluster.core.types import WALL_MS_MAX
 from tests.cli.backups.test_backup import NUMBERED, bodies, run
+from tests.cli.backups.test_ordered import call
 from tests.cluster.kit.memory_cluster import memory_cluster
 
 NOW_MS = 1_800_000_000_000
@@ -64,6 +65,44 @@ def test_each_kind_of_value_comes_back_byte_for_byte(body, kind):
         line = json_lines.line_of(key, record_of(body, expiry_ms))
         assert json.loads(line).get("type") == kind
         assert read(line) == ([(key, body, expiry_ms)], {})
+
+
+@pytest.mark.parametrize(
+    ("fields", "advice"),
+    [
+        ({"value": 1, "ttl": NOW_MS // 1000 + 60}, 'write "expires_at"'),
+        ({"value": 1, "ttl": NOW_MS + 60}, 'write "expires_at"'),
+        ({"value": 1, "expires_at": 3600}, 'write "ttl"'),
+        ({"value": 1, "expires_at": 20300131}, 'write "ttl"'),
+        ({"type": "zset", "value": [["1001", "5"]]}, "as an object"),
+        ({"type": "zset", "value": [["1001", "5.5"], ["7", "-inf"]], "database": 16}, "an object"),
+    ],
+)
+def test_an_ambiguous_line_is_refused(fields, advice):
+    found, bad = read(json.dumps({"key": "k", **fields}).encode())
+    assert (found, advice in bad["line 1"]) == ([], True)
+
+
+@pytest.mark.parametrize("value", [{"1001": 5}, [[5, "1001"]]])
+def test_a_sorted_set_may_have_numbers_as_members(value):
+    line = json.dumps({"key": "k", "type": "zset", "value": value}).encode()
+    assert read(line) == ([(b"k", packed({b"1001": 5.0}), 0)], {})
+
+
+@pytest.mark.slow
+@virtual()
+async def test_exported_rows_of_numbers_are_imported_unless_they_were_swapped():
+    members = [word for number in range(30) for word in (number, 1000 + number)]
+    look = ["zrange", "ranks", 0, -1, "withscores"]
+    async with memory_cluster(1) as cluster:
+        await call(cluster, ["zadd", "ranks", *members])
+        line = (await run(cluster, "export", "-", "--format", "jsonl")).out
+        before, _ = await call(cluster, look, ["del", "ranks"])
+        fields = json.loads(line)
+        swapped = json.dumps(fields | {"value": [row[::-1] for row in fields["value"]]})
+        assert (await run(cluster, "import", "-", stdin=swapped.encode())).out == b"1 left out\n"
+        assert (await run(cluster, "import", "-", stdin=line)).out == b"1 written\n"
+        assert await call(cluster, look) == [before]
 
 
 def test_the_lines_of_the_manual_are_read_and_written_as_they_stand():
