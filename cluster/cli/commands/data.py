@@ -7,21 +7,31 @@ counts as not found: exit code 1.
 
 import argparse
 import os
+import re
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
+from itertools import batched
 from typing import Any, Final
 
+from cluster.cli.commands.ordered_lookup import find_in_ordered
 from cluster.cli.exits import DONE, NOT_FOUND
 from cluster.cli.parsing import Command, Commands, checked
 from cluster.cli.shell import Shell, seconds
 from cluster.cli.terminal.output import json_text, readable
-from cluster.cli.terminal.quoting import quoted, quoted_key, split_pair, unquoted, unquoted_prefix
+from cluster.cli.terminal.quoting import (
+    is_doubtful,
+    quoted,
+    quoted_key,
+    split_pair,
+    unquoted,
+    unquoted_prefix,
+)
 from cluster.client import Stamp
 from cluster.client.methods.listing import check_clearable
 from cluster.client.values import OMITTED, Packed, PassOn
 from cluster.core.reserved_keys import DATABASES, OTHER_DATABASE, PREFIX
-from cluster.core.types import Level
+from cluster.core.types import CoreError, Level, check_key
 from cluster.errors import BatchError, ClusterError, ConfigError, Forbidden
 from cluster.parsing.text_file import text_of
 
@@ -37,6 +47,8 @@ ORDERED_STAY: Final = (
     "the ordered Redis databases (--resp-ordered, or 16 to 31) stay as they are; to empty one, "
     "send it FLUSHDB with a Redis client"
 )
+IF_UNORDERED: Final = "if you mean the keys of Python clients and the cache port, add --unordered"
+_DOUBTFUL_VALUE: Final = re.compile(r"""^\s|\s$|\s#\s|^(["']).*\1$""")
 _WRITES: Final = (
     "set",
     "add",
@@ -104,6 +116,11 @@ def add_commands(commands: Commands) -> None:
     for name in _WRITES:
         commands[name].add_argument(
             "--trace-id", action="store_true", help="print the trace id on standard error"
+        )
+        commands[name].add_argument(
+            "--unordered",
+            action="store_true",
+            help="do not check whether the keys also exist in an ordered database",
         )
 
 
@@ -190,6 +207,17 @@ async def _cache_for(shell: Shell, keys: Iterable[bytes], **options: Any) -> Asy
         yield cache
 
 
+@asynccontextmanager
+async def _cache_to_write(
+    shell: Shell, arguments: argparse.Namespace, keys: list[bytes], **options: Any
+) -> AsyncIterator[Any]:
+    """Like `_cache_for`, but also refuse keys that exist in an ordered database."""
+    async with _cache_for(shell, keys, **options) as cache:
+        if not arguments.unordered and (found := await find_in_ordered(shell, cache, keys)):
+            raise ConfigError(f"{arguments.command}: nothing was changed: {found}; {IF_UNORDERED}")
+        yield cache
+
+
 @contextmanager
 def _trace_id_shown(shell: Shell, arguments: argparse.Namespace, cache: Any) -> Iterator[None]:
     """With `--trace-id`, print the trace id of the call in the block, even if the call fails."""
@@ -215,6 +243,8 @@ def _decoded(value: Any) -> Any:
 async def _get(shell: Shell, arguments: argparse.Namespace) -> int:
     async with _cache_for(shell, [arguments.key], serializer=PassOn()) as cache:
         entry = await cache.get_entry(arguments.key)
+        if entry is None and (found := await find_in_ordered(shell, cache, [arguments.key])):
+            shell.output.remark(found)
     if shell.output.as_json:
         shell.output.json(_entry_json(arguments.key, entry))
         return NOT_FOUND if entry is None else DONE
@@ -238,7 +268,7 @@ async def _watch(shell: Shell, arguments: argparse.Namespace) -> int:
 
 async def _set(shell: Shell, arguments: argparse.Namespace) -> int:
     value = _value(shell, arguments)
-    async with _cache_for(shell, [arguments.key]) as cache:
+    async with _cache_to_write(shell, arguments, [arguments.key]) as cache:
         with _trace_id_shown(shell, arguments, cache):
             stamp = await cache.set(arguments.key, value, ttl=arguments.ttl)
     _done(shell, {"key": arguments.key, "stamp": str(stamp)})
@@ -247,7 +277,7 @@ async def _set(shell: Shell, arguments: argparse.Namespace) -> int:
 
 async def _add(shell: Shell, arguments: argparse.Namespace) -> int:
     value = _value(shell, arguments)
-    async with _cache_for(shell, [arguments.key]) as cache:
+    async with _cache_to_write(shell, arguments, [arguments.key]) as cache:
         with _trace_id_shown(shell, arguments, cache):
             stamp = await cache.add(arguments.key, value, ttl=arguments.ttl)
     return _done_if(shell, arguments.key, stamp, "not added, the key exists")
@@ -266,14 +296,14 @@ async def _replace(shell: Shell, arguments: argparse.Namespace) -> int:
     elif arguments.expected_value is not None:
         condition["expected_value"] = _text(arguments.expected_value)
         why = "no such key, or it has a different value"
-    async with _cache_for(shell, [arguments.key]) as cache:
+    async with _cache_to_write(shell, arguments, [arguments.key]) as cache:
         with _trace_id_shown(shell, arguments, cache):
             stamp = await cache.replace(arguments.key, value, ttl, **condition)
     return _done_if(shell, arguments.key, stamp, f"not replaced, {why}")
 
 
 async def _incr(shell: Shell, arguments: argparse.Namespace) -> int:
-    async with _cache_for(shell, [arguments.key]) as cache:
+    async with _cache_to_write(shell, arguments, [arguments.key]) as cache:
         with _trace_id_shown(shell, arguments, cache):
             total = await cache.incr(arguments.key, arguments.amount, ttl=arguments.ttl)
     if shell.output.as_json:
@@ -292,7 +322,8 @@ async def _delete(shell: Shell, arguments: argparse.Namespace) -> int:
     keys = _keys(shell, arguments)
     if arguments.expected is not None:
         return await _delete_if(shell, arguments, keys)
-    async with _cache_for(shell, keys) as cache:
+    async with _cache_for(shell, keys, serializer=PassOn()) as cache:
+        absent = await _absent_among(shell, cache, keys)
 
         async def delete(portion: list[bytes]) -> None:
             with _trace_id_shown(shell, arguments, cache):
@@ -303,8 +334,34 @@ async def _delete(shell: Shell, arguments: argparse.Namespace) -> int:
                 await cache.delete(keys[0])
         else:
             await _in_portions("del", keys, delete)
-    _done(shell, {"deleted": keys})
-    return DONE
+        left = "" if arguments.unordered else await find_in_ordered(shell, cache, keys)
+    text = "OK"
+    if absent is not None and (left or arguments.keys == [FROM_INPUT]):
+        text = f"deleted {len(keys) - len(absent):,} of {_keys_text(len(keys))}"
+    _done(shell, {"deleted": keys, "absent": absent}, text)
+    if absent and not left:
+        _absent(shell, *absent)
+    return _left_in_ordered(shell, left)
+
+
+async def _absent_among(shell: Shell, cache: Any, keys: list[bytes]) -> list[bytes] | None:
+    """Return the keys that do not exist; None if they cannot be read, which a delete survives."""
+    absent = list[bytes]()
+    try:
+        for portion in batched(keys, KEYS_AT_ONCE, strict=False):
+            found = await cache.get_many(portion)
+            absent += [key for key in portion if key not in found]
+    except ClusterError as error:
+        shell.output.remark(f"cannot count the keys that exist: {error}")
+        return None
+    return absent
+
+
+def _left_in_ordered(shell: Shell, found: str) -> int:
+    """Report a key that a delete could not reach, if any. Returns the exit code."""
+    if found:
+        shell.output.remark(f"not deleted: {found}; {IF_UNORDERED}")
+    return NOT_FOUND if found else DONE
 
 
 async def _delete_if(shell: Shell, arguments: argparse.Namespace, keys: list[bytes]) -> int:
@@ -327,6 +384,8 @@ async def _clear(shell: Shell, arguments: argparse.Namespace) -> int:
         with _trace_id_shown(shell, arguments, cache):
             await cache.clear(prefix)
         remaining, _ = await _count_keys(cache, prefix)
+        is_checked = prefix and not arguments.unordered
+        left = await find_in_ordered(shell, cache, prefix=prefix) if is_checked else ""
     total = max(0, total - remaining)
     shown = {"prefix": prefix, "keys": total, "redis_databases": by_database}
     _done(shell, shown, _cleared_text(prefix, total, by_database))
@@ -334,7 +393,7 @@ async def _clear(shell: Shell, arguments: argparse.Namespace) -> int:
         shell.output.remark(f"not deleted: {remaining:,} (held locks, or keys written meanwhile)")
     if arguments.all:
         shell.output.remark(ORDERED_STAY)
-    return DONE
+    return _left_in_ordered(shell, left)
 
 
 def _prefix_to_clear(arguments: argparse.Namespace) -> bytes:
@@ -370,8 +429,12 @@ async def _count_keys(cache: Any, prefix: bytes) -> tuple[int, dict[int, int]]:
     return total, dict(sorted(by_database.items()))
 
 
+def _keys_text(count: int) -> str:
+    return "1 key" if count == 1 else f"{count:,} keys"
+
+
 def _cleared_text(prefix: bytes, total: int, by_database: Mapping[int, int]) -> str:
-    text = "deleted 1 key" if total == 1 else f"deleted {total:,} keys"
+    text = f"deleted {_keys_text(total)}"
     if prefix:
         text += f" with the prefix {quoted_key(prefix)}"
     parts = [f"{count:,} in Redis database {number}" for number, count in by_database.items()]
@@ -400,29 +463,30 @@ def _cell(value: Any) -> Any:
 
 
 async def _mset(shell: Shell, arguments: argparse.Namespace) -> int:
-    pairs = arguments.pairs
-    if pairs == [FROM_INPUT]:
-        pairs = _lines(shell)
-    items: dict[bytes, Any] = {}
-    for pair in pairs:
-        item = split_pair(pair)
-        if item is None:
-            raise ConfigError(f"mset: {pair!r:.80} is not in the form KEY=VALUE")
-        key_text, value_text = item
-        items[unquoted(key_text)] = _text(value_text)
-    async with _cache_for(shell, items) as cache:
+    items: dict[bytes, str | bytes]
+    if is_list := arguments.pairs == [FROM_INPUT]:
+        items = dict(_lines(shell, "mset", _listed_item))
+    else:
+        items = {unquoted(key): _text(value) for key, value in map(_pair, arguments.pairs)}
+    async with _cache_to_write(shell, arguments, list(items)) as cache:
 
         async def put(keys: list[bytes]) -> None:
             with _trace_id_shown(shell, arguments, cache):
                 await cache.set_many({key: items[key] for key in keys}, ttl=arguments.ttl)
 
         await _in_portions("mset", list(items), put)
-    _done(shell, {"set": list(items)})
+    _done(shell, {"set": list(items)}, f"stored {_keys_text(len(items))}" if is_list else "OK")
     return DONE
 
 
+def _pair(text: str) -> tuple[str, str]:
+    if pair := split_pair(text):
+        return pair
+    raise ConfigError(f"{text!r:.80} is not in the form KEY=VALUE")
+
+
 async def _touch(shell: Shell, arguments: argparse.Namespace) -> int:
-    async with _cache_for(shell, [arguments.key], serializer=PassOn()) as cache:
+    async with _cache_to_write(shell, arguments, [arguments.key], serializer=PassOn()) as cache:
         before = await _end_of(cache, arguments.key)
         with _trace_id_shown(shell, arguments, cache):
             found = await cache.touch(arguments.key, arguments.ttl)
@@ -450,7 +514,7 @@ async def _end_of(cache: Any, key: bytes) -> tuple[float | None] | None:
 
 
 async def _expire(shell: Shell, arguments: argparse.Namespace) -> int:
-    async with _cache_for(shell, [arguments.key]) as cache:
+    async with _cache_to_write(shell, arguments, [arguments.key]) as cache:
         with _trace_id_shown(shell, arguments, cache):
             found = await cache.expire(arguments.key, arguments.ttl)
     if not found:
@@ -492,23 +556,43 @@ def _value(shell: Shell, arguments: argparse.Namespace) -> str | bytes:
 
 
 def _keys(shell: Shell, arguments: argparse.Namespace) -> list[bytes]:
-    """Return the keys from the command line, or from the lines of standard input."""
+    """Return the distinct keys from the command line, or from the lines of standard input."""
     if arguments.keys != [FROM_INPUT]:
-        return [unquoted(each) for each in arguments.keys]
-    lines = _lines(shell)
-    if padded := next((line for line in lines if line != line.strip()), None):
-        raise ConfigError(
-            f"{arguments.command}: the line {padded!r:.80} begins or ends with white space; remove "
-            f"it, or write {quoted_key(os.fsencode(padded)):.80} if it is part of the key"
-        )
-    return [unquoted(line) for line in lines]
+        return [*dict.fromkeys(map(unquoted, arguments.keys))]
+    return [*dict.fromkeys(_lines(shell, arguments.command, _listed_key))]
 
 
-def _lines(shell: Shell) -> list[str]:
-    """Return the lines of standard input that are not blank, in the form of arguments."""
+def _lines[T](shell: Shell, command: str, parse: Callable[[str], T]) -> list[T]:
+    """Parse the lines of standard input that are not blank; an error names the first bad one."""
+    parsed = list[T]()
     text = text_of(shell.open_input().read(), "standard input")
-    lines = (line.removeprefix("\ufeff") for line in text.split("\n"))  # from joined files
-    return [os.fsdecode(line.encode()) for line in lines if line.strip()]
+    for number, line in enumerate(text.split("\n"), 1):
+        try:
+            if (bare := line.removeprefix("\ufeff")).strip():  # joined files have several marks
+                parsed.append(parse(bare))
+        except (ConfigError, CoreError) as error:
+            raise ConfigError(f"{command}: line {number}: {error}") from None
+    return parsed
+
+
+def _listed_key(text: str) -> bytes:
+    if is_doubtful(text):
+        raise ConfigError(
+            f"{text!r:.80} may be more than a key; remove any padding, quotes, numbering, comment "
+            f"or other columns, or write {quoted_key(text.encode()):.80} if all of it is the key"
+        )
+    return check_key(unquoted(os.fsdecode(text.encode())))
+
+
+def _listed_item(line: str) -> tuple[bytes, str]:
+    key_text, value = _pair(line)
+    key = _listed_key(key_text)
+    if _DOUBTFUL_VALUE.search(value):
+        raise ConfigError(
+            f"the value {value!r:.80} has padding, quotes or a comment; remove that, or give this "
+            "pair as an argument if all of it is the value"
+        )
+    return key, value
 
 
 async def _in_portions(

@@ -21,6 +21,16 @@ mark, which readers of files drop, and bytes that are not UTF-8 (as surrogates).
 _UNPRINTABLE_ONE: Final = re.compile(f"[{_UNPRINTABLE}]")
 _TO_QUOTE: Final = re.compile(f"[{_UNPRINTABLE}'\\\\]")
 _QUOTED: Final = re.compile(r"\$'((?:[^'\\]|\\.)*)'", re.DOTALL)
+_NOT_A_PLAIN_KEY: Final = re.compile(
+    r"""
+    ^\s | \s$ | [\xa0\u200b\u2060]              # white space that is easily overlooked
+    | ^\# | \s\# | ^(//|--|;|export)\s          # a comment, or a line of a script
+    | ^(b|[\[{]\s*)?["'`\u2018\u201c\u201e]     # quotes, also of Python and JSON
+    | ^\d+(\)|[.:]?\s) | ^[-*+\u2022]\s         # an item of a list
+    | [,;]$                                     # a separator
+    """,
+    re.VERBOSE,
+)
 _ESCAPE: Final = re.compile(rb"\\(x[0-9A-Fa-f]{1,2}|[\x80-\xff]+|.)", re.DOTALL)
 _NAMED: Final = {"\n": r"\n", "\r": r"\r", "\t": r"\t", "\x1b": r"\e", "'": r"\'", "\\": r"\\"}
 _MEANING: Final = {name[1]: character for character, name in _NAMED.items()}
@@ -37,12 +47,21 @@ def quoted(data: bytes) -> str:
 def quoted_key(key: bytes) -> str:
     """Quote a key like other text, and also if a command line would misread it.
 
-    It would if the key looks like an option, or begins or ends with blanks, which would be lost.
+    It would if the key looks like an option, or would be doubtful in a list.
     """
-    text = quoted(key)
-    if text.startswith("-") or text.strip() != text:
+    text = key.decode(errors="surrogateescape")
+    if text.startswith(("-", "$'")) or is_doubtful(text):
         return f"$'{_TO_QUOTE.sub(_escape, text)}'"
     return text
+
+
+def is_doubtful(text: str) -> bool:
+    """Return whether a key in a list may be more than a key: padded, numbered, a comment, ...
+
+    Nothing that `quoted_key` returns is doubtful.
+    """
+    is_odd = text.startswith("$'") or _UNPRINTABLE_ONE.search(text) or _NOT_A_PLAIN_KEY.search(text)
+    return bool(is_odd) and not _QUOTED.fullmatch(text)
 
 
 def unquoted(text: str) -> bytes:

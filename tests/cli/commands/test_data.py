@@ -138,11 +138,14 @@ ODD_KEYS = [b"a\nb", b"a", b"b", b"\xff", b"-x", b" a", b"--", b"p\\[red]q", b"$
 @pytest.mark.parametrize("text", ["a=1\nb=x=y\n\n$'\\n='=3\n", "\ufeffa=1\r\nb=x=y\r\n$'\\n='=3"])
 async def test_pairs_come_from_standard_input(text):
     world = World(stdin=text.encode())
-    assert (await world.run("mset", "-", "--ttl", "60")).out == b"OK\n"
+    assert (await world.run("mset", "-", "--ttl", "60")).out == b"stored 3 keys\n"
     assert world.cache.data == {b"a": ("1", 1060), b"b": ("x=y", 1060), b"\n=": ("3", 1060)}
     world.stdin = b"a=1\nb\n"
     ran = await world.run("mset", "-")
-    assert (ran.code, ran.err) == (2, "hypercache: mset: 'b' is not in the form KEY=VALUE\n")
+    assert (ran.code, ran.err) == (
+        2,
+        "hypercache: mset: line 2: 'b' is not in the form KEY=VALUE\n",
+    )
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])
@@ -155,6 +158,59 @@ async def test_lists_are_read_however_an_editor_saves_them(encoding, end):
     assert (await world.run("mget", "-")).code == 0
     assert (await world.run("del", "-")).code == 0
     assert world.cache.data == {}
+
+
+DOUBTFUL = [
+    *("b ", " b", "b\xa0c", "b\u200b", "b\t1", "b\0c", "# b", "#b", "b # old", "// b", "export b"),
+    *('"b"', "'b'", "`b`", "\u201cb\u201d", "b'b'", '["b"]', "$'b", "b,", "b;;"),
+    *('1) "b"', "1)b", "1. b", "1 b", "- b", "* b", "\u2022 b"),
+]
+
+
+@pytest.mark.parametrize("key", [*DOUBTFUL, "x" * 1025, r"$'\q'"], ids=lambda key: repr(key[:9]))
+async def test_a_doubtful_line_is_refused_by_its_number_before_any_change(key):
+    for command, value in ("del", ""), ("mget", ""), ("mset", "=2"):
+        text = f"a{value}\n\n{key}{value}\n"
+        world = World(FakeCache({b"a": ("1", None)}), stdin=text.encode())
+        ran = await world.run(command, "-")
+        assert (ran.code, ran.out, world.cache.data) == (2, b"", {b"a": ("1", None)})
+        assert f"{command}: line 3: " in ran.err
+
+
+@pytest.mark.parametrize("value", [" green", "green ", "green # new", '"green"', "'green'"])
+async def test_a_doubtful_value_must_be_an_argument(value):
+    world = World(stdin=f"colour={value}".encode())
+    ran = await world.run("mset", "-")
+    assert (ran.code, "line 1: the value" in ran.err, world.cache.data) == (2, True, {})
+    await world.run("mset", f"colour={value}")
+    assert world.cache.data == {b"colour": (value, None)}
+
+
+async def test_ordinary_lines_are_not_doubtful():
+    items = {"user:Ada Lovelace": "#f00", "-100": "Issue #5", ":1:a,b": '"a" b', "1.5": ""}
+    world = World(stdin="".join(f"{key}={value}\n" for key, value in items.items()).encode())
+    assert (await world.run("mset", "-")).out == b"stored 4 keys\n"
+    assert world.cache.data == {key.encode(): (value, None) for key, value in items.items()}
+
+
+async def test_del_takes_every_key_as_it_is_printed_and_counts_those_that_existed():
+    keys = [*ODD_KEYS, *map(str.encode, DOUBTFUL)]
+    lines = "\n".join(map(quoted_key, [*keys, b"typo", b"a"]))
+    world = World(FakeCache(dict.fromkeys(keys, ("1", None))), stdin=lines.encode())
+    ran = await world.run("del", "-")
+    assert (ran.code, ran.out, world.cache.data) == (0, b"deleted 37 of 38 keys\n", {})
+    assert ran.err == "hypercache: no such key: typo\n"
+
+
+async def test_del_works_although_the_keys_cannot_be_read():
+    class WriteOnly(FakeCache):
+        async def get_many(self, _keys):
+            raise Forbidden("it lacks the scope read")
+
+    world = World(WriteOnly({b"a": ("1", None)}), stdin=b"a")
+    ran = await world.run("del", "-")
+    assert (ran.code, ran.out, world.cache.data) == (0, b"OK\n", {})
+    assert "cannot count the keys that exist" in ran.err
 
 
 async def test_a_key_with_white_space_around_it_must_be_quoted():

@@ -41,6 +41,10 @@ class FakeCache:
             raise self.fails
         yield self
 
+    async def control(self, topic):
+        await trio.lowlevel.checkpoint()
+        return {"databases": {"databases": []}}[topic]
+
     async def get_entry(self, key):
         await trio.lowlevel.checkpoint()
         if key not in self.data:

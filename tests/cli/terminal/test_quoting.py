@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.cli.terminal.quoting import harmless, quoted, quoted_key, unquoted
+from cluster.cli.terminal.quoting import harmless, is_doubtful, quoted, quoted_key, unquoted
 from cluster.errors import ConfigError
 
 KEYS = st.binary(min_size=1, max_size=30) | st.text(min_size=1, max_size=20).map(str.encode)
@@ -21,6 +21,7 @@ def test_quoted_data_is_one_line_and_round_trips(data):
         assert unquoted(text) == data
         assert len(text.splitlines()) == 1
         text.encode()
+    assert not is_doubtful(quoted_key(data))
 
 
 @pytest.mark.parametrize(
