@@ -2,10 +2,10 @@
 
 from collections.abc import Sequence
 from itertools import repeat
-from typing import Any, cast
+from typing import Any, Final, cast
 
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
-from cluster.redis.core.commands.answers import OK, Answer, Pairs, SetMembers
+from cluster.redis.core.commands.answers import OK, Answer, Pairs, SetMembers, bytes_in
 from cluster.redis.core.commands.cell import (
     SYNTAX,
     UNUSUAL_FLOAT,
@@ -16,6 +16,8 @@ from cluster.redis.core.commands.cell import (
 from cluster.redis.core.commands.interface import Named, Value
 from cluster.redis.core.commands.packed import Hash, Set
 from cluster.redis.core.commands.strings import NOT_FINITE, added
+
+PICKED_AT_ONCE: Final = 500
 
 
 def pairs_of(arguments: Sequence[bytes], command: str) -> Sequence[tuple[bytes, bytes]]:
@@ -29,19 +31,24 @@ def pairs_of(arguments: Sequence[bytes], command: str) -> Sequence[tuple[bytes, 
     return list(zip(arguments[::2], arguments[1::2], strict=True))
 
 
-def chosen(cell: Value, members: Named[Any], count: int) -> list[bytes]:
-    """Choose members at random: distinct ones, or any if the number is negative.
+def chosen(cell: Value, members: Named[Any], count: int, *, as_pairs: bool = False) -> list[Any]:
+    """Choose names, or pairs with their values: distinct ones, or any if the number is negative.
 
     Raises as `Value.check_picks`, which only a negative number needs.
     """
     if count < 0 and members:
         cell.check_picks(-count, 0)  # before any member is read
-    among = members.candidates(cell.rng, abs(count))
+    found = members.candidates(cell.rng, abs(count))
+    among: list[Any] = [*map(list, found.items())] if as_pairs else [*found]
     if count >= 0 or not among:
         return cell.rng.sample(among, min(abs(count), len(among)))
-    cell.check_picks(-count, -count * min(map(len, among)))
-    pick = cell.rng.choice
-    return [pick(among) for _ in cell.counted(range(-count))]
+    picks, size_bytes, least_bytes = list[Any](), 0, min(map(bytes_in, among))
+    while left := -count - len(picks):
+        some = cell.rng.choices(among, k=min(left, PICKED_AT_ONCE))
+        size_bytes += sum(map(bytes_in, some))
+        cell.check_picks(left, size_bytes + (left - len(some)) * least_bytes)
+        picks += cell.counted(some)
+    return picks
 
 
 def picks_in(text: bytes, *, has_pairs: bool = False) -> int:
@@ -178,11 +185,8 @@ def hrandfield(cell: Value, arguments: Sequence[bytes]) -> Answer:
     has_values = [word.upper() for word in arguments[1:]] == [b"WITHVALUES"]
     if len(arguments) > 1 and not has_values:
         raise CommandError(SYNTAX)
-    names = chosen(cell, fields, picks_in(arguments[0], has_pairs=has_values))
-    if not has_values:
-        return list[Answer](names)
-    values = fields.among(names)
-    return Pairs([name, values[name]] for name in cell.counted(names))
+    picks = chosen(cell, fields, picks_in(arguments[0], has_pairs=has_values), as_pairs=has_values)
+    return Pairs(picks) if has_values else picks
 
 
 # ---------------------------------------------------------------------- sets

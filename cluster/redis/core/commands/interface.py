@@ -76,8 +76,8 @@ class Named[V](Protocol):
     def page(self, cursor: int, count: int) -> tuple[int, Iterable[tuple[bytes, V]]]:
         """The next cursor of a scan, 0 at its end, and about `count` items from this one on."""
 
-    def candidates(self, rng: random.Random, count: int) -> list[bytes]:
-        """Names among which `count` can be picked by chance: all, or more than that many."""
+    def candidates(self, rng: random.Random, count: int) -> Mapping[bytes, V]:
+        """Members among which `count` can be picked by chance: all, or more than that many."""
 
 
 class Scores(Named[float], Protocol):

@@ -21,7 +21,7 @@ from itertools import compress, repeat
 from math import isnan
 from operator import eq, itemgetter
 from types import NoneType
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, Self, TypeAlias
 
 import msgpack
 
@@ -92,9 +92,9 @@ class _Names[V](dict[bytes, V]):
         """All items: they have been read anyway."""
         return 0, self.items()
 
-    def candidates(self, rng: random.Random, count: int) -> list[bytes]:  # noqa: ARG002
-        """All names."""
-        return list(self)
+    def candidates(self, rng: random.Random, count: int) -> Self:  # noqa: ARG002
+        """All members."""
+        return self
 
 
 class Hash(_Names[bytes]):

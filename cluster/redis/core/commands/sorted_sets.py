@@ -210,11 +210,8 @@ def zrandmember(cell: Value, arguments: Sequence[bytes]) -> Answer:
     has_scores = [word.upper() for word in arguments[1:]] == [b"WITHSCORES"]
     if len(arguments) > 1 and not has_scores:
         raise CommandError(SYNTAX)
-    names = chosen(cell, members, picks_in(arguments[0], has_pairs=has_scores))
-    if not has_scores:
-        return list[Answer](names)
-    scores = members.among(names)
-    return Pairs([name, scores[name]] for name in cell.counted(names))
+    picks = chosen(cell, members, picks_in(arguments[0], has_pairs=has_scores), as_pairs=has_scores)
+    return Pairs(picks) if has_scores else picks
 
 
 # ---------------------------------------------------------------------- ranges

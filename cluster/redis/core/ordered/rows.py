@@ -164,8 +164,8 @@ class Rows:
         return steps_left
 
     def foresee(self, steps: int, size_bytes: int) -> None:
-        """Raise now if `spend` would raise for this work. Otherwise count nothing."""
-        if steps + size_bytes // STEP_BYTES > self.steps_left or size_bytes > self._read_left:
+        """Raise now if the least work that a command still needs exceeds a limit."""
+        if steps > self.steps_left or size_bytes > self.command_bytes_max:
             self.spend(steps, size_bytes)
 
     def _pace(self, steps: int) -> None:

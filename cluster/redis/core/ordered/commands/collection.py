@@ -7,7 +7,7 @@ from typing import ClassVar, Final
 from cluster.redis.core.commands.cell import TOO_LARGE, CommandError
 from cluster.redis.core.ordered.commands import layout
 from cluster.redis.core.ordered.pages import Columns
-from cluster.redis.core.ordered.rows import BATCH_ROWS, Rows, batches
+from cluster.redis.core.ordered.rows import BATCH_ROWS, CHANGE_BYTES, Rows, batches
 from cluster.redis.core.ordered.tree import Row
 
 DELETED_AT_ONCE: Final = 16
@@ -16,6 +16,8 @@ COPIED_SHARE: Final = 5
 """A trim that keeps less than this share of a large collection copies what it keeps."""
 BLOCK_SPEEDUP: Final = 4
 """Decoding a block of rows is about so many times as fast as reading them one by one."""
+ROW_BYTES_MIN: Final = 17
+"""The shortest key of a row: the prefix of its collection, and a position in a list."""
 _EMPTY: Final = bytes(layout.CONTENT.size)
 
 
@@ -52,6 +54,11 @@ class RowCollection:
         """What the row of the key holds."""
         return layout.CONTENT.pack(self._id, self._length, self._low, self._high)
 
+    def foresee(self, *, read: int = 0, written: int = 0) -> None:
+        """Raise `TooManyRowsError` at once if reading and writing so many rows exceeds a limit."""
+        size_bytes = max(read * ROW_BYTES_MIN, written * (ROW_BYTES_MIN + CHANGE_BYTES))
+        self._rows.foresee(read + written, size_bytes)
+
     def drop(self) -> None:
         """Delete the rows of the members, now or later."""
         if self._length > (0 if self._rows.is_held else DELETED_AT_ONCE):
@@ -61,6 +68,7 @@ class RowCollection:
 
     def duplicate(self) -> "RowCollection":
         """A collection with the same members in rows of its own."""
+        self.foresee(read=self._length, written=self._length)
         # The first 8 bytes are the id. With 0 there, the copy gets a new one.
         other = type(self)(self._rows, self._value_max, bytes(8) + self.content()[8:])
         other._copy([*layout.below(self._rows, self._prefix)])  # noqa: SLF001 - of the same class

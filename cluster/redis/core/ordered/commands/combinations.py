@@ -5,7 +5,7 @@ that long ones run in slices. Bitmaps are sets of numbers.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from itertools import islice, repeat
+from itertools import islice, repeat, takewhile
 from math import isnan
 from operator import add
 from typing import Any, Final, TypeAlias
@@ -36,6 +36,7 @@ _NEGATIVE_LIMIT: Final = "ERR LIMIT can't be negative"
 class _Source:
     """A set, whose members have the score 1, or a sorted set; with the factor for its scores."""
 
+    key: bytes
     members: RowSet | RowSortedSet
     weight: float = 1.0
 
@@ -44,7 +45,7 @@ class _Source:
 
     def items(self) -> _Items:
         if isinstance(self.members, RowSet):
-            return zip(self.members, repeat(self.weight))
+            return zip(self.members.names(), repeat(self.weight))
         return ((name, _zero_if_nan(self.weight * score)) for name, score in self.members.items())
 
     def among(self, names: Iterable[bytes]) -> dict[bytes, float]:
@@ -60,6 +61,7 @@ def _zero_if_nan(score: float) -> float:
 
 
 def _union(sources: Sequence[_Source], join: _Join) -> _Items:
+    sources[0].members.foresee(read=sum(map(len, sources)))
     found = dict[bytes, float]()
     for source in sorted(sources, key=len):  # as Redis does; the rounding of sums depends on it
         for name, score in source.items():
@@ -67,8 +69,12 @@ def _union(sources: Sequence[_Source], join: _Join) -> _Items:
     return found.items()
 
 
-def _intersection(sources: Sequence[_Source], join: _Join) -> _Items:
+def _intersection(sources: Sequence[_Source], join: _Join, limit: int = 0) -> _Items:
     smallest, *others = sorted(sources, key=len)
+    # All its members are looked up in its repetitions, and in the first other source.
+    repetitions = len([*takewhile(lambda each: each.key == smallest.key, others)])
+    passes = min(repetitions + 2, len(sources))
+    smallest.members.foresee(read=passes * min(len(smallest), limit or len(smallest)))
     for some in batches(smallest.items()):
         totals = dict(some)
         for other in others:
@@ -78,7 +84,8 @@ def _intersection(sources: Sequence[_Source], join: _Join) -> _Items:
 
 
 def _difference(sources: Sequence[_Source], _: _Join) -> _Items:
-    first, *others = sources
+    first, others = sources[0], {each.key: each for each in sources[1:] if each}.values()
+    first.members.foresee(read=len(first) * (2 if others else 1))
     for rest in map(dict, batches(first.items())):
         for other in others:
             for name in other.members.among(rest):
@@ -92,28 +99,29 @@ def _store(
     cell = keys.cell(key)
     cell.end()
     members = cell.collection(kind)
+    members.foresee(written=len(items))
     members.update(items)
     cell.keep(members)
     return len(items)
 
 
-def _count(items: _Items, limit: int) -> int:
-    return sum(1 for _ in islice(items, limit or None))
+def _count_common(sources: Sequence[_Source], limit: int) -> int:
+    return sum(1 for _ in islice(_intersection(sources, add, limit), limit or None))
 
 
 # ---------------------------------------------------------------------- sets
 
 
-def _of_sets(operation: _Operation, keys: KeyRows, names: Sequence[bytes]) -> _Items:
-    return operation([_Source(keys.cell(key).collection(RowSet)) for key in names], add)
+def _set_sources(keys: KeyRows, names: Iterable[bytes]) -> list[_Source]:
+    return [_Source(key, keys.cell(key).collection(RowSet)) for key in names]
 
 
-def _sets(operation: _Operation, keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    return SetMembers(name for name, _ in _of_sets(operation, keys, arguments))
+def _sets(operation: _Operation, keys: KeyRows, names: Iterable[bytes]) -> Answer:
+    return SetMembers(name for name, _ in operation(_set_sources(keys, names), add))
 
 
 def _store_sets(operation: _Operation, keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    found = _of_sets(operation, keys, arguments[1:])
+    found = operation(_set_sources(keys, arguments[1:]), add)
     return _store(keys, arguments[0], RowSet, [(name, None) for name, _ in found])
 
 
@@ -124,7 +132,7 @@ def _sunion(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 
 @ON_ROWS.executes("sinter")
 def _sinter(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    return _sets(_intersection, keys, arguments)
+    return _sets(_intersection, keys, dict.fromkeys(arguments))
 
 
 @ON_ROWS.executes("sdiff")
@@ -139,7 +147,7 @@ def _sunionstore(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 
 @ON_ROWS.executes("sinterstore")
 def _sinterstore(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    return _store_sets(_intersection, keys, arguments)
+    return _store_sets(_intersection, keys, [arguments[0], *dict.fromkeys(arguments[1:])])
 
 
 @ON_ROWS.executes("sdiffstore")
@@ -157,7 +165,7 @@ def _sintercard(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
         if arguments[at].upper() != b"LIMIT" or at + 1 == len(arguments):
             raise CommandError(SYNTAX)
         limit = integer_from(0, arguments[at + 1], _NEGATIVE_LIMIT)
-    return _count(_of_sets(_intersection, keys, arguments[1:stop]), limit)
+    return _count_common(_set_sources(keys, dict.fromkeys(arguments[1:stop])), limit)
 
 
 # ---------------------------------------------------------------------- sorted sets
@@ -192,7 +200,8 @@ def _sources(keys: KeyRows, arguments: Sequence[bytes], command: str) -> Iterato
         raise CommandError(SYNTAX)
     for cell in map(keys.cell, arguments[1 : 1 + count]):
         is_set = cell.type_name() == RowSet.type_name
-        yield _Source(cell.collection(RowSet) if is_set else cell.collection(RowSortedSet))
+        members = cell.collection(RowSet) if is_set else cell.collection(RowSortedSet)
+        yield _Source(cell.key, members)
 
 
 def _combination_in(
@@ -261,7 +270,7 @@ def _zdiffstore(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 @ON_ROWS.executes("zintercard")
 def _zintercard(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     combination = _combination_in(keys, arguments, "zintercard", b"LIMIT")
-    return _count(_intersection(combination.sources, add), combination.limit)
+    return _count_common(combination.sources, combination.limit)
 
 
 @ON_ROWS.executes("zrangestore")
@@ -279,6 +288,7 @@ def _elements(keys: KeyRows, elements: Sequence[bytes]) -> Iterator[bytes]:
 
 
 def _texts(keys: KeyRows, names: Sequence[bytes]) -> Iterator[bytes | None]:
+    keys.rows.foresee(SKETCH_STEPS * len(names), 0)
     for name in names:
         keys.rows.spend(SKETCH_STEPS)
         yield keys.cell(name).string()

@@ -42,6 +42,7 @@ class RowList(RowCollection):
         """The elements at these places."""
         if not places:
             return []
+        self.foresee(read=len(places))
         first = self._position_at(places[0])
         last = self._position_at(places[-1]) if len(places) > 1 else first
         blocks = self._blocks(number_bytes(first), number_bytes(last + 1))

@@ -46,6 +46,11 @@ class _RowNames[V](RowCollection, ABC):
     def _decoded(self, data: list[bytes]) -> Iterable[V]: ...
 
     def __iter__(self) -> Iterator[bytes]:
+        self.foresee(read=self._length)
+        return self.names()
+
+    def names(self) -> Iterator[bytes]:
+        """All names, for a caller that may stop early."""
         return chain.from_iterable(layout.first_parts(rows) for _, rows in self._by_name())
 
     def __contains__(self, name: object, /) -> bool:
@@ -104,6 +109,7 @@ class _RowNames[V](RowCollection, ABC):
 
     def copy(self) -> dict[bytes, V]:
         """All names with their values, as a `dict`."""
+        self.foresee(read=self._length)
         return dict(self.items())
 
     def items(self) -> Iterator[tuple[bytes, V]]:
@@ -112,6 +118,7 @@ class _RowNames[V](RowCollection, ABC):
 
     def values(self) -> Iterator[V]:
         """All values."""
+        self.foresee(read=self._length)
         return map(itemgetter(1), self.items())
 
     def page(self, cursor: int, count: int) -> tuple[int, Iterable[tuple[bytes, V]]]:
@@ -120,12 +127,12 @@ class _RowNames[V](RowCollection, ABC):
         cursor, found = layout.page_of(self._rows, self._prefix + BY_NAME, cursor, count)
         return cursor, chain.from_iterable(map(self._items, batches(found)))
 
-    def candidates(self, rng: random.Random, count: int) -> list[bytes]:
-        """The names that follow a random digest."""
+    def candidates(self, rng: random.Random, count: int) -> dict[bytes, V]:
+        """The names that follow a random digest, with their values."""
         digest = rng.randbytes(layout.DIGEST_BYTES)
         found = layout.around(self._rows, self._prefix + BY_NAME, digest)
         wanted = min(self._length, count + SPARE_CANDIDATES) if self._length > FAIR_MAX else None
-        return [*chain.from_iterable(map(layout.first_parts, batches(islice(found, wanted))))]
+        return dict(chain.from_iterable(map(self._items, batches(islice(found, wanted)))))
 
     def _row(self, digest: bytes) -> bytes | None:
         return self._rows.get(self._prefix + BY_NAME + digest) if self._length else None
