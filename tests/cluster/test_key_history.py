@@ -113,14 +113,14 @@ async def test_repairs_are_listed_whichever_node_finds_the_difference(traces, no
 async def test_redis_commands_are_listed_under_the_database_that_they_ran_in(traces):
     commands = (
         "SET k v", "SELECT 2", "MSET a 1 k 2", "MULTI", "APPEND k x", "DISCARD",
-        "MULTI", "INCR k", "SELECT 3", "DEL k", "EXEC", "SELECT 16", "LPUSH k v", "LPOP k",
+        "MULTI", "SET k 3", "SELECT 3", "DEL k", "EXEC", "SELECT 16", "LPUSH k v", "LPOP k",
     )  # fmt: skip
     async with ordered() as (cluster, connect), traces.of(cluster):
         link = await connect("n1", 0)
         for command in commands:
             await say(link, command)
     expected = {
-        "k": ["SET"], "redis-db2:k": ["MSET", "INCR"], "redis-db3:k": ["DEL"],
+        "k": ["SET"], "redis-db2:k": ["MSET", "SET"], "redis-db3:k": ["DEL"],
         "redis-db16:k": ["LPUSH", "LPOP"],
     }  # fmt: skip
     for key, names in expected.items():

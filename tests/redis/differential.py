@@ -9,8 +9,8 @@ and the messages of a subscriber are compared, too. A round depends on its seed 
 difference is repeated by `--seed SEED --rounds 1`.
 
 Commands are made from the syntax that `HELP` shows. They stay within the limits of docs/redis.md,
-and scripts use one key. `--ordered` plays in databases 16 and 17, with their further commands and
-scripts on any keys. `--ordered-port` plays the same in databases 0 and 1 at `--resp-ordered`.
+for scripts and transactions, too. `--ordered` plays in databases 16 and 17, with their further
+commands and any keys. `--ordered-port` plays the same in databases 0 and 1 at `--resp-ordered`.
 `comparable` leaves out what differs between two runs of Redis itself.
 """
 
@@ -33,7 +33,7 @@ import trio
 
 from cluster.launch import launch_cluster
 from cluster.redis.core.commands.answers import Problem
-from cluster.redis.core.commands.table import COMMANDS, Join
+from cluster.redis.core.commands.table import COMMANDS, Join, reads_value
 from cluster.redis.core.refused_commands import refusal_of
 from tests.kit.ports import free_port
 
@@ -301,10 +301,28 @@ class Dice(random.Random):
             watched = [key] if key else self.sample(ALL_KEYS, 2)
             yield client, [["watch", *watched]]
             yield other, [self.command(key=self.choice(watched))]
+        elif kind == "transaction" and not self.is_ordered:
+            some = self._allowed_at_cache_port(some, key)
         if kind in ("transaction", "watch"):
             some = [each for each in some if each[0] != "select" or not self.is_ordered]
             some = [["multi"], *some, ["exec" if self.random() < 0.95 else "discard"]]
         yield client, some[:1] if kind == "command" else some
+
+    def _allowed_at_cache_port(self, some: list[Words], key: str) -> list[Words]:
+        """The commands of a transaction that use one key, or only read, or only write."""
+        if key:
+            return [each for each in some if each[0] not in ("select", "flushdb", "object")]
+        return [*filter(self.choice((_only_reads, _only_writes)), some)]
+
+
+def _only_reads(words: Words) -> bool:
+    return words[0] not in COMMANDS or not COMMANDS[words[0]].is_write
+
+
+def _only_writes(words: Words) -> bool:
+    if words[0] in ON_KEYS:
+        return not reads_value(COMMANDS[words[0]], [word.encode("latin-1") for word in words])
+    return words[0] not in ("eval", "eval_ro", "object")
 
 
 class Connection:

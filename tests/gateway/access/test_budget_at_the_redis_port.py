@@ -144,7 +144,7 @@ async def test_a_subscriber_that_leaves_is_not_cut_off_and_gets_its_last_error()
         assert not cluster["n1"].counter(ended, outcome="cut_off")
 
 
-def lose_answers(kept):
+def lose_transaction(kept):
     kept.reservation(Held.TRANSACTION, lambda: "other", list).grow(kept.free_bytes + 1)
 
 
@@ -160,7 +160,7 @@ def lose_pipeline(kept):
 
 WRITES = [["set", f"k{number}", "1"] for number in range(1100)]
 LOSSES = {
-    lose_answers: [["multi"], *(["get", f"large{n}"] for n in range(9)), *WRITES, ["exec"]],
+    lose_transaction: [["multi"], *WRITES, ["exec"]],
     lose_transfer: [["mset", *(each for _, key, _ in WRITES for each in (key, "x" * 100))]],
     lose_pipeline: [["multi"], *WRITES, ["exec"], *[["echo", "x" * 90_000]] * 3],
 }
@@ -180,7 +180,6 @@ async def test_writes_that_have_begun_are_finished_when_others_need_their_room(l
         kept = services_of(cluster).access_control.kept
         kept.waiting_max = 100_000
         link, other = await connect("n1"), await connect("n2", "c2")
-        await link.ask([["set", f"large{number}", "x" * 90_000] for number in range(9)], 30)
         before = cluster["n1"].total("hypercache_dist_memory_bytes")
         slow = cluster.network.faults.delay("n1", ["n2"], 0.4, 0.4)
         await link.send(*LOSSES[lose])

@@ -51,7 +51,7 @@ ON_KEYS = (
     *("RENAME @h other; RENAMENX other @h", "SCAN 0 COUNT $batch @keys", "KEYS none:* @keys"),
     *("KEYS * @keys", "RANDOMKEY @keys", "DBSIZE @keys"),
     *(
-        "MULTI; SET a x; INCR n; EXEC",
+        "MULTI; SET a x; SET n 1; EXEC",
         "WATCH @t; MULTI; SET @t $value; EXEC",
         f"EVAL {SCRIPT} 1 @t",
     ),

@@ -93,7 +93,7 @@ class Busy:
 def use(client):
     assert client.set("user:1", "Ada", ex=100)
     with client.pipeline() as pipeline:
-        assert pipeline.incr("views").incr("views").get("user:1").execute() == [1, 2, b"Ada"]
+        assert pipeline.incr("views").incr("views").get("views").execute() == [1, 2, b"2"]
 
 
 def go_on(client):

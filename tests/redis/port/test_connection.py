@@ -332,8 +332,11 @@ async def test_answers_that_cannot_be_made_again_have_a_limit():
             slow = SlowReader(await talker(cluster))
             nursery.start_soon(slow.ask, [b"MULTI"], *reads, [b"EXEC"])
             await trio.sleep(0.1)
-            *_, found = await other.many([b"MULTI"], [b"INCR", b"n"], *reads, [b"EXEC"])
-            assert (found, await other("GET n")) == (batches.NO_ROOM, None)
+            *_, found = await other.many([b"MULTI"], *reads, [b"EXEC"])
+            assert found == batches.NO_ROOM
+            script = [b"EVAL", b"return 1", b"1", b"k"]
+            *_, found = await other.many([b"MULTI"], script, *reads, [b"DEL", b"k"], [b"EXEC"])
+            assert (found, await other("EXISTS k")) == (batches.NO_ROOM, 1)
             assert await other("MGET", *[b"k"] * 70) == f"-{batches.NO_ROOM}"
             slow.reads.set()
         *_, found = await other.many([b"MULTI"], *reads, [b"EXEC"])

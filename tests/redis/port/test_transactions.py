@@ -1,4 +1,4 @@
-"""A transaction on one key is exact; one on several keys says what it has done."""
+"""A transaction on one key is exact; one on several keys only reads or only writes."""
 
 import shlex
 from contextlib import asynccontextmanager
@@ -12,8 +12,8 @@ from cluster.redis.core.commands import calls
 from cluster.redis.core.commands.answers import Problem
 from cluster.redis.port.batches import TOO_LONG
 from cluster.redis.port.transactions import watches
-from cluster.redis.port.transactions.commands import ACROSS_KEYS
 from cluster.redis.port.transactions.execution import IN_PART, TRANSACTIONS_TOTAL
+from cluster.redis.port.transactions.plan import ACROSS_KEYS
 from tests.redis.port.talk import VALUE_MAX, redis_cluster, talker
 
 ADD = "EVAL \"return redis.call('INCR', KEYS[1])\" 1"
@@ -77,8 +77,8 @@ async def test_one_key_is_one_guarded_step_whatever_stands_between(between):
 async def test_scripts_see_the_commands_before_them_and_run_again_after_a_change():
     async with two_clients() as (say, other):
         before_step(say, 1, lambda: other("SET n 10"))
-        assert await run(say, "INCR n", f"{ADD} n", "GET n", f"{ADD} m") == [11, 12, b"12", 1]
-        assert await say("MGET n m") == [b"12", b"1"]
+        assert await run(say, "INCR n", f"{ADD} n", "GET n") == [11, 12, b"12"]
+        assert await say("GET n") == b"12"
         await say("SADD s a b c d e f g h")
         left = "EVAL \"return redis.call('SCARD', KEYS[1])\" 1 s"
         taken, count = await run(say, "SPOP s 4", left)
@@ -174,23 +174,26 @@ async def test_a_long_watch_sees_a_value_that_has_expired_and_is_purged():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("others", [(), ("SET new 1", "DEL old")])
 @virtual()
-async def test_a_transaction_that_meets_a_limit_changes_nothing(others):
+async def test_a_transaction_that_meets_a_limit_changes_nothing():
     async with two_clients() as (say, _):
         await say("MSET k 1 old 1")
         for lines in (
             ("INCR k", f"SETRANGE k {VALUE_MAX} x"),
             ("SET k 2", f"SETRANGE k {VALUE_MAX} x"),
             ("DEL k", "RPUSH k" + " x" * 10_001),
-            ("INCR k", "SET '' 1"),
+            ("SET k 2", "SET '' 1"),
+            ("SET new 1", "DEL old", f"SETRANGE k {VALUE_MAX} x"),
+            ("SET new 1", "DEL old k", "SADD k " + " ".join(map(str, range(10_001)))),
             ("INCR k", "EVAL 'while true do end' 1 k"),
             ("INCR k", "EVAL 'while true do end' 0"),
             ("INCR k", "EVAL 'return 1' 2 a b"),
         ):
-            assert (await run(say, *others, *lines)).startswith("EXECABORT"), lines[1][:30]
+            answer = await run(say, *lines)
+            assert answer.startswith("EXECABORT"), lines[-1][:30]
+            assert "transaction=False" not in answer
             assert await say("MGET k old new") == [b"1", b"1", None]
-        answers = await run(say, *others, "INCR k", "LPOP k")
+        answers = await run(say, "INCR k", "LPOP k")
         assert (answers[-2], answers[-1][:9]) == (2, "WRONGTYPE"), "as in Redis"
 
 
@@ -239,7 +242,36 @@ async def test_watch_across_keys_is_refused_and_nothing_is_written():
         assert say.cluster.logged("(wrong_database): WATCH")
         assert [await say("WATCH a a"), await say("WATCH a")] == ["OK", "OK"]
         assert await run(say, "INCR a") == [11]
-        assert await run(say, "INCR a", "INCR b") == [12, 11]
+        assert await run(say, "SET a 1", "SET b 1") == ["OK", "OK"]
+
+
+@pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.slow)])
+@virtual()
+async def test_a_transaction_on_several_keys_cannot_both_read_and_write(nodes):
+    async with redis_cluster(nodes) as cluster:
+        say = await talker(cluster)
+        await say("MSET a 10 b 10")
+        for reader, *lines in (
+            ("INCR", "DECR a", "INCR b"),
+            ("RPUSH", "DEL a", "RPUSH new x"),
+            ("SET", "SET new 1 NX", "SET a 1"),
+            ("GETDEL", "GETDEL a", "EXPIRE b 0"),
+            ("MGET", "MGET a b", "DEL a"),
+            ("EVAL", f"{ADD} a", f"{ADD} b"),
+            ("MEMORY", "MEMORY USAGE a", "DEL b"),
+            ("INCR", "INCR a", "SELECT 1", "INCR a"),
+            ("GET", "GET a", "FLUSHDB"),
+        ):
+            answer = await run(say, *lines)
+            assert answer.startswith("EXECABORT"), lines
+            for part in f"({reader})", "transaction=False", "--resp-ordered":
+                assert part in answer
+            assert await say("MGET a b new") == [b"10", b"10", None]
+        assert cluster.logged("(wrong_database): EXEC")
+        assert await run(say, "GET a", "TTL b") == [b"10", -1]
+        assert await run(say, "INCR a", "EXPIRE a 9", "GET a") == [11, 1, b"11"]
+        written = await run(say, "MSET a 1 c 1", "EXPIRE c 9", "DEL b", "HSET h f 1", "PUBLISH c m")
+        assert written == ["OK", 1, 1, 1, 0]
 
 
 @pytest.mark.slow
@@ -257,11 +289,10 @@ async def test_a_failure_says_whether_keys_were_written():
                 raise error
 
             before_step(say, number, fail)
-            assert (await run(say, "DEL old", "INCR n")).startswith(f"{start} (chain ")
+            assert (await run(say, "DEL old", "SETRANGE n 0 1")).startswith(f"{start} (chain ")
         assert await say("MGET old n") == [b"1", b"1"]
         assert [*counted(say)] == [("several_keys", o) for o in ("refused", "unknown", "partial")]
-        assert sum("uses several keys" in line for line in say.cluster.log) == 1
-        assert say.cluster.logged(f"{say.client.remote} (DEL INCR) was executed in part")
+        assert say.cluster.logged(f"{say.client.remote} (DEL SETRANGE) was executed in part")
 
 
 @pytest.mark.slow
@@ -270,7 +301,7 @@ async def test_commands_on_all_keys_answer_as_of_their_place():
     async with two_clients() as (say, _):
         await say("MSET k 1 stays 1")
         scan = "SCAN 0 COUNT 1000 TYPE string"
-        answers = await run(say, scan, "DEL k", "DBSIZE", "RPUSH k a", "SET new 1", "KEYS n*")
+        answers = await run(say, scan, "DEL k", "DBSIZE", "SADD k a", "SET new 1", "KEYS n*")
         assert sorted(answers[0][1]) == [b"k", b"stays"]
         assert answers[1:] == [1, 1, 1, "OK", [b"new"]]
         answers = await run(say, "SET a 1", "FLUSHDB", "DBSIZE", "SELECT 1", "SET b 1", "KEYS *")
@@ -282,8 +313,8 @@ async def test_commands_on_all_keys_answer_as_of_their_place():
 async def test_many_keys():
     async with two_clients() as (say, _):
         names = [f"k{number}" for number in range(600)]
-        answers = await run(say, "MSET " + " ".join(f"{name} 1" for name in names), "INCR k7")
-        assert answers == ["OK", 2]
+        answers = await run(say, "MSET " + " ".join(f"{name} 1" for name in names), "SET k7 2")
+        assert answers == ["OK", "OK"]
         (found,) = await run(say, "MGET " + " ".join(names))
         assert found == [b"2" if name == "k7" else b"1" for name in names]
 
@@ -312,11 +343,9 @@ async def run_words(say, *queued):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("first", "others"), [("PING", []), ("PING", [[b"INCR", b"n"]]), ("WATCH k", [])]
-)
+@pytest.mark.parametrize("first", ["PING", "WATCH k"])
 @virtual()
-async def test_commands_that_are_too_much_for_a_coordinator_are_still_one_step(first, others):
+async def test_commands_that_are_too_much_for_a_coordinator_are_still_one_step(first):
     get, append = [b"GET", b"k"], [b"APPEND", b"k", b"y"]
     store = [b"EVAL", b"return redis.call('SET', KEYS[1], ARGV[1])", b"1", b"k", LARGE]
     async with redis_cluster(1) as cluster:
@@ -324,9 +353,11 @@ async def test_commands_that_are_too_much_for_a_coordinator_are_still_one_step(f
         for queued in ([get, get, get], [[b"SET", b"k", LARGE, b"XX"]] * 2, [store, store]):
             await say("SET k", LARGE)
             await say(first)
-            answers = await run_words(say, *others, *queued, append)
+            answers = await run_words(say, *queued, append)
             assert [answers[-1], await say("STRLEN k")] == [len(LARGE) + 1] * 2
-        assert await say("GET n") == (b"3" if others else None)
+        await say("DEL k")
+        writes = [[b"HSET", b"k", b"f", LARGE]] * 2
+        assert await run_words(say, *writes, [b"SET", b"n", b"1"]) == [1, 0, "OK"]
 
 
 @pytest.mark.slow

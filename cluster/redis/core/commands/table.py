@@ -85,6 +85,8 @@ class Trait(enum.Enum):
     """Without options, its kind is `REPLACE`."""
     ANSWERS_VALUE = enum.auto()
     """Its kind is `TAKE`."""
+    COMPUTES = enum.auto()
+    """What it stores depends on the stored value, as with an increment or a condition."""
     SHOWS_MISS = enum.auto()
     """Its answer tells whether its key exists, so it counts as a hit or a miss."""
     PICKS = enum.auto()
@@ -361,7 +363,8 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
              "KEEPTTL]",
              -3, strings.set_, "stores a value, with optional conditions and expiry", _WRITE,
              Trait.REPLACES),
-        _key("setnx key value", 3, strings.setnx, "stores a value if the key is absent", _WRITE),
+        _key("setnx key value", 3, strings.setnx, "stores a value if the key is absent", _WRITE,
+             Trait.COMPUTES),
         _key("setex key seconds value",
              4, strings.setex, "stores a value that expires", _WRITE, Trait.REPLACES),
         _key("psetex key milliseconds value",
@@ -379,16 +382,19 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
         _keys("mset key value [key value ...]",
               -3, strings.set_, Join.OK, "stores several values", _WRITE, Trait.REPLACES, step=2),
         _key("strlen key", 2, strings.strlen, "returns a value's length", _READ),
-        _key("append key value", 3, strings.append, "appends to a value", _WRITE),
+        _key("append key value", 3, strings.append, "appends to a value", _WRITE, Trait.COMPUTES),
         _key("getrange key start end", 4, strings.getrange, "returns a substring", _READ),
         _key("substr key start end", 4, strings.getrange, "the old name of `GETRANGE`", _READ),
         _key("setrange key offset value",
              4, strings.setrange, "overwrites a part of a value", _WRITE),
-        _key("incr key", 2, strings.incr, "adds 1 to an integer", _WRITE),
-        _key("decr key", 2, strings.decr, "subtracts 1 from an integer", _WRITE),
-        _key("incrby key increment", 3, strings.incrby, "adds to an integer", _WRITE),
-        _key("decrby key decrement", 3, strings.decrby, "subtracts from an integer", _WRITE),
-        _key("incrbyfloat key increment", 3, strings.incrbyfloat, "adds to a number", _WRITE),
+        _key("incr key", 2, strings.incr, "adds 1 to an integer", _WRITE, Trait.COMPUTES),
+        _key("decr key", 2, strings.decr, "subtracts 1 from an integer", _WRITE, Trait.COMPUTES),
+        _key("incrby key increment", 3, strings.incrby, "adds to an integer", _WRITE,
+             Trait.COMPUTES),
+        _key("decrby key decrement", 3, strings.decrby, "subtracts from an integer", _WRITE,
+             Trait.COMPUTES),
+        _key("incrbyfloat key increment", 3, strings.incrbyfloat, "adds to a number", _WRITE,
+             Trait.COMPUTES),
         _ordered("msetnx key value [key value ...]",
                  -3, -1, "stores several values if all keys are absent", _GROWS, step=2),
     ),
@@ -401,7 +407,8 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
              -3, bitmaps.bitpos, "finds the first 0 or 1", "readonly"),
         _key("bitfield key [(GET encoding offset | SET encoding offset number | INCRBY encoding "
              "offset number | OVERFLOW (WRAP | SAT | FAIL)) ...]",
-             -2, fields.bitfield, "reads and changes integers within a value", _GROWS),
+             -2, fields.bitfield, "reads and changes integers within a value", _GROWS,
+             Trait.COMPUTES),
         _key("bitfield_ro key [GET encoding offset ...]",
              -2, fields.bitfield_ro, "read-only `BITFIELD`", _READ),
         attrs.evolve(_ordered("bitop (AND | OR | XOR | NOT) destination key [key ...]",
@@ -496,7 +503,8 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
              Trait.IDEMPOTENT),
         _key("hmset key field value [field value ...]",
              -4, hashes.hmset, "the old name of `HSET`", _WRITE),
-        _key("hsetnx key field value", 4, hashes.hsetnx, "sets a field if it is absent", _WRITE),
+        _key("hsetnx key field value", 4, hashes.hsetnx, "sets a field if it is absent", _WRITE,
+             Trait.COMPUTES),
         _key("hget key field", 3, hashes.hget, "returns a field's value", _READ),
         _key("hmget key field [field ...]",
              -3, hashes.hmget, "returns several fields' values", _READ),
@@ -511,9 +519,9 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
         _key("hlen key", 2, hashes.hlen, "counts fields", _READ, Trait.SHOWS_MISS),
         _key("hstrlen key field", 3, hashes.hstrlen, "returns a value's length", _READ),
         _key("hincrby key field increment",
-             4, hashes.hincrby, "adds to the integer in a field", _WRITE),
+             4, hashes.hincrby, "adds to the integer in a field", _WRITE, Trait.COMPUTES),
         _key("hincrbyfloat key field increment",
-             4, hashes.hincrbyfloat, "adds to the number in a field", _WRITE),
+             4, hashes.hincrbyfloat, "adds to the number in a field", _WRITE, Trait.COMPUTES),
         _key("hrandfield key [count [WITHVALUES]]",
              -2, hashes.hrandfield, "returns random fields", "readonly", Trait.PICKS),
         _key("hscan key cursor [MATCH pattern] [COUNT count]",
@@ -555,7 +563,8 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
     "sorted-set": (
         _key("zadd key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]",
              -4, zsets.zadd, "adds members, or changes their scores", _WRITE, Trait.IDEMPOTENT),
-        _key("zincrby key increment member", 4, zsets.zincrby, "adds to a score", _WRITE),
+        _key("zincrby key increment member", 4, zsets.zincrby, "adds to a score", _WRITE,
+             Trait.COMPUTES),
         _key("zrem key member [member ...]",
              -3, zsets.zrem, "removes members", _ENDS, Trait.CONSUMES, Trait.IDEMPOTENT),
         _key("zscore key member", 3, zsets.zscore, "returns a member's score", _READ),
@@ -796,6 +805,21 @@ def words_with(trait: Trait) -> frozenset[bytes]:
 def names_with(trait: Trait) -> frozenset[str]:
     """The `name` of each command that has a trait."""
     return frozenset(each.name for each in _ALL if trait in each.traits)
+
+
+_READING: Final = frozenset().union(
+    *map(words_with, (Trait.COMPUTES, Trait.ANSWERS_VALUE, Trait.PUSHES))
+)
+
+
+def reads_value(command: RedisCommand, words: Sequence[bytes]) -> bool:
+    """Whether a command on keys does more than set, delete or expire keys or their members."""
+    if command.name == "set":
+        return not {b"NX", b"XX", b"GET"}.isdisjoint(map(bytes.upper, words[3:]))
+    if command.name == "zadd":  # its options precede the first score
+        first = next((each for each in map(bytes.upper, words[2:]) if each != b"CH"), b"")
+        return first in (b"NX", b"XX", b"GT", b"LT", b"INCR")
+    return not command.is_write or command.word in _READING
 
 
 def plan_of(command: RedisCommand, words: Sequence[bytes]) -> CommandPlan:

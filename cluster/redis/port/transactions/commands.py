@@ -17,14 +17,7 @@ from cluster.redis.core.commands.answers import NO_LIST, OK, Answer, ErrorCause,
 from cluster.redis.core.commands.calls import discarded
 from cluster.redis.core.commands.cell import CommandError, keys_of_script
 from cluster.redis.core.commands.syntax import measured_key
-from cluster.redis.core.commands.table import (
-    SCRIPT,
-    SEVERAL_KEYS,
-    RedisCommand,
-    Trait,
-    kind_of,
-    names_with,
-)
+from cluster.redis.core.commands.table import SCRIPT, RedisCommand, Trait, kind_of, names_with
 from cluster.redis.core.ordered.leading.tasks import RecordOutline
 from cluster.redis.port.batches import AnswerRoom, answer_of
 from cluster.redis.port.client import RespClient
@@ -43,6 +36,7 @@ from cluster.redis.port.transactions.execution import (
     Transactions,
 )
 from cluster.redis.port.transactions.plan import (
+    ACROSS_KEYS,
     FLUSHES,
     LISTINGS,
     OBJECT,
@@ -68,10 +62,6 @@ NO_ROOM: Final = Problem(
 )
 NO_ROOM_TO_WATCH: Final = Problem(
     f"OOM this node has no room for more watched keys: {REMEDY}", cause=ErrorCause.CLIENT_MEMORY_MAX
-)
-ACROSS_KEYS: Final = Problem(
-    f"ERR WATCH protects only one key here, and its transaction can use no other; {SEVERAL_KEYS}",
-    cause=ErrorCause.NEEDS_ORDER,
 )
 
 _AT_ONCE: Final = names_with(Trait.PREPARES)
@@ -352,8 +342,8 @@ class TransactionCommands:
             if trio.current_time() > until:
                 raise StoppedError(NO_LIST)  # noqa: TRY301 - counted as all others
             await self._plan(plan, queued.commands)
-            if watched and not plan.has_one_key(watched):
-                raise StoppedError(discarded(ACROSS_KEYS))  # noqa: TRY301 - as above
+            if problem := plan.why_refused(watched):
+                raise StoppedError(discarded(problem))  # noqa: TRY301 - as above
             selected = client.database
             answer: Answer = await self._run(plan, watched, room)
             database = selected

@@ -79,10 +79,6 @@ TOGETHER_MAX: Final = 32
 _OUTCOMES: Final = {Effect.NONE: "refused", Effect.UNKNOWN: "unknown", Effect.PARTIAL: "partial"}
 _INTERRUPTED: Final = Problem("ERR the script may or may not have taken effect", Effect.UNKNOWN)
 _DELETES: Final = words_with(Trait.DELETES)
-_WARNINGS: Final = {
-    "several_keys": "uses several keys: others can see one of them changed before the next",
-    "partial": "was executed in part",
-}
 
 
 class StoppedError(Exception):
@@ -126,7 +122,6 @@ class Transactions:
         self.queues: Final[dict[bytes, _ScriptQueue]] = {}
         """Scripts of this node on the same key run one after the other."""
         self._log: Final = ThrottledLog()
-        self._has_warned = False
         self._ended: Final = registry.counter(
             TRANSACTIONS_TOTAL,
             "Redis transactions.",
@@ -134,22 +129,14 @@ class Transactions:
         )
 
     def note(self, scope: str, answer: Answer, remote: str, names: Sequence[str]) -> None:
-        """Count a transaction, and log it if it needs an order between keys.
-
-        Several keys are logged only once: most such programs do not need that order.
-        """
+        """Count a transaction, and log it if it was executed in part."""
         outcome = "changed" if answer is NO_LIST else "done"
         outcome = _OUTCOMES[answer.effect] if isinstance(answer, Problem) else outcome
         self._ended.labels(scope, outcome).add()
-        subject = outcome if outcome in _WARNINGS else scope
-        if subject == "several_keys":
-            if self._has_warned:
-                return
-            self._has_warned = True
-        if subject in _WARNINGS:
+        if outcome == _OUTCOMES[Effect.PARTIAL]:
             what = f"a transaction of {remote} ({' '.join(dict.fromkeys(names)).upper():.100})"
-            text = f'resp: {what} {_WARNINGS[subject]}; see "Transactions" in docs/redis.md'
-            self._log.say(subject, text, peer=remote)
+            text = f'resp: {what} was executed in part; see "Transactions" in docs/redis.md'
+            self._log.say(outcome, text, peer=remote)
 
 
 class Execution:

@@ -4,7 +4,8 @@ All commands and scripts on a key are one step, whatever stands between them. Co
 run after the writes. Only FLUSHDB and FLUSHALL divide a transaction into parts.
 
 Several keys cannot be written at one moment. So they are written in waves, and a wave begins only
-if the one before it has succeeded. This module does no I/O.
+if the one before it has succeeded. A transaction on several keys may therefore read them or write
+them, but not both. This module does no I/O.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -21,7 +22,14 @@ from cluster.redis.core.commands.calls import (
     Call,
     body_of_calls,
 )
-from cluster.redis.core.commands.table import Join, RedisCommand, Trait, names_with
+from cluster.redis.core.commands.table import (
+    SEVERAL_KEYS,
+    Join,
+    RedisCommand,
+    Trait,
+    names_with,
+    reads_value,
+)
 from cluster.redis.port.batches import Job, KeyStep, Place, Several
 from cluster.redis.port.keyspace import prefix_of
 from cluster.redis.port.scripts import Script, ScriptRun
@@ -33,6 +41,10 @@ USAGE: Final = (b"memory",)
 """Stands for MEMORY USAGE among the calls of a step."""
 OBJECT: Final = b"object"
 """Begins a call of OBJECT, which goes on with the subcommand."""
+ACROSS_KEYS: Final = Problem(
+    f"ERR WATCH protects only one key here, and its transaction can use no other; {SEVERAL_KEYS}",
+    cause=ErrorCause.NEEDS_ORDER,
+)
 
 _TYPE: Final = (b"type",)
 _SCRIPT: Final = (b"eval",)
@@ -151,6 +163,8 @@ class TransactionPlan:
 
     def __init__(self) -> None:
         self.parts: Final = [Part()]
+        self.reader = ""
+        """The name of the last command that reads a stored value; empty if none does."""
 
     def add_answer(self, answer: Answer) -> None:
         """Add a command that needs no execution any more."""
@@ -169,6 +183,7 @@ class TransactionPlan:
         """Add a script with at most one key."""
         part = self.parts[-1]
         if script.keys:
+            self.reader = "eval"
             step, at = part.place(database, script.keys[0], _SCRIPT, is_write=script.writes)
         else:
             step = TransactionStep(b"", [_SCRIPT])
@@ -182,6 +197,7 @@ class TransactionPlan:
 
     def add_inspection(self, name: bytes, call: Call, database: int) -> None:
         """Add MEMORY USAGE or OBJECT for a key. Only the client's own node executes these."""
+        self.reader = call[0].decode()
         step, at = self.parts[-1].place(database, name, call, is_write=False)
         step.is_local = True
         self.parts[-1].entries.append((step, at))
@@ -189,6 +205,8 @@ class TransactionPlan:
     def add(self, command: RedisCommand, words: Sequence[bytes], database: int) -> Iterator[None]:
         """Add a command on keys; yields after each key, so that the caller can pause."""
         part = self.parts[-1]
+        if reads_value(command, words):
+            self.reader = command.name
         places = list[Place]()
         for key, call in command.calls_of(words):
             places.append(part.place(database, key, call, is_write=command.is_write))
@@ -200,6 +218,22 @@ class TransactionPlan:
         """Whether the transaction uses at most one key, including a watched one."""
         steps = self.parts[0].steps
         return len(self.parts) == 1 and len(steps) <= 1 and len({*steps, *watched}) <= 1
+
+    def why_refused(self, watched: Collection[bytes]) -> Problem | None:
+        """The error for a transaction that needs an atomic step over several keys."""
+        if self.has_one_key(watched):
+            return None
+        if watched:
+            return ACROSS_KEYS
+        writes = len(self.parts) > 1 or any(each.is_write for each in self.parts[0].steps.values())
+        if not (self.reader and writes):
+            return None
+        return Problem(
+            "ERR a transaction on several keys is not atomic here, so it cannot both write and "
+            f"use stored values ({self.reader.upper()}); to send a batch, use "
+            f"pipeline(transaction=False) or omit MULTI; {SEVERAL_KEYS}",
+            cause=ErrorCause.NEEDS_ORDER,
+        )
 
 
 def why_invalid(step: TransactionStep, value_max: int) -> Problem | None:
