@@ -61,13 +61,17 @@ class Stalls:
 
         Args:
             stream: the connection.
-            idle_since: when its previous request ended; minus infinity if there was none.
+            idle_since: the time just before its last reply was sent; minus infinity if there was
+                none. A time taken afterwards would hide a stall that began right after the reply.
             may_half_close: False if the protocol sends last bytes before any close, as TLS does.
         """
         now = trio.current_time()
         if now < idle_since + DELAY_S:
             return False
-        if counters_of(stream).quiet_s < DELAY_S:
+        counters = counters_of(stream)
+        if now < counters.unblocked_at + DELAY_S:  # the client has read that reply slowly
+            return False
+        if counters.quiet_s < DELAY_S:
             return self.is_resuming(now)
         if may_half_close and has_closed_promptly(stream):
             # A pooled connection may have carried new requests until the moment of its timeout.

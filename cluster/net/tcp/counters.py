@@ -27,6 +27,8 @@ class TcpCounters(NamedTuple):
     """The number of sent segments that the other end has not acknowledged."""
     is_broken: bool = False
     """Whether the connection is over, as after a reset. Reads do not tell that after an EOF."""
+    unblocked_at: float = -inf
+    """When a send last continued after waiting for the other end to read, by trio's clock."""
 
 
 def counters_of(connection: object) -> TcpCounters:

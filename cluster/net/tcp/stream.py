@@ -15,6 +15,7 @@ import os
 import socket
 import sys
 from collections.abc import Awaitable
+from math import inf
 from typing import Final
 
 import trio
@@ -57,6 +58,7 @@ class TcpStream:
         self._put_back = b""
         self._sending = False
         self._rest: memoryview | None = None
+        self._unblocked_at = -inf
         self._closed = False
         self.remote: Final = remote or _remote_of(sock)
         """The other end as `host:port`; `unknown:0` if it had closed already."""
@@ -136,6 +138,7 @@ class TcpStream:
             if self._closed:
                 raise trio.ClosedResourceError("the stream was closed")
             await self._wait_room()
+            self._unblocked_at = trio.current_time()
             self._rest = self._rest[self._send(self._rest) :] or None
 
     async def _wait_room(self) -> None:
@@ -230,7 +233,7 @@ class TcpStream:
 
     def tcp_counters(self) -> TcpCounters:
         """Return the kernel's counters for this connection."""
-        return read_counters(self._socket)
+        return read_counters(self._socket)._replace(unblocked_at=self._unblocked_at)
 
     def wake_receiver(self) -> None:
         """Interrupt the receiving task with `ClosedResourceError`, but leave the stream open.

@@ -437,7 +437,7 @@ class RedisActor(Behaviour[ToRedisPort]):
                 lambda: client.principal is not None,
                 on_overrun,
                 client.tenant,
-                lambda: self._stalls.has_delayed(stream, connection.call.ended),
+                lambda: self._stalls.has_delayed(stream, connection.call.replied_at),
             )
             connection = RespConnection(
                 self._services,
@@ -629,8 +629,8 @@ class RedisActor(Behaviour[ToRedisPort]):
             if not parsed.has_more:
                 unfinished_bytes = parser.unfinished_bytes
                 may_go_on = unfinished_bytes or len(parsed.commands) >= LONG_COMMANDS
-                if may_go_on and unfinished_bytes < KEPT_BYTES_MIN:
-                    data = pipeline.receive_now()
+                if may_go_on and unfinished_bytes < KEPT_BYTES_MIN and pipeline.has_more():
+                    data = b"" if connection.writer.has_stalled() else pipeline.receive_now()
                 if not data:
                     break
             if turns.is_used_up and turns.is_crowded:

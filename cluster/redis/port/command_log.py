@@ -108,6 +108,7 @@ class RunningCall:
         read_at: when the last call that may have waited in the socket was read. That wait must not
             count as a slow command, or the commands of a client that has left would be dropped.
         ended: when the previous call ended.
+        replied_at: the time just before the last reply was sent; see `Stalls.has_delayed`.
         commands: the first ones of the call, or those that its EXEC executes.
         counts: of all its commands by name; empty between calls.
         steps: see `Call`.
@@ -124,6 +125,7 @@ class RunningCall:
     started: float | None = None
     read_at: float = -inf
     ended: float = -inf
+    replied_at: float = -inf
     commands: Sequence[Words] = ()
     counts: dict[_CommandTotals, int] = attrs.Factory(dict)
     steps: list[list[Step]] = attrs.Factory(list)
@@ -223,8 +225,8 @@ class CommandLog:
         Return the current time.
         """
         call.started = now = self.now()
-        if now - call.ended > UNREAD_MIN_S:
-            call.started = max(call.ended, now - unread_s(call.stream))
+        if now - call.replied_at > UNREAD_MIN_S:
+            call.started = max(call.replied_at, now - unread_s(call.stream))
             call.read_at = now
         if self._spans is not None:
             call.context = self._spans.root() if self._spans.is_chosen() else b""
@@ -292,9 +294,9 @@ class CommandLog:
                     same = (key for _, key in pairs)
                     log.add(event, same, by=by, outcome=OK, version=stamp, effect=KeyEffect.FLUSHED)
 
-    def end_lone(self, call: RunningCall, commands: Sequence[Words], steps: list[Step]) -> float:
-        """Do `add` and `end` for commands of one name, more cheaply. Returns how long they took."""
-        now = call.ended = self.now()
+    def end_lone(self, call: RunningCall, commands: Sequence[Words], steps: list[Step]) -> None:
+        """Do `add` and `end` for commands of one name, more cheaply."""
+        now = call.ended = call.replied_at
         times = len(commands)
         trace = self._trace
         took_s = now - call.started  # type: ignore[operator]  # it has begun
@@ -306,7 +308,7 @@ class CommandLog:
             if steps:
                 call.steps.append(steps)
             self.end(call)
-            return took_s
+            return
         totals = self._spelled[commands[0][0]]
         totals.calls += times
         totals.seconds += took_s
@@ -318,7 +320,6 @@ class CommandLog:
             trace.next_seq(), now, "call", self._path, 0, request_chain, 0,
             chain_of(call.session, call.received), name, 0, 0.0, took_s, OK, times,
         ))  # fmt: skip
-        return took_s
 
     def end(self, call: RunningCall) -> None:
         """Record a call whose answers are sent, or never will be."""

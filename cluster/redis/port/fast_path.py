@@ -284,7 +284,7 @@ class LoneCommands:
         now = self._log.begin(served.call)
         call = None
         may_be_late = now >= (served.call.started or now) + DELAY_S or self._stalls.is_resuming(now)
-        if may_be_late and self._stalls.has_delayed(served.stream, served.call.ended):
+        if may_be_late and self._stalls.has_delayed(served.stream, served.call.replied_at):
             is_whole = is_whole and served.pipeline.is_open() and served.pipeline.is_idle
             served.pipeline.is_held_up = not is_whole  # the task of the connection looks at it
         if is_whole and commands:
@@ -464,16 +464,19 @@ class LoneCommands:
         """Send answers and log their call; then poll the connection again, or give it back."""
         stream, parsed, served.parsed = served.stream, served.parsed, None
         assert parsed is not None, "its commands were under way"
-        is_sent, is_slow = stream.send_now(data), False
-        if call is None:
-            self._log.end(served.call)
-        else:
-            took_s = self._log.end_lone(served.call, parsed.commands, call.steps)
+        running, is_slow = served.call, False
+        now = running.replied_at = self._log.now()
+        if call is not None:  # before the reply, after which new commands may arrive
             served.pipeline.is_held_up = is_slow = (
-                took_s >= LATE_START_S
-                and served.call.ended >= served.call.read_at + LATE_START_S
+                now >= (running.started or now) + LATE_START_S
+                and now >= running.read_at + LATE_START_S
                 and served.pipeline.has_more()
             )
+        is_sent = stream.send_now(data)
+        if call is None:
+            self._log.end(running)
+        else:
+            self._log.end_lone(running, parsed.commands, call.steps)
         if not is_sent:
             self._give_back(served, Leftover(unsent=data, is_slow=is_slow))
             return

@@ -123,7 +123,7 @@ class PipelineStream:
         self._nursery: Final = nursery
         self._is_known: Final = is_known
         self._on_overrun: Final = on_overrun
-        self._is_delayed: Final = is_delayed
+        self.is_delayed: Final = is_delayed
         self.held_bytes = 0
         self.is_reset = False
         self.is_input_ended = False
@@ -191,7 +191,7 @@ class PipelineStream:
         try:
             # A larger read would let new bytes in, and hide how long the first ones have waited.
             first = await self.stream.receive_some(1)
-            self.is_held_up |= self._is_delayed()
+            self.is_held_up |= self.is_delayed()
             return first and first + (self.stream.receive_now(RECEIVE_BYTES - 1) or b"")
         except trio.ClosedResourceError:
             if not self.is_input_ended:

@@ -67,7 +67,7 @@ class HttpConnection:
         stalls: Stalls | None = None,
     ) -> None:
         self._stalls: Final = stalls or Stalls()
-        self._answered_at = -math.inf
+        self._answered_at = self._sent_at = -math.inf
         self.is_held_up = False
         self.may_half_close = True
         self._tcp: Final = stream
@@ -155,6 +155,7 @@ class HttpConnection:
         Raises:
             Disconnected: the connection broke, or the client accepted no byte for `UNTAKEN_S`.
         """
+        self._sent_at = trio.current_time()
         try:
             await self._stream.send_all(data)
         except trio.BrokenResourceError as error:
@@ -194,7 +195,7 @@ class HttpConnection:
     def rest(self) -> None:
         """Note that no request is being handled any more."""
         self.busy = False
-        self.idle_since = self._answered_at = trio.current_time()
+        self.idle_since, self._answered_at = trio.current_time(), self._sent_at
         self._quiet.deadline = self.idle_since + self.keep_alive_s
         if self.stopping:
             self._shorten_idle_time()

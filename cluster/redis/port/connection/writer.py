@@ -91,6 +91,8 @@ class AnswerWriter:
         self._buffer_bytes = 0
         self._had_more_commands = False
         """Whether further commands had arrived before the last answers left."""
+        self._is_caught_up = False
+        """Whether the running call has sent a reply while no further bytes were held."""
         self._reservation: Reservation | None = None
         """The room of the answer that is being sent, during a block of `reservation`."""
         self._stream_lock: Final = trio.Lock()
@@ -219,13 +221,13 @@ class AnswerWriter:
         An error whose code depends on the commands to come has to wait for them.
         Raises as `end_if_left` does.
         """
-        await self._end_if_given_up()
+        await self._end_if_given_up(self._now())
         if self._call.outcome and (self._repeats.has_written or not has_repeated(self._buffer)):
             await self.flush()
 
-    async def _end_if_given_up(self) -> None:
+    async def _end_if_given_up(self, now: float) -> None:
         """Call `end_if_left`, and tell it whether there was an outage or a slow command."""
-        call, stream, now = self._call, self._stream, self._now()
+        call, stream = self._call, self._stream
         if (
             call.started is not None
             and now >= max(call.started, call.read_at, self._checked_at) + LATE_START_S
@@ -244,12 +246,21 @@ class AnswerWriter:
         if self._has_closed_in_delay and self._stream.is_reset:
             raise trio.BrokenResourceError("the client has left while its commands waited")
 
+    def has_stalled(self) -> bool:
+        """Whether commands that arrived after the last reply of this call have been delayed."""
+        return self._is_caught_up and self._stream.is_delayed()
+
     async def flush_last(self) -> None:
         """Send the answers up to the last command taken. The pipeline ends unless more has come."""
         await self.flush(is_answered=True)
         if self._stream.is_reset:
             self._call.fail("lost")
-        await self._end_if_given_up()
+        now = self._now()
+        if self.has_stalled() and self._stream.has_more():
+            self._stream.is_held_up = True  # no reply follows that could test a close
+        else:
+            await self._end_if_given_up(now)
+        self._is_caught_up = False
         pipeline_goes_on = self._unfinished_bytes() or (
             self._had_more_commands and self._stream.held_bytes
         )
@@ -302,6 +313,8 @@ class AnswerWriter:
         self._activity.output_bytes += len(data)
         stream = self._stream
         late_at = inf
+        if self._call.started is not None:  # otherwise it is a message of a channel
+            self._call.replied_at, self._is_caught_up = self._now(), not stream.held_bytes
         try:
             if data and not self._stream_lock.locked() and stream.send_now(data):
                 data = b""
