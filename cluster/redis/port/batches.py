@@ -618,6 +618,8 @@ async def run_large(
     join = command.join
     answers = list[Answer]()
     words_at_once = KEYS_AT_ONCE * command.step
+    if join not in (Join.SUM, Join.LIST, Join.OK):  # a repeated set does not change the result
+        words = [*words[:2], *dict.fromkeys(words[2:])]
     if join is Join.ESTIMATE:  # the counts of parts cannot be added, and a union takes long
         command = attrs.evolve(command, join=Join.SKETCH)
         words_at_once = READS_AT_ONCE

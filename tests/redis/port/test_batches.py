@@ -36,6 +36,15 @@ async def test_a_command_with_many_keys_lets_others_have_their_turn():
 
 
 @virtual()
+async def test_a_set_that_a_command_repeats_many_times_is_not_read_each_time():
+    async with redis_cluster(1) as cluster:
+        say, member = await talker(cluster), bytes(100_000)
+        await say("SADD s", member)
+        for name, found in ("SUNION", {member}), ("SINTER", {member}), ("SDIFF", set()):
+            assert await say(name + " s" * 2000) == found
+
+
+@virtual()
 async def test_a_key_that_cannot_be_read_is_not_answered_as_absent():
     """For a key that holds no text, MGET answers that it has no value, as Redis does."""
     async with redis_cluster(1) as cluster:

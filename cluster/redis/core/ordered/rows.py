@@ -166,7 +166,7 @@ class Rows:
     def foresee(self, steps: int, size_bytes: int) -> None:
         """Raise now if the least work that a command still needs exceeds a limit."""
         if steps > self.steps_left or size_bytes > self.command_bytes_max:
-            self.spend(steps, size_bytes)
+            self.spend(steps, int(min(size_bytes, self.command_bytes_max + 1)))
 
     def _pace(self, steps: int) -> None:
         """Count steps against the present slice, and pause if it is used up."""
