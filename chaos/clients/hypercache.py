@@ -15,7 +15,7 @@ from cluster.client.machine.operation import AtomicOperation
 from cluster.client.near.near_cache import NearCache
 from cluster.client.near.shared_cache import SharedCache
 from cluster.client.values import Key
-from cluster.core.messages.operations import NO_LOCK, AtomicKind
+from cluster.core.messages.operations import CACHED, AtomicKind
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import has_value
 from cluster.errors import ClusterError, Contended
@@ -173,7 +173,7 @@ class Client(RecordingClient):
             level, deadline = cache._level_and_deadline(call.level, call.timeout_s)  # noqa: SLF001 - no public call
             body = cache._encode_value(_stored(value))  # noqa: SLF001
             fill = AtomicOperation(
-                level, deadline, [key.encode()], AtomicKind.ADD, [body], [NO_LOCK]
+                level, deadline, [key.encode()], AtomicKind.ADD, [body], [CACHED]
             )
             self._filling.add(key)
             await cache._runner.run(fill, "add")  # noqa: SLF001

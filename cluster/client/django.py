@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 from asgiref.sync import sync_to_async
 from django import conf
+from django.contrib.sessions.backends.base import SessionBase
 from django.contrib.sessions.backends.cache import KEY_PREFIX as SESSION_PREFIX
 from django.core.cache import caches
 from django.core.cache.backends.base import (
@@ -60,6 +61,7 @@ __all__ = ["Cache"]
 
 
 _ABSENT: Final = object()
+_SESSION_ID_CHARS: Final = 32
 _OUTAGE: Final = (*PASSING, NodeFailed)
 _RENDERED_PREFIXES: Final = ("views.decorators.cache.", "template.cache.")
 """Keys of pages and template fragments. After a miss, Django renders one and calls `set`."""
@@ -180,20 +182,25 @@ class Cache(BaseCache):
     ) -> bool | None:
         """Store a value if the key is absent, and return whether it was stored.
 
-        Only one of several concurrent callers succeeds, across the cluster.
+        Only one of several concurrent callers succeeds, across the cluster. A value of up to 128
+        bytes is protected from eviction, unless it is a session.
         """
         made, ttl = self._made_key(key, version), self._ttl(timeout)
         stored = self._objects.stored(value)
         store = self._store
+        is_session = _is_session_key(str(key))
 
         def add() -> bool:
-            added = store.client.add(made, stored, _finite(ttl), timeout=store.left_s) is not None
+            if isinstance(value, dict) and not is_session:  # an engine may override `cache_key`
+                added = store.add_undeclared(made, stored, _finite(ttl))
+            else:
+                added = store.add(made, stored, _finite(ttl), evictable=is_session or None)
             if added and ttl == 0:
                 store.delete_many([made])
             return added
 
         # Without an error, Django would try 10,000 session keys before it fails the request.
-        if str(key).startswith(SESSION_PREFIX):
+        if is_session:
             return add()
         return self._call_tolerantly(add, None, _OUTAGE)
 
@@ -483,6 +490,15 @@ def _project_caches() -> dict[str, Cache]:
             if isinstance(backend, type) and issubclass(backend, Cache) and caches[alias]._location:  # noqa: SLF001 - of this module
                 found[alias] = caches[alias]
     return found
+
+
+def _is_session_key(key: str) -> bool:
+    """Return whether a key is the `cache_key_prefix` of a session engine, followed by an id."""
+    engines = SessionBase.__subclasses__()
+    for engine in engines:
+        engines += engine.__subclasses__()
+    prefix = key[:-_SESSION_ID_CHARS]
+    return bool(prefix) and any(getattr(each, "cache_key_prefix", "") == prefix for each in engines)
 
 
 def _finite(ttl: float | None) -> float | None:

@@ -125,10 +125,7 @@ class Cache(BaseCache):
 
         Only one of several concurrent callers succeeds, across the cluster.
         """
-        stored = self._objects.stored(value)
-        ttl = self._ttl(timeout)
-        store = self._store
-        return store.client.add(self._front + key, stored, ttl, timeout=store.left_s) is not None
+        return self._store.add(self._front + key, self._objects.stored(value), self._ttl(timeout))
 
     def set_many(self, mapping: dict[str, Any], timeout: Timeout = None) -> list[Any]:
         """Store several values in one batch, and return their keys."""

@@ -161,7 +161,7 @@ def _commands_of(operation: KeyOperation) -> list[list[bytes]]:
 
 def _condition_of(operation: KeyOperation, texts: Container[int]) -> bytes:
     if operation.kind == "fill":
-        return messages.NO_LOCK
+        return messages.CACHED
     if operation.claim is not None:
         return has_stamp(operation.claim.token)
     expected = operation.expected

@@ -17,6 +17,7 @@ from cluster.cli.terminal.quoting import quoted_key
 from cluster.config.redis_ports import PortKind
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.reserved_keys import DATABASES as ORDERED
+from cluster.core.storage.integers import count_of_body
 from cluster.core.types import KEY_BYTES_MAX, WALL_MS_MAX
 from cluster.errors import ConfigError, Forbidden, Unauthorized, Unavailable
 from cluster.management.exports.export_file import PART_BYTES, ExportPart
@@ -290,7 +291,9 @@ class RedisCopy:
                 size += part.pieces[-1].weight
             else:
                 part.keys.append(prefix_of(self._target) + key)
-                part.records.append(record_of(body_from(kind, value), max(0, end_ms)))
+                body = body_from(kind, value)
+                is_counter = count_of_body(body) is not None  # Redis does not record increments
+                part.records.append(record_of(body, max(0, end_ms), protect=is_counter))
                 size += len(part.records[-1])
             if size >= PART_BYTES:
                 await importer.write(part, self._retry)

@@ -28,10 +28,10 @@ from cluster.client.control.key_listing import Control
 from cluster.client.drivers.base import Driver
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
 from cluster.core.journal.frames import Damage
-from cluster.core.messages.operations import NO_LOCK, PROTECT, AtomicKind
+from cluster.core.messages.operations import CACHED, RESTORED, RESTORED_OVER, UNDECLARED, AtomicKind
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import STAMP_BYTES, ballot, is_ballot, lock_stamp
-from cluster.core.storage.protection import is_protected
+from cluster.core.storage.clock import STAMP_BYTES, ballot, is_ballot, protected_stamp
+from cluster.core.storage.protection import Purpose, is_protected, purpose_of
 from cluster.core.types import VALUE_BYTES_MAX, Level
 from cluster.errors import (
     ClusterError,
@@ -53,10 +53,23 @@ NAMED_MAX: Final = 20
 OF_ONE_KEY: Final = (InvalidKey, InvalidValue, LevelConflict, WrongValue)
 """Errors that say nothing about the other keys, as does `ValueTooLarge`."""
 
+_CONDITIONS: Final = {
+    Purpose.CACHED: CACHED,
+    Purpose.UNDECLARED: UNDECLARED,
+    Purpose.PROTECTED: RESTORED,
+}
+
 
 def record_of(body: bytes, expiry_ms: int, *, protect: bool = False) -> bytes:
     """Return a record to import; its stamp only carries the mark, as each write gets a new one."""
-    return rec.make(lock_stamp(ballot(1, 0)) if protect else bytes(STAMP_BYTES), body, expiry_ms)
+    return rec.make(
+        protected_stamp(ballot(1, 0)) if protect else bytes(STAMP_BYTES), body, expiry_ms
+    )
+
+
+def _is_kept(outcome: Any) -> bool:
+    """Whether an `add` has kept an existing value, as a node of release 0.10.0 always does."""
+    return isinstance(outcome, tuple) and not outcome[0]
 
 
 @attrs.define
@@ -262,7 +275,7 @@ class Importer:
         groups: dict[tuple[int, Level], list[bytes]] = defaultdict(list)
         sample_left = self._recent_deletes.sample_left if self._skip_existing else 0
         for key, record in islice(self._records.items(), sample_left or None):
-            is_atomic = self._skip_existing and is_ballot(record)
+            is_atomic = is_ballot(record) if self._skip_existing else is_protected(record)
             level = Level.LINEARIZABLE if is_atomic else Level.QUORUM
             groups[rec.expiry_of(record), level].append(key)
         errors: list[ClusterError] = []
@@ -270,11 +283,7 @@ class Importer:
 
         async def store(expiry_ms: int, level: Level, keys: list[bytes]) -> None:
             async with limit:
-                operation = self._writing(expiry_ms, level, keys)
-                await self._driver.run(operation)
-                outcomes = dict(zip(keys, operation.outcomes, strict=True))
-                if not self._skip_existing:
-                    outcomes |= await self._protect(expiry_ms, outcomes)
+                outcomes = await self._write(expiry_ms, level, keys)
             for key, outcome in outcomes.items():
                 if not self._stored(key, outcome):
                     self._unanswered.add(key)
@@ -286,31 +295,24 @@ class Importer:
         if errors:
             raise errors[0]
 
-    async def _protect(self, expiry_ms: int, outcomes: dict[bytes, Any]) -> dict[bytes, Any]:
-        """Protect the counters and locks among written keys from eviction. Return the errors."""
-        keys = [
-            key
-            for key, outcome in outcomes.items()
-            if is_protected(self._records[key]) and not isinstance(outcome, ClusterError)
-        ]
-        if not keys:
-            return {}
-        operation = self._writing(expiry_ms, Level.LINEARIZABLE, keys)
-        await self._driver.run(operation)
-        results = zip(keys, operation.outcomes, strict=True)
-        return {key: each for key, each in results if isinstance(each, ClusterError)}
-
-    def _writing(self, expiry_ms: int, level: Level, keys: list[bytes]) -> BatchOperation:
-        """Return the operation that stores keys with the same expiry (0: never)."""
+    async def _write(self, expiry_ms: int, level: Level, keys: list[bytes]) -> dict[bytes, Any]:
+        """Store keys with the same expiry (0: never), each in one step. Return their outcomes."""
         bodies = [rec.body_of(self._records[key]) for key in keys]
         deadline = self._driver.deadline(self._shell.options.timeout_s)
         ttl_ms = rec.FIXED_EXPIRY + expiry_ms if expiry_ms else 0
+        operation: BatchOperation = WriteOperation(level, deadline, keys, bodies, ttl_ms)
+        if self._skip_existing:
+            conditions = [_CONDITIONS[purpose_of(self._records[key])] for key in keys]
+        else:
+            conditions = [RESTORED_OVER] * len(keys)
         if self._skip_existing or level is Level.LINEARIZABLE:
-            conditions = [PROTECT if is_protected(self._records[key]) else NO_LOCK for key in keys]
-            return AtomicOperation(
-                level, deadline, keys, AtomicKind.ADD, bodies, conditions, ttl_ms
-            )
-        return WriteOperation(level, deadline, keys, bodies, ttl_ms)
+            kind = AtomicKind.ADD
+            operation = AtomicOperation(level, deadline, keys, kind, bodies, conditions, ttl_ms)
+        await self._driver.run(operation)
+        outcomes = dict(zip(keys, operation.outcomes, strict=True))
+        if not self._skip_existing and (kept := [key for key in keys if _is_kept(outcomes[key])]):
+            outcomes |= await self._write(expiry_ms, Level.QUORUM, kept)
+        return outcomes
 
     def _stored(self, key: bytes, outcome: Any) -> bool:
         """Count the outcome of a write; False if it is an error that concerns other keys too."""

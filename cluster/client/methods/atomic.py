@@ -29,8 +29,9 @@ from cluster.client.values import (
     pairs_of_batch,
     ttl_to_ms,
 )
-from cluster.core.messages.operations import AtomicKind
-from cluster.core.storage.record import body_of, has_value, stamp_of
+from cluster.core.messages.operations import CACHED, PROTECTED, AtomicKind
+from cluster.core.storage.protection import SHORT_BYTES_MAX
+from cluster.core.storage.record import ENCODING_BYTES, body_of, has_value, stamp_of
 from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue
 
 
@@ -45,17 +46,17 @@ class AtomicCache(DataCache):
         ttl: Duration | None = OMITTED,
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - part of the interface; no scope per call
+        evictable: bool | None = None,
     ) -> Stamp | None:
         """Store a value if the key is absent. Return its stamp, or None if the key exists.
-
-        Values of up to 128 bytes may be locks, so they are never evicted. Store cached values with
-        `set` or `get_or_load` instead.
 
         Args:
             key: `str` or `bytes`.
             value: `bytes`, `str`, or anything that msgpack or the serializer can encode.
             ttl: seconds until the value expires, or None for no expiry.
             timeout: seconds to wait for the nodes.
+            evictable: True for cached data, and False for a lock or other state that must never be
+                evicted. By default, only values over 128 bytes are evictable.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
@@ -64,7 +65,10 @@ class AtomicCache(DataCache):
         """
         ttl = chosen_ttl(ttl, has_timeout=timeout is not None)
         body = self._encode_value(value)
-        stamp, _ = await self._decide(key, AtomicKind.ADD, body=body, ttl=ttl, timeout=timeout)
+        purpose = _declaration(body, evictable)
+        stamp, _ = await self._decide(
+            key, AtomicKind.ADD, body=body, condition=purpose, ttl=ttl, timeout=timeout
+        )
         return Stamp(stamp) if stamp else None
 
     @must_be_awaited
@@ -215,13 +219,10 @@ class AtomicCache(DataCache):
                 if inspect.iscoroutine(value):
                     value.close()
                     raise InvalidValue("update: its function is async: pass a synchronous function")
+                body = self._encode_value(value)
+                condition = condition or _declaration(body, None)
                 stamp, _ = await self._decide(
-                    key,
-                    kind,
-                    body=self._encode_value(value),
-                    condition=condition,
-                    ttl=ttl,
-                    timeout=timeout,
+                    key, kind, body=body, condition=condition, ttl=ttl, timeout=timeout
                 )
                 if stamp:
                     return value
@@ -268,8 +269,9 @@ class AtomicCache(DataCache):
         ttl: Duration | None = OMITTED,
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
+        evictable: bool | None = None,
     ) -> dict[K, Stamp]:
-        """Store each value whose key is absent, and return the stamps of those stored.
+        """Store each value whose key is absent, as `add` does. Return the stamps of those stored.
 
         Raises:
             InvalidKey: a key is invalid or duplicated. Nothing was written.
@@ -279,7 +281,10 @@ class AtomicCache(DataCache):
         """
         keys = self._distinct(pairs_of_batch("add_many", items))
         bodies = self._values.encode_all(items.values())
-        done, errors = await self._decide_many(items, keys, AtomicKind.ADD, bodies, ttl, timeout)
+        purposes = [_declaration(body, evictable) for body in bodies]
+        done, errors = await self._decide_many(
+            items, keys, AtomicKind.ADD, bodies, purposes, ttl, timeout
+        )
         added = {key: Stamp(stamp) for key, (stamp, _) in done.items() if stamp}
         return all_or_raise("add_many", added, errors, len(keys))
 
@@ -300,7 +305,7 @@ class AtomicCache(DataCache):
         keys = self._distinct(pairs_of_batch("incr_many", amounts))
         bodies = [body_of_amount(amount) for amount in amounts.values()]
         done, errors = await self._decide_many(
-            amounts, keys, AtomicKind.INCREMENT, bodies, ttl, timeout
+            amounts, keys, AtomicKind.INCREMENT, bodies, [], ttl, timeout
         )
         sums = {key: self._sum(record) for key, (_, record) in done.items()}
         return all_or_raise("incr_many", sums, errors, len(keys))
@@ -311,13 +316,14 @@ class AtomicCache(DataCache):
         keys: list[bytes],
         kind: AtomicKind,
         bodies: list[bytes],
+        conditions: list[bytes],
         ttl: Duration | None,
         timeout_s: Duration | None,
     ) -> tuple[dict[K, tuple[bytes, bytes | None]], dict[K, ClusterError]]:
         """Run an atomic operation on each key, and return the outcomes and errors by key."""
         level, deadline = self._level_and_deadline(Consistency.LINEARIZABLE, timeout_s)
         ttl_ms = ttl_to_ms(chosen_ttl(ttl, has_timeout=timeout_s is not None))
-        operation = AtomicOperation(level, deadline, keys, kind, bodies, [], ttl_ms)
+        operation = AtomicOperation(level, deadline, keys, kind, bodies, conditions, ttl_ms)
         outcomes = dict(
             zip(items, await self._run_unique(keys, operation, f"{kind.verb}_many"), strict=True)
         )
@@ -334,6 +340,13 @@ class AtomicCache(DataCache):
         if len(set(encoded)) != len(encoded):
             raise InvalidKey("a key appears twice, as str and as bytes: give it once")
         return encoded
+
+
+def _declaration(body: bytes, evictable: bool | None) -> bytes:
+    """Return the condition of an `add`, which declares whether its value may be evicted."""
+    if evictable is None:
+        evictable = len(body) - ENCODING_BYTES > SHORT_BYTES_MAX
+    return CACHED if evictable else PROTECTED
 
 
 def _overwrite(

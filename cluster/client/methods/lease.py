@@ -29,7 +29,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from cluster.client.entry import Stamp
 from cluster.client.methods.retry_pauses import PASSING, PAUSE_MAX_S, AttemptDelays, Waiting
 from cluster.client.values import TTL_S_MAX, has_stamp, ttl_to_ms
-from cluster.core.messages.operations import AtomicKind
+from cluster.core.messages.operations import PROTECTED, AtomicKind
 from cluster.core.storage.record import LEASE_OWNER_BITS, body_of, lease_body, stamp_of
 from cluster.errors import ClusterError, Effect, InvalidValue, Timeout
 
@@ -231,7 +231,7 @@ class Lease:
         kind = AtomicKind.REPLACE if replaced else AtomicKind.ADD
         try:
             stamp, record = await self._ask(
-                kind, body=self._body, condition=replaced, ttl_s=self._first_ttl_s
+                kind, body=self._body, condition=replaced or PROTECTED, ttl_s=self._first_ttl_s
             )
         except ClusterError as error:
             self._in_doubt = was_in_doubt or error.effect is not Effect.NONE

@@ -103,7 +103,7 @@ class AtomicKind(enum.IntEnum):
     """What an `Atomic` does with each key. The numbers are part of the protocol."""
 
     ADD = 1
-    """Set the key if it is absent. A short value is then treated as a lock; see `NO_LOCK`."""
+    """Set the key if it is absent. Its condition declares whether the value may be evicted."""
     REPLACE = 2
     """Set the key if it exists and meets its condition."""
     DELETE = 3
@@ -130,12 +130,18 @@ STAMP_FOLLOWS: Final = b"\0"
 """Prefix of a condition that is a stamp. Other conditions are bodies, whose first byte is an
 encoding."""
 
-NO_LOCK: Final = bytes(17)
-"""Condition for an ADD whose value must not be treated as a lock (`storage.protection`)."""
+# The condition of an ADD declares what its value is for; see `storage.protection`.
 
-PROTECT: Final = bytes(16) + b"\1"
-"""Condition for an ADD whose value is protected even if it is long, such as an imported hash of
-counters. If the key already has this value, that becomes protected. Nodes up to 0.9.0 ignore it."""
+CACHED: Final = bytes(17)
+"""The value may be evicted."""
+RESTORED: Final = bytes(16) + b"\1"
+"""The value is an imported counter or lock."""
+PROTECTED: Final = bytes(16) + b"\2"
+"""The value is a counter or lock. Nodes of release 0.10.0 treat this as no condition."""
+RESTORED_OVER: Final = bytes(16) + b"\3"
+"""Like `RESTORED`, but an existing value is replaced. Nodes of release 0.10.0 keep it."""
+UNDECLARED: Final = b""
+"""The value is treated like that of a Redis client's `SET NX`."""
 
 
 class Origin(enum.IntEnum):
@@ -281,7 +287,7 @@ class Atomic:
 
     request_id: int
     level: int
-    """LINEARIZABLE, or QUORUM for an ADD with `NO_LOCK`; see `replicator.requests.fills`."""
+    """LINEARIZABLE, or QUORUM for an ADD with `CACHED`; see `replicator.requests.fills`."""
     deadline: float
     keys: list[bytes]
     kind: int
@@ -292,8 +298,8 @@ class Atomic:
     conditions: list[bytes]
     """For REPLACE and DELETE, either a zero byte followed by the expected stamp, or the expected
     body. An empty item or column matches any value, and a claim's token counts as its stamp.
-    COMMAND also accepts an all-zero stamp, which requires the key to be absent. For ADD, either
-    `NO_LOCK`, `PROTECT` or empty."""
+    COMMAND also accepts an all-zero stamp, which requires the key to be absent. For ADD, it
+    declares the value's purpose, such as `CACHED` or `PROTECTED`."""
     ttl_ms: int = 0
     """Time to live of the new value in milliseconds, or 0 for no expiry. INCREMENT uses this only
     for an absent key, and keeps the expiry of an existing one."""

@@ -148,6 +148,7 @@ class WarmBits:
             have confirmed nothing yet, and during a ring change.
         needs_void: whether the sender needs the void members back, because the remaining owners
             cannot form all quorums.
+        evicts: whether the sender evicts at `memory_bytes`. Release 0.10.0 does not say.
     """
 
     version: int
@@ -159,6 +160,7 @@ class WarmBits:
     memory_bytes: int = 0
     floors: list[tuple[str, int, int]] = attrs.field(factory=list)
     needs_void: bool = False
+    evicts: bool = False
 
 
 @attrs.frozen

@@ -49,12 +49,15 @@ class MemorySizes:
         self._own: Final = own
         self.own_bytes = own_bytes or UNLIMITED_BYTES
         self._peers: Final[dict[NodeId, int]] = {}
+        self._evicts: Final[dict[NodeId, bool]] = {}
         self._gone_at: dict[NodeId, float] = {}
         self._gone: set[NodeId] = set()
         self.look_at = inf
 
-    def hear(self, node: NodeId, size_bytes: int, *, is_recovering: bool) -> bool:
-        """Record a peer's size, and return whether it changed.
+    def hear(
+        self, node: NodeId, size_bytes: int, *, is_recovering: bool, evicts: bool = False
+    ) -> bool:
+        """Record a peer's size and whether it evicts, and return whether either has changed.
 
         A peer that restarted with more memory counts as larger only once it has recovered its
         replicas, because the cluster still needs this node until then.
@@ -62,8 +65,9 @@ class MemorySizes:
         known_bytes = self._peers.get(node)
         if known_bytes is not None and is_recovering:
             size_bytes = min(size_bytes, known_bytes)
-        self._peers[node] = size_bytes
-        return size_bytes != known_bytes
+        has_changed = (size_bytes, evicts) != (known_bytes, self._evicts.get(node))
+        self._peers[node], self._evicts[node] = size_bytes, evicts
+        return has_changed
 
     def follow_peers(self, view: RingView, reachable: Iterable[NodeId], now: float) -> None:
         """Track which members are unreachable, and which have been so long enough to be gone."""
@@ -99,6 +103,21 @@ class MemorySizes:
             for node in undersized
             if held_bytes * replicas.get(node, 0) > self._peers[node] * replicas.get(self._own, 0)
         )
+
+    def peer_bytes_max(self, view: RingView) -> int:
+        """Return the size of the local replicas at which the first evicting peer is full, or 0.
+
+        An undersized peer does not count, because it does not evict.
+        """
+        evicting = [node for node, evicts in self._evicts.items() if evicts]
+        replicas = view.table.replicas() if evicting else {}
+        own = replicas.get(_owner_id(view, self._own), 0)
+        limits = (
+            self._peers[node] * own // replicas[node]
+            for node in evicting
+            if replicas.get(node) and not _is_outvoted(view, node, self._far_larger(view, node))
+        )
+        return min(limits, default=0)
 
     def _far_larger(self, view: RingView, than: NodeId) -> set[NodeId]:
         """Return the nodes that have far more memory, both in total and per replica."""

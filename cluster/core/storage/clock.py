@@ -51,6 +51,8 @@ _READING_MAX: Final = _BALLOT_BIT - 1
 _BALLOT_BYTE: Final = 0x80
 LOWEST_BALLOT: Final = bytes((_BALLOT_BYTE,))
 """A value below all LINEARIZABLE stamps and above all others."""
+LAST_BALLOT: Final = _STAMP.pack(_BALLOT_BIT | _READING_MAX, NO_BOOT)
+"""A placeholder for the stamp of a future record. It is above every stored stamp."""
 _CLIENT_BIT: Final = 1 << 62
 _CLIENT_SHIFT: Final = 2
 _CLIENTS_CACHED: Final = 4096
@@ -58,10 +60,13 @@ _CLIENTS_CACHED: Final = 4096
 # The top three bits of a stamp's boot half encode its kind.
 _FINAL: Final = 0b001
 _LOCK: Final = 0b100
-_NO_LOCK: Final = 0b101
+_CACHED: Final = 0b101
 _KIND_SHIFT: Final = 61
 _KIND_SHIFT_IN_BYTE: Final = _KIND_SHIFT % BITS_PER_BYTE
 _FINAL_BIT: Final = _FINAL << _KIND_SHIFT
+# Release 0.10.0 wrote `_LOCK` without the next bit, also for values that nobody had declared.
+_PROTECTED: Final = 0b1001
+_PROTECTED_SHIFT: Final = 60
 
 
 @attrs.frozen
@@ -201,41 +206,46 @@ def ballot(hlc: int, boot: BootId) -> Stamp:
     return _STAMP.pack(hlc | _BALLOT_BIT, boot)
 
 
-def lock_stamp(step: bytes) -> Stamp:
+def protected_stamp(step: bytes) -> Stamp:
     """Return the value stamp for a lock or counter written by the register step `step`.
 
-    Its boot half starts with the bits 100. Its reading is one below the step's, so it is below the
+    Its boot half starts with the bits 1001. Its reading is one below the step's, so it is below the
     ballot, as a KEPT value's stamp must be, and above the stamps of earlier steps.
     """
-    return _noted(step, _LOCK)
+    return _noted(step, _PROTECTED << _PROTECTED_SHIFT)
 
 
-def no_lock_stamp(step: bytes) -> Stamp:
-    """Like `lock_stamp`, but with the bits 101, for a value that only looks protected."""
-    return _noted(step, _NO_LOCK)
+def cached_stamp(step: bytes) -> Stamp:
+    """Like `protected_stamp`, but with the bits 101, for a value that is declared as cached."""
+    return _noted(step, _CACHED << _KIND_SHIFT)
 
 
-def _noted(step: bytes, kind: int) -> Stamp:
-    """Return the stamp one reading before `step`, with `kind` in the top bits of its boot half."""
+def _noted(step: bytes, bits: int) -> Stamp:
+    """Return the stamp one reading before `step`, with these bits set in its boot half."""
     reading, boot = _STAMP.unpack_from(step)
-    return _STAMP.pack(reading - 1, boot | kind << _KIND_SHIFT)
+    return _STAMP.pack(reading - 1, boot | bits)
 
 
 def step_stamp(stamp: Stamp) -> Stamp:
-    """Undo `lock_stamp` or `no_lock_stamp`. Any other stamp is returned unchanged."""
-    if not (is_lock_stamp(stamp) or is_no_lock_stamp(stamp)):
+    """Undo `protected_stamp` or `cached_stamp`. Any other stamp is returned unchanged."""
+    if not (is_lock_stamp(stamp) or is_cached_stamp(stamp)):
         return stamp
     return _STAMP.pack(_STAMP.unpack(stamp)[0] + 1, boot_of(stamp))
 
 
+def is_protected_stamp(stamp: Stamp) -> bool:
+    """Whether a stamp comes from `protected_stamp`."""
+    return stamp[READING_BYTES] >> _PROTECTED_SHIFT % BITS_PER_BYTE == _PROTECTED
+
+
 def is_lock_stamp(stamp: Stamp) -> bool:
-    """Whether a stamp comes from `lock_stamp`."""
+    """Whether a stamp comes from `protected_stamp`, or has the lock mark of an earlier release."""
     return stamp[READING_BYTES] >> _KIND_SHIFT_IN_BYTE == _LOCK
 
 
-def is_no_lock_stamp(stamp: Stamp) -> bool:
-    """Whether a stamp comes from `no_lock_stamp`."""
-    return stamp[READING_BYTES] >> _KIND_SHIFT_IN_BYTE == _NO_LOCK
+def is_cached_stamp(stamp: Stamp) -> bool:
+    """Whether a stamp comes from `cached_stamp`."""
+    return stamp[READING_BYTES] >> _KIND_SHIFT_IN_BYTE == _CACHED
 
 
 def above(stamp: bytes, by: int = 1) -> Stamp:
@@ -320,5 +330,5 @@ def highest_reading(stamps: Collection[bytes]) -> int:
 def boot_of(stamp: Stamp) -> BootId:
     """Return the boot id of a stamp or record."""
     boot = int.from_bytes(stamp[READING_BYTES:STAMP_BYTES], "big")
-    kind, without_kind = divmod(boot, 1 << _KIND_SHIFT)
-    return without_kind if kind in (_FINAL, _LOCK, _NO_LOCK) else boot
+    is_marked = boot >> _KIND_SHIFT in (_FINAL, _LOCK, _CACHED)
+    return boot % (1 << _PROTECTED_SHIFT) if is_marked else boot

@@ -37,7 +37,7 @@ from cluster.core.storage.clock import (
     above,
     hlc_of,
     is_ballot,
-    is_no_lock_stamp,
+    is_cached_stamp,
     wall_ms_of,
 )
 from cluster.core.types import (
@@ -280,7 +280,7 @@ def is_lease(record: bytes) -> bool:
         return record.startswith(FIXED_LEASE_PREFIX, VALUE_AT[flags])
     value = value_of(record)
     has_owner = len(value) == _LEASE_DIGITS and not value.strip(_HEXADECIMAL)
-    return has_owner and not is_no_lock_stamp(value_stamp_of(record))
+    return has_owner and not is_cached_stamp(value_stamp_of(record))
 
 
 def is_client_lease(key: bytes, record: bytes) -> bool:

@@ -5,10 +5,10 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.client.control.answers import replicas_per_key
+from cluster.core.replicator.paxos.protected_room import Share
 from cluster.core.reserved_keys import database_label
 from cluster.core.ring.plan import lone_founder_advice
 from cluster.core.ring.waiting import void_text
-from cluster.core.storage.memory.limit import PROTECTED_PERMILLE
 from cluster.core.types import PERMILLE
 from cluster.management.diagnosis.advice import (
     as_consequence,
@@ -153,7 +153,7 @@ def _memory(situation: Situation) -> Finding:
     if any(map(_protected_bytes, full)):
         advice = (
             "counters and locks (incr, add, SET NX) are never evicted, and new ones are refused at "
-            f"{PROTECTED_PERMILLE // 10} % of --memory-max: delete some, store cached values with "
+            f"{Share.LASTING // 10} % of --memory-max: delete some, store cached values with "
             f"set, or {advice}"
         )
     if full and {each.id for each in full} <= set(situation.low_limits):
@@ -204,7 +204,7 @@ def _marker_bytes(node: NodeAnswers) -> int:
 def _protected_bytes(node: NodeAnswers) -> int:
     """Return the bytes that counters and locks take; 0 unless they are near their limit."""
     protected = int(node.status.get("protected_bytes", 0))
-    limit = node.status.get("memory_max", 0) * PROTECTED_PERMILLE / PERMILLE
+    limit = node.status.get("memory_max", 0) * Share.LASTING / PERMILLE
     return protected if 0 < MEMORY_SHARE_MAX * limit < protected else 0
 
 

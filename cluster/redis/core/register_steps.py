@@ -5,9 +5,16 @@ from functools import partial
 from typing import Final
 
 from cluster.core.commands import ExecuteCalls, KeyCommands
-from cluster.core.storage import protection
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.members import member_count
+from cluster.core.storage.protection import (
+    Purpose,
+    inherited_purpose,
+    is_protected,
+    marked,
+    purpose_of_conditional,
+)
 from cluster.core.types import Stamp
 from cluster.redis.core.commands.answers import Answer, Problem
 from cluster.redis.core.commands.calls import (
@@ -72,14 +79,16 @@ def _execute(
     if outcome.body is None:
         return rec.tombstone(stamp), rec.make(stamp, answers, expiry_ms=1)
     after = rec.make(stamp, outcome.body, outcome.expiry_ms)
-    is_collection = outcome.body[0] != rec.BYTES  # its other fields may be counters
-    protect = (
-        increments(calls, outcome.answers)
-        or (protection.is_short(after) and takes_lock(calls, version))
-        or (visible is not None and protection.stays_protected(visible, after))
-        or (visible is not None and is_collection and protection.is_protected(visible))
-    )
-    after = protection.marked(after, protect=protect)
+    if increments(calls, outcome.answers):
+        purpose = Purpose.PROTECTED
+    elif member_count(outcome.body):  # any member of a collection may be counters
+        is_counter = visible is not None and is_protected(visible)
+        purpose = Purpose.PROTECTED if is_counter else Purpose.UNDECLARED
+    else:
+        purpose = Purpose.CACHED if visible is None else inherited_purpose(visible, after)
+    if purpose is not Purpose.PROTECTED and takes_lock(calls, version):
+        purpose = purpose_of_conditional(after, wall_ms)
+    after = marked(after, purpose)
     return after, rec.make(rec.stamp_of(after), answers, outcome.expiry_ms)
 
 

@@ -11,7 +11,7 @@ from chaos.runner.scenario import Scenario, run_simulated
 from cluster.cli.backups import recent_deletes
 from cluster.cli.backups.ordered_import import PieceSender
 from cluster.client.machine.operation import AtomicOperation
-from cluster.core.messages.operations import NO_LOCK, AtomicKind
+from cluster.core.messages.operations import CACHED, AtomicKind
 from cluster.core.replicator.requests.fills import _fill_id
 from cluster.core.storage.clock import is_ballot
 from cluster.core.storage.protection import is_protected
@@ -35,7 +35,7 @@ async def fill(cache, *keys):
         [key.encode() for key in keys],
         AtomicKind.ADD,
         [bytes([STR]) + b"restored"] * len(keys),
-        [NO_LOCK] * len(keys),
+        [CACHED] * len(keys),
     )
     await cache._driver.run(operation)
     return [bool(stamp) for stamp, _ in operation.outcomes]
@@ -175,3 +175,24 @@ async def test_a_fill_outranks_recent_watermarks(nodes):
         evicted = sorted({*early} - (await cache.get_many(early, consistency="ALL")).keys())[:20]
         assert await fill(cache, *evicted) == [True] * 20
         assert await cache.get_many(evicted) == dict.fromkeys(evicted, "restored")
+
+
+@virtual()
+async def test_an_overwriting_import_does_not_restore_a_code_that_was_popped_meanwhile(tmp_path):
+    codes = {f"code:{number}": "valid" for number in range(20)}
+    async with memory_cluster() as cluster, cluster.client() as cache:
+        await cache.add_many(codes, ttl=600)
+        assert (await run(cluster, "export", tmp_path / "keys")).code == 0
+    async with memory_cluster() as cluster, cluster.client() as cache:
+        await cache.set("code:0", "old")
+
+        async def redeem(key):
+            while await cache.pop(key) is None:  # noqa: ASYNC110 - virtual time
+                await trio.sleep(0.0002)
+
+        async with trio.open_nursery() as nursery:
+            for key in [*codes][10:]:
+                nursery.start_soon(redeem, key)
+            assert (await run(cluster, "import", "--overwrite", tmp_path / "keys")).code == 0
+        assert await cache.get_many(codes) == dict.fromkeys([*codes][:10], "valid")
+        assert await bodies(cluster, b"code:0", part=is_protected) == [True]

@@ -8,7 +8,8 @@ import trio
 from actors.testing import virtual
 from cluster.client.limiting import RateLimit
 from cluster.errors import BatchError, StoreFull
-from tests.cluster.kit.memory_cluster import ONE, QUIET, memory_cluster
+from tests.cli.backups.test_backup import run
+from tests.cluster.kit.memory_cluster import ONE, QUIET, empty_cluster, memory_cluster
 from tests.cluster.storage.test_memory import metric
 from tests.redis.port.talk import redis_cluster, talker
 
@@ -43,10 +44,11 @@ SMALL = {"memory_max_bytes": 22_000, "value_max_bytes": 1_000, **QUIET}
 
 @pytest.mark.swarm
 @virtual()
-async def test_new_counters_and_locks_are_refused_and_everything_else_works():
+async def test_lasting_counters_and_locks_are_refused_and_everything_else_works():
     async with redis_cluster(1, **SMALL) as cluster, cluster.client() as cache:
         say = await talker(cluster)
         assert await say("SET held token NX") == "OK"
+        await cache.set("preset", 1000)
         assert await cache.update("balance", lambda _: 10) == 10
         counters = await fill(cache)
         with pytest.raises(StoreFull):
@@ -54,8 +56,11 @@ async def test_new_counters_and_locks_are_refused_and_everything_else_works():
         with pytest.raises(StoreFull, match=r"never evicted.*--memory-max"):
             await cache.add("lock", "token")
         with pytest.raises(StoreFull):
-            await RateLimit(cache, "logins", 5, per=60).hit("ann")
-        for line in ("INCR new", "SET new token NX", "HINCRBY new field 1"):
+            await RateLimit(cache, "exports", 5, per=86_400).hit("ann")
+        assert await RateLimit(cache, "logins", 5, per=60).hit("ann")
+        assert await say("SET login token NX EX 30") == "OK"
+        assert await cache.incr("preset") == 1001
+        for line in ("INCR new", "HINCRBY new field 1"):
             assert str(await say(line)).startswith("-OOM")
         assert await cache.get("new") is None
         assert (await metric(cluster, "full_refusals_total"))[0] >= 5
@@ -88,7 +93,7 @@ async def test_deletes_and_renewals_work_while_markers_fill_the_memory():
     options = SMALL | {"tombstone_max_bytes": 0}
     async with redis_cluster(1, **options) as cluster, cluster.client(timeout=1) as cache:
         say = await talker(cluster)
-        assert [await say(f"SET {key} 1 NX") for key in "abc"] == ["OK"] * 3
+        assert [await say(f"SET {key} 1 NX EX 50") for key in "abc"] == ["OK"] * 3
         with pytest.raises(StoreFull, match="deleted, expired or evicted"):  # noqa: PT012
             for number in range(200):
                 await cache.add(f"code:{number}", "secret")
@@ -118,3 +123,117 @@ async def test_without_a_majority_other_records_make_room():
         await trio.sleep(5)
         counted = [await cache.incr(f"counter:{number}") for number in range(FITS // 2)]
         assert set(counted) == {2}
+
+
+@pytest.mark.swarm
+@pytest.mark.parametrize("ttl", [" EX 60", " EX 1209600", ""])
+@virtual()
+async def test_a_flood_of_set_nx_is_evicted_and_leaves_locks_and_start_values(ttl):
+    options = SMALL | {"memory_max_bytes": 40_000}
+    async with redis_cluster(1, **options) as cluster, cluster.client() as cache:
+        say = await talker(cluster)
+        await cache.set("order", 1000)
+        for line in ("SET job token NX EX 600", "SET login token NX EX 50", "HSET stats views 7"):
+            await say(line)
+        for number in range(300):
+            assert await say(f"SET session:{number:0100} data NX{ttl}") == "OK"
+            await trio.sleep(0.02)
+        assert sum(await metric(cluster, "evicted_total")) > 100
+        assert await say("MGET job login") == [b"token", b"token"]
+        assert (await cache.incr("order"), await say("HINCRBY stats views 1")) == (1001, 8)
+
+
+@pytest.mark.swarm
+@virtual()
+async def test_hashes_with_counters_leave_room_for_other_counters():
+    async with redis_cluster(1, **SMALL) as cluster:
+        say = await talker(cluster)
+        answers = []
+        for number in range(30):
+            await say(f"HSET article:{number} body {'b' * 500}")
+            answers.append(await say(f"HINCRBY article:{number} views 9"))
+            await trio.sleep(0.05)
+        assert answers[0] == 9
+        assert str(answers[-1]).startswith("-OOM")
+        lines = "HINCRBY article:0 views 1", "INCR attempts", "EXPIRE attempts 60"
+        assert [await say(line) for line in lines] == [10, 1, 1]
+
+
+@pytest.mark.swarm
+@virtual()
+async def test_add_declares_whether_a_value_may_be_evicted():
+    async with memory_cluster(1, **SMALL) as cluster, cluster.client() as cache:
+        assert await cache.add("state", "s" * 500, ttl=600, evictable=False)
+        for number in range(200):
+            assert await cache.add(f"title:{number}", "short", ttl=600, evictable=True)
+            await trio.sleep(0.02)
+        assert sum(await metric(cluster, "evicted_total")) > 50
+        assert await cache.get("state") == "s" * 500
+
+
+@pytest.mark.swarm
+@virtual()
+async def test_counters_and_locks_do_not_wait_behind_registers_that_cannot_be_evicted():
+    options = SMALL | {"tombstone_max_bytes": 0}
+    async with redis_cluster(1, **options) as cluster, cluster.client(timeout=1) as cache:
+        say = await talker(cluster)
+        with pytest.raises(StoreFull):  # noqa: PT012
+            for number in range(200):
+                await cache.add(f"title:{number}", "short", ttl=600, evictable=True)
+        assert await cache.incr("attempts:" + "a" * 20, ttl=60) == 1
+        assert await cache.add("lock:" + "a" * 20, "token", ttl=60)
+        assert await say(f"SET redis:{'a' * 20} token NX EX 5") == "OK"
+
+
+@pytest.mark.swarm
+@virtual()
+async def test_a_node_that_is_full_to_the_byte_still_counts_and_removes():
+    async with redis_cluster(1, **SMALL, eviction="none") as cluster, cluster.client() as cache:
+        say = await talker(cluster)
+        await cache.set("preset", 127)
+        for line in ("INCRBY n 127", "HSET h a 9 b 2", "SADD s 1 2", "SET flag 1", "SET rest x"):
+            await say(line)
+        for size in (900, 50):
+            for number in range(30):
+                await say(f"SET filler:{size}:{number} {'f' * size}")
+        while isinstance(await say("APPEND rest x"), int):
+            pass
+        assert await cache.incr("preset") == 128
+        lines = "INCR n", "HINCRBY h a 1", "DEL absent", "SREM s 1", "HDEL h b", "EXPIRE h 9"
+        assert [await say(line) for line in lines] == [128, 10, 0, 1, 1, 1]
+        for line in ("INCR new", "HINCRBY h new 1", "SADD s 3 4"):
+            assert str(await say(line)).startswith("-OOM")
+        assert await say("DEL flag absent") == 1
+
+
+@pytest.mark.swarm
+@pytest.mark.parametrize("large", [33_000, 0])
+@virtual()
+async def test_the_smallest_node_limits_the_counters(large):
+    async with empty_cluster(1) as cluster:
+        for name, limit in (("n1", large), ("n2", 22_000), ("n3", 22_000)):
+            seeds = () if name == "n1" else ("n1",)
+            options = SMALL | {"memory_max_bytes": limit}
+            await cluster.start(name, seeds=seeds, bootstrap_expect=3, **options)
+        await cluster.serving()
+        await trio.sleep(2)
+        async with cluster.only("n1") as cache:
+            counters = await fill(cache)
+            assert 0.75 < len(counters) * (128 + 10 + 34) / 22_000 <= 0.8
+            await cache.set("page", "p" * 500, consistency="ALL")
+
+
+@pytest.mark.swarm
+@pytest.mark.parametrize("flags", [[], ["--overwrite"]])
+@virtual()
+async def test_a_backup_at_the_limit_for_counters_fits_a_node_of_the_same_size(tmp_path, flags):
+    async with memory_cluster(1, **SMALL) as cluster, cluster.client() as cache:
+        counters = await fill(cache)
+        with suppress(StoreFull):
+            for number in range(50):
+                counters[f"brief:{number}"] = await cache.incr(f"brief:{number}", ttl=600)
+        assert 5 < sum(key.startswith("brief") for key in counters) < 50
+        assert (await run(cluster, "export", tmp_path / "keys")).code == 0
+    async with memory_cluster(1, **SMALL) as cluster, cluster.client() as cache:
+        assert (await run(cluster, "import", tmp_path / "keys", *flags)).code == 0
+        assert await cache.get_many(counters) == counters

@@ -12,7 +12,7 @@ import attrs
 
 from cluster.client.methods.retry_pauses import PAUSE_FIRST_S
 from cluster.client.values import Key, has_stamp
-from cluster.core.messages.operations import NO_LOCK, AtomicKind
+from cluster.core.messages.operations import CACHED, AtomicKind
 from cluster.core.storage.claims import token_of
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import absent, has_value, stamp_of
@@ -83,7 +83,7 @@ class Miss:
     @property
     def _condition(self) -> bytes:
         if self.record is None:
-            return NO_LOCK
+            return CACHED
         return has_stamp(stamp_of(self.record) if has_value(self.record) else token_of(self.record))
 
 

@@ -3,7 +3,7 @@
 Records are sampled at random, and the least popular are evicted, with ties going to the oldest. A
 record written within the last second gets a popularity bonus, because clients have had no time to
 use it. Deleted and expired records are never selected, and neither are `reserved_keys`, counters
-and locks (`storage.protection`).
+and locks (`storage.protection`), or values that are currently spared (`eviction.spared`).
 
 Registers may have to wait, because concurrent evictions are limited, and small registers are
 evicted only while their markers have room (`eviction.registers`). Meanwhile **the more popular half
@@ -39,7 +39,6 @@ from cluster.core.storage.clock import (
     reading_of,
 )
 from cluster.core.storage.memory.popularity import Popularity
-from cluster.core.storage.protection import must_keep
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
 from cluster.core.types import COUNTER_BITS
 
@@ -67,13 +66,6 @@ def eviction_marker(record: bytes, wall_ms: int) -> bytes:
     return rec.absent(above(record, EVICTED_ABOVE), wall_ms)
 
 
-def _may_go(key: bytes, record: bytes) -> bool:
-    """Return whether a record has an evictable value."""
-    if not record[rec.FLAGS_AT] & rec.ENCODING_MASK or key.startswith(PREFIX):
-        return False
-    return record < LOWEST_BALLOT or not must_keep(key, record)
-
-
 class VictimSampler:
     """Samples one table for records to evict."""
 
@@ -82,6 +74,7 @@ class VictimSampler:
         table: RecordTable,
         popularity: Popularity,
         rng: random.Random,
+        may_go: Callable[[bytes, bytes], bool],
         may_evict: Callable[[int, bytes], bool],
         under_way: Collection[bytes],
     ) -> None:
@@ -91,12 +84,14 @@ class VictimSampler:
             table: the local records.
             popularity: estimates how often each key is used.
             rng: selects partitions and keys.
+            may_go: given a key and its record, returns whether it has an evictable value.
             may_evict: given a partition and a register's record, returns whether it is evictable.
             under_way: the keys of the registers that are being evicted.
         """
         self._table: Final = table
         self._popularity: Final = popularity
         self._rng: Final = rng
+        self._may_go: Final = may_go
         self._may_evict: Final = may_evict
         self._under_way: Final = under_way
         self._choices = 0
@@ -189,7 +184,7 @@ class VictimSampler:
         marker_share = table.counted_marker_bytes / max(table.marker_bytes, 1)
         for key in keys:
             record = held.get(key) or rec.tombstone(ballots[key])
-            if _may_go(key, record):
+            if self._may_go(key, record):
                 share = 1.0
             elif key.startswith(PREFIX) or record[rec.FLAGS_AT] & rec.ENCODING_MASK:
                 share = 0.0
@@ -234,9 +229,11 @@ class VictimSampler:
         """Sample a partition's evictable records. If they are rare, filter it before sampling."""
         records = self._table.partition(partition)
         keys = self._sample(list(records))
-        found = [key for key in keys if _may_go(key, records[key])]
+        found = [key for key in keys if self._may_go(key, records[key])]
         if 2 * len(found) < len(keys) < len(records):
-            found = self._sample([key for key, record in records.items() if _may_go(key, record)])
+            found = self._sample(
+                [key for key, record in records.items() if self._may_go(key, record)]
+            )
         return [(key, records[key]) for key in found]
 
     def _sample(self, keys: list[bytes]) -> list[bytes]:

@@ -21,8 +21,10 @@ import attrs
 
 from cluster.core.commands import ExecuteCalls
 from cluster.core.messages.operations import (
-    NO_LOCK,
-    PROTECT,
+    CACHED,
+    PROTECTED,
+    RESTORED,
+    RESTORED_OVER,
     STAMP_FOLLOWS,
     AtomicKind,
     ClientRequest,
@@ -35,9 +37,10 @@ from cluster.core.messages.operations import (
 from cluster.core.replicator.common.request import EXPIRE, GET, TOUCH, PendingRequest, RequestStage
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.paxos.ancestry import is_of
+from cluster.core.replicator.paxos.protected_room import ProtectedRoom, Share, share_for
 from cluster.core.storage import claims, protection
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import READING_BYTES, STAMP_BYTES
+from cluster.core.storage.clock import LAST_BALLOT, READING_BYTES, STAMP_BYTES
 from cluster.core.storage.integers import (
     INTEGER_MAX,
     INTEGER_MIN,
@@ -45,7 +48,7 @@ from cluster.core.storage.integers import (
     count_of_body,
     integer_of_body,
 )
-from cluster.core.storage.memory.limit import MemoryLimit
+from cluster.core.storage.protection import Purpose
 from cluster.core.storage.record import NO_EXPIRY
 from cluster.core.storage.sealing import seal
 from cluster.core.types import NO_STAMP, Stamp
@@ -100,12 +103,16 @@ NO_PROBLEM: Final = ""
 """The `StepResult.problem` of a step that is valid for the stored value."""
 
 NO_ROOM: Final = "no room"
-"""The `StepResult.problem` of a step that its `AtomicStep.reached_limit` refuses."""
+"""The `StepResult.problem` of a step that its `AtomicStep.room` refuses."""
 
 _NO_CONDITION: Final = b""
 _COUNT_OF_ABSENT: Final = 0
 
 _PUTS: Final = frozenset((Act.SET, Act.DELETE, Act.ADOPT))
+_RESTORES: Final = (RESTORED, RESTORED_OVER)
+_DECLARED: Final = {CACHED: Purpose.CACHED} | dict.fromkeys(
+    (PROTECTED, *_RESTORES), Purpose.PROTECTED
+)
 
 
 @attrs.define(eq=False)
@@ -127,8 +134,7 @@ class AtomicStep:
         is_blocked: for a read, whether a ballot has blocked its write-back. The ballot may belong
             to a retired register, which a look does not reveal.
         calls: for `COMMAND`, the function that executes the Redis commands.
-        new_bytes: the memory of the counter or lock that the step may create.
-        reached_limit: the memory limit, if it has no room for another counter or lock.
+        room: the limit on counters and locks, if there is one.
     """
 
     request: PendingRequest
@@ -141,8 +147,7 @@ class AtomicStep:
     open: bool = True
     is_blocked: bool = False
     calls: ExecuteCalls | None = None
-    new_bytes: int = 0
-    reached_limit: MemoryLimit | None = None
+    room: ProtectedRoom | None = None
 
 
 def steps_of(
@@ -205,7 +210,7 @@ def step_of(
     body = rec.body_of(record)
     expiry_ms = rec.expiry_of(record)
     if request.stage is RequestStage.FILLING:
-        return AtomicStep(request, index, Act.ADD, body, NO_LOCK, expiry_ms, tried)
+        return AtomicStep(request, index, Act.ADD, body, CACHED, expiry_ms, tried)
     return AtomicStep(request, index, Act.SET, body, _NO_CONDITION, expiry_ms, tried)
 
 
@@ -256,7 +261,7 @@ def execute_steps(
             if after is not current and after is not None:
                 after = _marked(step, current, after, wall_ms)
             result = StepResult(_written(current, after), after, problem)
-        if step.reached_limit is not None and _needs_room(step, current, after, wall_ms):
+        if step.room is not None and not _takes_room(step, step.room, current, after, wall_ms):
             after, result = current, StepResult(NO_STAMP, current, NO_ROOM)
         results.append((step, result))
         current = after
@@ -272,26 +277,42 @@ def _written(held: bytes | None, after: bytes | None) -> Stamp:
 
 
 def _marked(step: AtomicStep, held: bytes | None, after: bytes, wall_ms: int) -> bytes:
-    """Return a step's new record, marked if it is a counter or a lock; see `protection`."""
+    """Return a step's new record, marked with its purpose; see `protection`."""
     if step.act is Act.TOUCH or not rec.has_value(after):  # a touch keeps the value's stamp
         return after
     if step.act is Act.INCREMENT:
-        protect = True
+        purpose = Purpose.PROTECTED
     elif step.act is Act.ADD:
-        is_lock = step.condition != NO_LOCK and protection.is_short(after)
-        protect = is_lock or step.condition == PROTECT
+        purpose = _DECLARED.get(step.condition) or protection.purpose_of_conditional(after, wall_ms)
     elif held is not None and rec.is_visible(held, wall_ms):
-        protect = protection.stays_protected(held, after)
+        purpose = protection.inherited_purpose(held, after)
     else:
-        protect = False
-    return protection.marked(after, protect=protect)
+        purpose = Purpose.CACHED
+    return protection.marked(after, purpose)
 
 
-def _needs_room(step: AtomicStep, held: bytes | None, after: bytes | None, wall_ms: int) -> bool:
-    """Return whether a step adds to the memory of counters and locks."""
+def _takes_room(
+    step: AtomicStep, room: ProtectedRoom, held: bytes | None, after: bytes | None, wall_ms: int
+) -> bool:
+    """Reserve the protected memory that a step needs, if any. Return False if it is refused."""
     if after is held or after is None:
-        return False
-    return protection.needs_protected_room(step.request.keys[step.index], held, after, wall_ms)
+        return True
+    key = step.request.keys[step.index]
+    visible = held if held is not None and rec.is_visible(held, wall_ms) else None
+    share = share_for(key, visible, after, wall_ms)
+    if share is None:
+        return True
+    if step.act is Act.ADD and step.condition in _RESTORES:
+        share = Share.RESTORED
+    return room.take(share, key, visible, after, lambda: step.open)
+
+
+def added_by(calls: ExecuteCalls, held: bytes | None, wall_ms: int) -> bytes | None:
+    """Return the record that Redis commands would make of `held`, or None if they add no data."""
+    after, _ = calls(held, LAST_BALLOT, wall_ms)
+    if after is held or not rec.has_value(after) or not protection.adds_data(held, after):
+        return None
+    return after if after.startswith(LAST_BALLOT) else rec.rewritten_as(after, LAST_BALLOT)
 
 
 def below(ballot: Stamp, count: int) -> Stamp:
@@ -320,8 +341,8 @@ def _after(
         return _sum(step, before, held, stamp, rec.expiry_of(held))
     if act in (Act.TOUCH, Act.EXPIRE):
         return _with_end(step, held, stamp), NO_PROBLEM
-    if act is Act.ADD and step.condition == PROTECT and _is_unprotected_copy(held, step.body):
-        return rec.make(stamp, step.body, rec.expiry_of(held)), NO_PROBLEM
+    if act is Act.ADD and step.condition == RESTORED_OVER:
+        return rec.make(stamp, step.body, expiry_ms), NO_PROBLEM
     if act in (Act.REPLACE, Act.UPDATE) and _meets(held, step.condition):
         expiry_ms = rec.expiry_of(held) if act is Act.UPDATE else expiry_ms
         return rec.make(stamp, step.body, expiry_ms), NO_PROBLEM
@@ -332,10 +353,6 @@ def _after(
     if act is Act.EVICT and rec.stamp_of(held) == step.condition:
         return seal(stamp, wall_ms), NO_PROBLEM
     return held, NO_PROBLEM
-
-
-def _is_unprotected_copy(held: bytes, body: bytes) -> bool:
-    return rec.body_of(held) == body and not protection.is_protected(held)
 
 
 def _after_absent(

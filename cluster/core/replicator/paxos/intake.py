@@ -15,30 +15,20 @@ from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.request import PendingRequest
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.own_replicas import OwnReplicas
-from cluster.core.replicator.paxos.atomic import Act, AtomicStep, step_of, steps_of
+from cluster.core.replicator.paxos.atomic import Act, AtomicStep, added_by, step_of, steps_of
 from cluster.core.replicator.paxos.follow_ups import QueueSteps
 from cluster.core.replicator.paxos.key_queues import KeyQueues
 from cluster.core.replicator.paxos.open_steps import OpenSteps
+from cluster.core.replicator.paxos.protected_room import ProtectedRoom
 from cluster.core.replicator.replication.admission import why_unavailable
 from cluster.core.replicator.replication.full_replica import RoomElsewhere
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import (
-    STAMP_BYTES,
-)
-from cluster.core.storage.protection import SHORT_BYTES_MAX
-from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
+from cluster.core.storage.clock import LAST_BALLOT
 from cluster.core.types import WALL_MS_MAX, Level, Stamp
 
-_ANY_STAMP: Final = b"\xff" * STAMP_BYTES
-"""A placeholder stamp for a future record. It is above every stored stamp."""
-
-_ANY_CLAIM: Final = rec.absent(_ANY_STAMP, WALL_MS_MAX + 1)
+_ANY_CLAIM: Final = rec.absent(LAST_BALLOT, WALL_MS_MAX + 1)
 """A placeholder for a future claim. Like any claim, it expires after the time of its ballot."""
-
-_CREATING: Final = frozenset((Act.ADD, Act.INCREMENT, Act.COMMAND))
-_NEW_KEY_BYTES: Final = RECORD_OVERHEAD_BYTES + rec.VALUE_AT[rec.KEPT | rec.EXPIRES]
-"""The steps that can create a counter or lock, and its memory without the key and value."""
 
 
 class StepIntake:
@@ -64,6 +54,7 @@ class StepIntake:
         self._queues: Final = queues
         self._open_steps: Final = open_steps
         self._room: Final = room
+        self.protected_room: Final = ProtectedRoom(time, replicas)
 
     def submit(
         self, request: PendingRequest, groups: Mapping[int, Sequence[int]], asked: ClientRequest
@@ -90,25 +81,6 @@ class StepIntake:
         if admitted:
             self.queue(admitted)
 
-    def _limit_protected(self, steps: Sequence[AtomicStep]) -> None:
-        """Flag the steps that may not create a counter or lock, assuming that open ones do.
-
-        Only its execution shows whether a step creates one. For keys without a local replica, this
-        node's memory stands in for that of the owners.
-        """
-        limit = self._replicas.memory_limit
-        if limit is None or not limit.evicts:
-            return
-        table = self._replicas.table
-        room = limit.protected_max - table.protected_bytes - self._open_steps.new_bytes
-        for step in steps:
-            key = step.request.keys[step.index]
-            if room <= 0:
-                step.reached_limit = limit
-            elif step.act in _CREATING and not rec.has_value(table.get(key)):
-                step.new_bytes = _NEW_KEY_BYTES + len(key) + min(len(step.body), SHORT_BYTES_MAX)
-                room -= step.new_bytes
-
     def _find_room(
         self, request: PendingRequest, route: Route, steps: Sequence[AtomicStep]
     ) -> list[AtomicStep]:
@@ -134,14 +106,22 @@ class StepIntake:
         key = step.request.keys[step.index]
         if key.startswith(PREFIX):  # the other owners can store it if the local replica refuses
             return True
-        record = _ANY_STAMP + step.body if step.body else _ANY_CLAIM
-        return memory_limit.has_room_for([key], [record], Origin.CLIENT)
+        record: bytes | None = LAST_BALLOT + step.body if step.body else _ANY_CLAIM
+        if memory_limit.surely_fits(len(key) + len(step.body)):
+            return True
+        held = self._replicas.table.get(key)
+        if step.calls is not None:  # its body is not the value
+            record = added_by(step.calls, held, self._time.wall_ms)
+        elif step.act is Act.INCREMENT and rec.has_value(held):
+            record = None
+        return record is None or memory_limit.has_room_for([key], [record], Origin.CLIENT)
 
     def queue(self, steps: Sequence[AtomicStep]) -> None:
         """Queue one request's steps, and make the request wait for them."""
-        self._limit_protected(steps)
+        room = self.protected_room if self.protected_room.bytes_max else None
         self._open_steps.open(steps)
         for step in steps:
+            step.room = room
             self._queues.add(step)
 
     def continue_as_register(

@@ -35,8 +35,6 @@ class OpenSteps:
         """Closing a step appends a `StepDone` to `agenda`."""
         self._agenda: Final = agenda
         self._count = 0
-        self.new_bytes = 0
-        """The total `AtomicStep.new_bytes` of the open steps."""
         self._deadlines: list[tuple[float, int, Sequence[AtomicStep]]] = []
         """A heap of (deadline, sequence number, steps). Steps opened together share an entry."""
         self._numbers: Final = count()
@@ -54,8 +52,6 @@ class OpenSteps:
         request = steps[0].request
         request.open_parts += len(steps)
         self._count += len(steps)
-        for step in steps:
-            self.new_bytes += step.new_bytes
         has_too_many = len(self._deadlines) > DEADLINES_KEPT + 2 * self._count
         if has_too_many or self._kept_bytes > KEPT_BYTES_MAX:
             self._drop_completed()
@@ -99,7 +95,6 @@ class OpenSteps:
         assert step.open, "a step ends once"
         step.open = False
         self._count -= 1
-        self.new_bytes -= step.new_bytes
         self._kept_bytes += len(step.body)
 
     def take_overdue(self, now: float) -> Iterator[AtomicStep]:

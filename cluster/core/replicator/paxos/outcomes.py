@@ -78,9 +78,8 @@ class StepOutcomes:
         elif result.is_unknown:
             self._counters.register_unknown += 1
             self.fail_as_unknown(proposal, step)
-        elif result.problem == NO_ROOM and step.reached_limit is not None:
-            why = step.reached_limit.refuse_protected()
-            self._fail(step, FailureCode.FULL, f"{why}; nothing was done")
+        elif result.problem == NO_ROOM and step.room is not None:
+            self._fail(step, FailureCode.FULL, f"{step.room.refuse()}; nothing was done")
         elif result.problem:
             _note_owners(proposal, step.request)
             self._fail(step, FailureCode.WRONG_VALUE, f"{result.problem}; nothing was changed")

@@ -53,7 +53,8 @@ class Announcements:
     Version numbers increase within one boot of this node.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, evicts: bool = False) -> None:
+        self._evicts: Final = evicts
         self._version = 1
         self._boots_version = 1
         self._pressing = 1
@@ -182,6 +183,7 @@ class Announcements:
             disk,
             self._memory_bytes,
             needs_void=self._needs_void,
+            evicts=self._evicts,
         )
 
     def on_heard(self, node: NodeId, boot: BootId, message: WarmBitsHeard) -> None:

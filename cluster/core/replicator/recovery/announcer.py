@@ -40,7 +40,8 @@ class Announcer:
         self._disk: Final = disk
         self._sizes: Final = sizes
         self._counters: Final = counters
-        self._announcements: Final = Announcements()
+        evicts = coordinator.settings.evicts and coordinator.settings.memory_max > 0
+        self._announcements: Final = Announcements(evicts=evicts)
         self._changing_epoch = 0
         """The ring's epoch during a ring change, otherwise 0."""
         self._has_changed = True

@@ -219,6 +219,7 @@ class Recovery:
         reachable = self._coordinator.routes.reachable()
         self.sizes.follow_peers(self._view, reachable, self._coordinator.time.now)
         self._is_undersized = self.sizes.is_undersized(self._view)
+        self._coordinator.protected_room.peer_bytes_max = self.sizes.peer_bytes_max(self._view)
         self._tell_memory_limit()
         if self._journal is not None and not self._is_undersized:
             self._journal.evict_trimmed(self._coordinator.time.now)
@@ -300,7 +301,10 @@ class Recovery:
         if heard.is_new:
             if self.disk is not None:
                 self._on_disk_news(self.disk, sender, boot, message)
-            if self.sizes.hear(sender, message.memory_bytes, is_recovering=any(message.warming)):
+            size_bytes, is_recovering = message.memory_bytes, any(message.warming)
+            if self.sizes.hear(
+                sender, size_bytes, is_recovering=is_recovering, evicts=message.evicts
+            ):
                 self.compare_sizes()
                 self._discard_trimmed()
         return [WarmBitsHeard(message.version)] if heard.may_confirm else []

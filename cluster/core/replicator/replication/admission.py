@@ -10,7 +10,7 @@ from typing import Final
 
 from cluster.core.key_limits import REQUEST_KEYS_MAX
 from cluster.core.messages.operations import (
-    NO_LOCK,
+    CACHED,
     STAMP_FOLLOWS,
     Atomic,
     AtomicKind,
@@ -253,7 +253,7 @@ def _invalid_bodies(bodies: Sequence[bytes], value_max: int) -> tuple[FailureCod
 def _invalid_atomic(request: Atomic, settings: Settings) -> tuple[FailureCode, str] | None:
     """Return the error for an invalid atomic operation, or None."""
     is_fill = request.level == Level.QUORUM and request.kind == AtomicKind.ADD
-    if request.level != Level.LINEARIZABLE and not (is_fill and NO_LOCK in request.conditions):
+    if request.level != Level.LINEARIZABLE and not (is_fill and CACHED in request.conditions):
         return FailureCode.INVALID, "an atomic operation has level 4 LINEARIZABLE"
     if len(set(request.keys)) != len(request.keys):
         return FailureCode.INVALID, "a key appears twice in one request"

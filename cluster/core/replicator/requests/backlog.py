@@ -9,17 +9,18 @@ start in order, except that LINEARIZABLE writes have separate queues and need a 
 memory. Evicting a register frees no memory for minutes (`eviction.registers`), and other writes
 must not wait for that. Registers admitted by other coordinators can still use up the memory that is
 reserved for other writes. While the evictor finds no victim for that reason, other writes may use
-memory up to `MemoryLimit.high_max`.
+memory up to `MemoryLimit.high_max`, and counters and locks up to the limit itself.
 
 When a large write is next in line, the others wait behind it, so that small writes cannot starve
-it. Requests that need no additional memory never wait: reads, deletes, and overwrites with a value
-of the same size. Writes of reserved keys never wait either.
+it. Requests that need no additional memory never wait: reads, deletes, increments of stored
+numbers, and overwrites with a value of the same size. Writes of reserved keys never wait either.
 
 A write that nears its deadline is refused as `FULL`, and has no effect. Writes that arrive when the
 backlog is full, or that would take much of the node's memory on their own, do not wait. They start
 immediately, and fail if the node has no memory for them (`MemoryLimit`).
 """
 
+import enum
 import heapq
 from collections import deque
 from collections.abc import Iterator
@@ -29,6 +30,7 @@ from typing import Final
 import attrs
 
 from cluster.core.messages.operations import (
+    PROTECTED,
     Atomic,
     AtomicKind,
     ClientRequest,
@@ -41,10 +43,11 @@ from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.request import PendingRequest, RequestStage
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.own_replicas import OwnReplicas
+from cluster.core.replicator.paxos.atomic import added_by
 from cluster.core.replicator.requests.reply_cache import SessionReplies
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.memory.limit import MemoryLimit
-from cluster.core.storage.protection import SHORT_BYTES_MAX, is_short
+from cluster.core.storage.protection import is_protected
 from cluster.core.storage.record import (
     ENCODING_BYTES,
     EXPIRY_BYTES,
@@ -83,6 +86,15 @@ def answer_by(deadline: float, now: float) -> float:
     return deadline - min(LEAD_S, (deadline - now) / LEAD_SHARE)
 
 
+class Lane(enum.Enum):
+    """The kinds of writes that wait in separate queues."""
+
+    ORDINARY = enum.auto()
+    REGISTERS = enum.auto()
+    PROTECTED = enum.auto()
+    """Counters and locks, which must not wait behind a flood of cached registers."""
+
+
 @attrs.frozen(eq=False)
 class WaitingWrite:
     """A client write that arrived at `since` and has not started."""
@@ -93,6 +105,7 @@ class WaitingWrite:
     grows: int
     """The number of bytes that the write adds to the local replicas."""
     size: int
+    lane: Lane
 
 
 class Backlog:
@@ -107,8 +120,8 @@ class Backlog:
         self._replicas: Final = replicas
         self._numbers: Final = count()
         self.waiting: dict[int, WaitingWrite] = {}
-        self._queues: dict[tuple[int, bool], deque[int]] = {}
-        """Queues of write numbers, by (session id, is LINEARIZABLE), in serving order."""
+        self._queues: dict[tuple[int, Lane], deque[int]] = {}
+        """Queues of write numbers, by session id and lane, in serving order."""
         self._ends: list[tuple[float, int]] = []
         """A heap of (deadline, write number). Both here and in the queues, the number of a removed
         write is skipped when it reaches the front.
@@ -134,30 +147,30 @@ class Backlog:
             return False
         size = sum(map(len, request.bodies)) + sum(map(len, request.keys))
         grows_max = size + (RECORD_OVERHEAD_BYTES + _HEAD_BYTES) * len(request.keys)
-        is_linearizable = request.level == Level.LINEARIZABLE
+        lane = Lane.REGISTERS if request.level == Level.LINEARIZABLE else Lane.ORDINARY
         # Try an upper bound first. It usually fits, and needs no table lookup.
-        if not self.waiting and self._claim(
-            grows_max, memory_limit, is_linearizable=is_linearizable
-        ):
+        if not self.waiting and self._claim(grows_max, memory_limit, lane):
             return False
         grows = self._growth(request)
         if grows <= 0 or grows > memory_limit.begins_max // FILLS_SHARE:
             return False  # it needs no memory, or too much to wait for
-        if not self.waiting and self._claim(grows, memory_limit, is_linearizable=is_linearizable):
+        if isinstance(request, Atomic) and self._is_protected(request):
+            lane = Lane.PROTECTED
+        if not self.waiting and self._claim(grows, memory_limit, lane):
             return False
         bytes_max = max(BYTES_MAX, VALUES_MAX * self._settings.value_max)
         if len(self.waiting) >= COUNT_MAX or self._bytes + size > bytes_max:
             return False  # the backlog is full
-        self._add(WaitingWrite(session, request, self._time.now, grows, size), memory_limit)
+        self._add(WaitingWrite(session, request, self._time.now, grows, size, lane), memory_limit)
         return True
 
-    def _claim(self, grows: int, memory_limit: MemoryLimit, *, is_linearizable: bool) -> bool:
+    def _claim(self, grows: int, memory_limit: MemoryLimit, lane: Lane) -> bool:
         """Reserve `grows` bytes for a write that starts now. Return False if they are not free."""
         begins_max = memory_limit.begins_max
-        if is_linearizable:
+        if memory_limit.is_blocked and lane is not Lane.REGISTERS:
+            begins_max = memory_limit.high_max if lane is Lane.ORDINARY else memory_limit.bytes_max
+        elif lane is not Lane.ORDINARY:
             begins_max -= memory_limit.bytes_max // SPARED_SHARE
-        elif memory_limit.is_blocked:
-            begins_max = memory_limit.high_max
         is_short = memory_limit.taken_bytes + self._claimed_bytes + grows > begins_max
         if is_short and memory_limit.evicts:  # an undersized node frees nothing
             return False
@@ -167,28 +180,26 @@ class Backlog:
     def _add(self, write: WaitingWrite, memory_limit: MemoryLimit) -> None:
         """Queue a write, and tell the evictor how much memory it needs."""
         request = write.request
-        is_linearizable = request.level == Level.LINEARIZABLE
         number = next(self._numbers)
         self.waiting[number] = write
-        self._queues.setdefault((write.session.session_id, is_linearizable), deque()).append(number)
+        self._queues.setdefault((write.session.session_id, write.lane), deque()).append(number)
         heapq.heappush(self._ends, (answer_by(request.deadline, self._time.now), number))
         self._bytes += write.size
         memory_limit.wanted += write.grows
-        if is_linearizable:
+        if write.lane is not Lane.ORDINARY:
             memory_limit.wanted_by_registers += write.grows
         self.delayed += 1
 
     def take_fitting(self) -> Iterator[WaitingWrite]:
         """Yield the writes that now fit in memory. The caller must start each one."""
         memory_limit = self._replicas.memory_limit
-        skipped: dict[tuple[int, bool], deque[int]] = {}
+        skipped: dict[tuple[int, Lane], deque[int]] = {}
         while self._queues and memory_limit is not None:
             queue_key, queue = next(iter(self._queues.items()))
             first = self.waiting.get(queue[0])
             if first is not None:  # otherwise it has timed out
-                _, is_linearizable = queue_key
-                if not self._claim(first.grows, memory_limit, is_linearizable=is_linearizable):
-                    if not is_linearizable:
+                if not self._claim(first.grows, memory_limit, first.lane):
+                    if first.lane is Lane.ORDINARY:
                         break  # the other queues wait too, so that none overtakes this write
                     skipped[queue_key] = self._queues.pop(queue_key)  # the queue keeps its turn
                     continue
@@ -257,25 +268,41 @@ class Backlog:
         each = self.waiting.pop(number)
         self._bytes -= each.size
         memory_limit.wanted -= each.grows
-        if each.request.level == Level.LINEARIZABLE:
+        if each.lane is not Lane.ORDINARY:
             memory_limit.wanted_by_registers -= each.grows
         return each
+
+    def _is_protected(self, request: Atomic) -> bool:
+        """Return whether a request writes only counters and locks."""
+        if request.kind == AtomicKind.COMMAND:
+            return all(map(is_protected, filter(None, self._added_by_commands(request))))
+        return request.kind == AtomicKind.INCREMENT or PROTECTED in request.conditions
+
+    def _added_by_commands(self, request: Atomic) -> Iterator[bytes | None]:
+        """Yield for each key the record with which Redis commands would add data, or None."""
+        commands, value_max = self._settings.commands, self._settings.value_max
+        assert commands is not None, "admission refuses commands otherwise"
+        held_records = self._replicas.table.peek_many(request.keys)
+        conditions = request.conditions or [b""] * len(request.keys)
+        for body, condition, held in zip(request.bodies, conditions, held_records, strict=True):
+            yield added_by(commands.prepare(body, condition, value_max), held, self._time.wall_ms)
 
     def _growth(self, request: Write | Atomic) -> int:
         """Return the number of bytes that a write adds to the local replicas."""
         table = self._replicas.table
         head_bytes = _HEAD_BYTES if request.ttl_ms else _HEAD_BYTES - EXPIRY_BYTES
-        kind = request.kind if isinstance(request, Atomic) else None
+        sizes = [head_bytes + len(body) for body in request.bodies]
+        is_increment = isinstance(request, Atomic) and request.kind == AtomicKind.INCREMENT
+        if isinstance(request, Atomic) and request.kind == AtomicKind.COMMAND:
+            sizes = [len(record or b"") for record in self._added_by_commands(request)]
         do_markers_count = table.counted_marker_bytes > 0
         held_records = table.peek_many(request.keys)
         growth = 0
-        for key, body, held in zip(request.keys, request.bodies, held_records, strict=False):
-            record_bytes = head_bytes + len(body)
+        for key, record_bytes, held in zip(request.keys, sizes, held_records, strict=False):
+            if not record_bytes or (is_increment and has_value(held)):
+                continue
             if held is not None and (has_value(held) or do_markers_count):  # already counted
-                # A short value grows little by an increment or a short command, such as DEL.
-                is_short_command = kind == AtomicKind.COMMAND and len(body) <= SHORT_BYTES_MAX
-                if kind != AtomicKind.INCREMENT and not (is_short_command and is_short(held)):
-                    growth += record_bytes - len(held)
+                growth += record_bytes - len(held)
             elif self._routes.of_key(key).local:
                 growth += RECORD_OVERHEAD_BYTES + len(key) + record_bytes
         return growth

@@ -162,6 +162,7 @@ class Coordinator:
         self.output: Final = parts.output
         self.acceptor: Final = parts.acceptor
         self.pusher: Final = parts.pusher
+        self.protected_room: Final = parts.intake.protected_room
         self.boot_gossip: Final = BootGossip(
             settings, parts.time, clock, parts.routes, parts.counters, self.learn_boot, on_fenced
         )

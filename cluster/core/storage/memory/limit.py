@@ -3,13 +3,11 @@
 There are two limits. Up to `bytes_max` (`--memory-max`), every write is accepted. A node that
 evicts frees memory before reaching it (`eviction`), and queues client writes meanwhile (`backlog`).
 A node that may not evict refuses client writes that would exceed it. Up to `hard_max`, which is 10
-% higher, repairs, hints, transfers, expiries and deletes are still accepted, so that replicas stay
-equal. Beyond that, every write that needs more memory is refused, whatever its origin. A write that
-needs no more memory is always accepted, such as a delete or overwrite of a stored record, or a
-resend of one that was already merged.
-
-Counters and locks are never evicted (`storage.protection`). A node that evicts therefore refuses
-new ones once they take `protected_max`, so that it always has room to cache other values.
+% higher, repairs, hints, transfers and expiries are still accepted, so that replicas stay equal. So
+are deletes, and atomic writes that add no data, such as an increment or the removal of a member.
+Beyond that, every write that needs more memory is refused, whatever its origin. A write that needs
+no more memory is always accepted, such as a delete or overwrite of a stored record, or a resend of
+one that was already merged.
 
 Usage is measured by `RecordTable.held_bytes`: keys, records and a fixed overhead per record. The
 process's other memory does not count. Allocator fragmentation counts only for client writes, and
@@ -33,12 +31,14 @@ from typing import Final
 
 from cluster.core.messages.operations import Origin
 from cluster.core.reserved_keys import PREFIX, ROOM_PREFIX
+from cluster.core.storage.clock import is_ballot
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.formerly_evicting_table import FormerlyEvictingTable
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.memory.sizing import wasted_bytes
 from cluster.core.storage.memory.watermarks import SLOTS_MAX
-from cluster.core.storage.record import FLAGS_AT, TOMBSTONE
+from cluster.core.storage.protection import adds_data
+from cluster.core.storage.record import EXPIRES, KEPT, VALUE_AT, has_value, is_tombstone
 from cluster.core.storage.sealing import is_seal
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
 from cluster.core.telemetry.metrics import Counter
@@ -53,9 +53,6 @@ BEGINS_PERMILLE: Final = 975
 HIGH_PERMILLE: Final = 1050
 """`high_max` in permille of `bytes_max`."""
 
-PROTECTED_PERMILLE: Final = 800
-"""`protected_max` in permille of `bytes_max`."""
-
 BLAMED_SHARE: Final = 10
 """A refusal blames markers if their counted memory exceeds `bytes_max` divided by this."""
 
@@ -69,6 +66,9 @@ COUNTERS_MAX: Final = 1 << 24
 
 COUNTERS_PER_SLOT: Final = 2
 """The number of popularity counters per watermark. Each partition has at least one watermark."""
+
+_RECORD_BYTES_MAX: Final = RECORD_OVERHEAD_BYTES + VALUE_AT[EXPIRES | KEPT]
+"""The memory of a record without its key and value."""
 
 
 class NoRoomError(CoreError):
@@ -146,11 +146,6 @@ class MemoryLimit:
         self.high_max = bytes_max * HIGH_PERMILLE // PERMILLE
         """Replaces `begins_max` for ordinary writes while `is_blocked`."""
 
-    @property
-    def protected_max(self) -> int:
-        """The memory of counters and locks at which a node that evicts refuses new ones."""
-        return (self.bytes_max - self.wasted) * PROTECTED_PERMILLE // PERMILLE
-
     def count_waste(self, resident_bytes: int) -> None:
         """Update `wasted` from the process's resident memory."""
         self._most_records = max(self._most_records, len(self._table))
@@ -193,6 +188,11 @@ class MemoryLimit:
         """Bytes to free so that the records and the waiting ordinary writes fit in `high_max`."""
         return max(self.taken_bytes + self.wanted - self.wanted_by_registers - self.high_max, 0)
 
+    def surely_fits(self, size_bytes: int) -> bool:
+        """Whether there is room for a new record whose key and value have this size."""
+        limit = self.hard_max if self.evicts else self.bytes_max - self.wasted
+        return self._table.held_bytes + _RECORD_BYTES_MAX + size_bytes <= limit
+
     def has_room_for(self, keys: Sequence[bytes], records: Sequence[bytes], origin: int) -> bool:
         """Whether these records may be merged into the table. The answer applies to all of them.
 
@@ -219,9 +219,7 @@ class MemoryLimit:
         if self.evicts and origin == Origin.CLIENT:
             self.kept_for_resend = max(self.kept_for_resend, min(growth_max, self.begins_max // 2))
         if limit < self.hard_max and table.held_bytes + grows <= self.hard_max:
-            # A client's deletes and seals may use the memory up to `hard_max`.
-            ends = (record[FLAGS_AT] & TOMBSTONE or is_seal(record) for record in records)
-            return all(ends) or self._refuse()
+            return all(map(_adds_no_data, table.peek_many(keys), records)) or self._refuse()
         return self._refuse()
 
     def has_room_for_needed(self, keys: Sequence[bytes], records: Sequence[bytes]) -> bool:
@@ -265,15 +263,6 @@ class MemoryLimit:
         self.refusals.value += 1
         return False
 
-    def refuse_protected(self) -> str:
-        """Count the refusal of a new counter or lock, and return the message for it."""
-        self._refuse()
-        return (
-            "no memory for another counter or lock (incr, add, SET NX): they are never evicted, "
-            f"and may take {self.protected_max:,} of {self.bytes_max:,} bytes; delete some, give "
-            "them shorter TTLs, store cached values with set, or raise --memory-max"
-        )
-
     def why_full(self, grows: int = 0) -> str:
         """Return the message for a refused write. The caller prefixes the node's name.
 
@@ -302,6 +291,13 @@ class MemoryLimit:
                 "once, or hold fewer counters and locks, which are not evicted"
             )
         return f"{full} and eviction is off: delete keys, raise --memory-max, or set --eviction lfu"
+
+
+def _adds_no_data(held: bytes | None, record: bytes) -> bool:
+    """Whether a client's record may use the memory up to `hard_max`."""
+    if not has_value(record):
+        return is_tombstone(record) or is_seal(record)
+    return is_ballot(record) and not adds_data(held, record)
 
 
 def make_table(

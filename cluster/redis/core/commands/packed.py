@@ -16,7 +16,6 @@ empty collection does not exist: its key is deleted. `interface` explains their 
 import random
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from itertools import compress, repeat
 from math import isnan
 from operator import eq, itemgetter
@@ -25,6 +24,7 @@ from typing import Any, Final, Self, TypeAlias
 
 import msgpack
 
+from cluster.core.storage.members import member_count
 from cluster.core.storage.record import MSGPACK
 from cluster.core.types import CoreError
 
@@ -238,12 +238,10 @@ def items_in(body: bytes) -> int:
     Raises:
         NoCollectionError: the value is neither.
     """
-    if body[0] == MSGPACK:
-        for read in (msgpack.Unpacker.read_map_header, msgpack.Unpacker.read_array_header):
-            with suppress(ValueError, msgpack.OutOfData):
-                # The header follows the encoding byte, and has at most five bytes.
-                return int(read(_reader(memoryview(body)[1:6])))
-    raise NoCollectionError("it is neither a list nor a dict")
+    count = member_count(body)
+    if count is None:
+        raise NoCollectionError("it is neither a list nor a dict")
+    return count
 
 
 def _reader(data: memoryview) -> msgpack.Unpacker:

@@ -22,7 +22,7 @@ from typing import Any, Final
 
 import trio
 
-from cluster.core.storage.clock import STAMP_BYTES, is_ballot, lock_stamp, no_lock_stamp
+from cluster.core.storage.clock import STAMP_BYTES, is_ballot, step_stamp
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.record import as_seen
 from cluster.core.telemetry.metrics import Registry
@@ -195,4 +195,5 @@ class LocalReads:
 
 def _is_mark(stamp: Any, record: bytes) -> bool:
     """Whether a write's stamp is the marked form of a record's ballot; see `storage.protection`."""
-    return is_ballot(record) and stamp in (lock_stamp(record), no_lock_stamp(record))
+    is_stamp = type(stamp) is bytes and len(stamp) == STAMP_BYTES
+    return is_stamp and is_ballot(record) and record.startswith(step_stamp(stamp))

@@ -5,9 +5,9 @@ from unittest.mock import patch
 
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.methods import lock_line
-from cluster.core.replicator.eviction import victims
+from cluster.core.replicator.eviction import spared
 from cluster.core.replicator.eviction.registers import RegisterEvictions
-from cluster.core.replicator.paxos import atomic
+from cluster.core.replicator.paxos import atomic, protected_room
 from cluster.core.ring_automation.absence import AbsenceWatch
 from cluster.core.storage import record as rec
 from cluster.core.storage import table as record_table
@@ -51,23 +51,29 @@ def locks_of_redis_clients_are_values():
     return patch.object(register_steps, "takes_lock", lambda *_: False)
 
 
+@contextmanager
 def counters_are_values():
-    """An increment does not protect its key, as in 0.9.0."""
+    """An increment does not protect its key, and numbers are not spared, as in 0.9.0."""
     marked = atomic._marked
 
     def unless_increment(step, held, after, wall_ms):
         if step.act is atomic.Act.INCREMENT:
-            return atomic.protection.marked(after, protect=False)
+            return atomic.protection.marked(after, atomic.Purpose.CACHED)
         return marked(step, held, after, wall_ms)
 
-    return patch.object(atomic, "_marked", unless_increment)
+    with (
+        patch.object(atomic, "_marked", unless_increment),
+        patch.object(spared, "is_number", lambda _: False),
+    ):
+        yield
 
 
 @contextmanager
 def a_flood_of_locks_is_evicted():
     """Locks are evicted rather than refused, as in 0.9.0."""
     with (
-        patch.object(victims, "must_keep", lambda *_: False),
+        patch.object(spared, "must_keep", lambda *_: False),
+        patch.object(protected_room, "must_keep", lambda *_: False),
         patch.object(record_table, "must_keep", lambda *_: False),
     ):
         yield

@@ -10,7 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.core.messages.operations import Delete, FailureCode, Refused, Write, WriteReply
+from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.eviction.evictor import PATIENCE_MS, deciding_owner
+from cluster.core.replicator.eviction.spared import SparedGroups
 from cluster.core.replicator.eviction.victims import VictimSampler, eviction_marker
 from cluster.core.ring.decisions import begin
 from cluster.core.ring.ring import RingView
@@ -18,7 +20,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import EVICTED_ABOVE, above, ballot, hlc_of, stamp
 from cluster.core.storage.memory.limit import MemoryLimit, make_memory_limit, make_table
 from cluster.core.storage.memory.popularity import SAMPLED
-from cluster.core.storage.protection import marked
+from cluster.core.storage.protection import Purpose, marked
 from cluster.core.storage.record import check, make
 from cluster.core.types import COUNTER_BITS, Level
 from tests.core.replicator.replication.coordination import CLIENT, Cluster, view_of
@@ -29,6 +31,13 @@ LIMIT = 40_000
 
 def record(hlc, boot=1, expiry_ms=0, value=b"v"):
     return make(stamp(hlc, boot), b"\x01" + value, expiry_ms)
+
+
+def sampler_of(table):
+    spared = SparedGroups(BatchTime(), table, lambda *_: True)
+    spared.refresh()
+    rng = random.Random(1)
+    return VictimSampler(table, table.popularity, rng, spared.may_evict, lambda *_: True, ())
 
 
 # --------------------------------------------------------------------------- one record
@@ -100,7 +109,7 @@ def test_only_what_has_a_value_is_drawn():
     table.apply_many(live, [record(1)] * 50)
     table.apply_many([b"dead"], [rec.tombstone(stamp(1, 1))])
     table.apply_many([b"gone"], [rec.expiry_marker(record(1, expiry_ms=5))])
-    draw = VictimSampler(table, table.popularity, random.Random(1), lambda *_: True, ())
+    draw = sampler_of(table)
     found = draw.some(range(256), 1000)
     assert set(found) <= set(live)
     assert found
@@ -111,12 +120,13 @@ def test_only_what_has_a_value_is_drawn():
 def test_unread_locks_do_not_make_every_value_popular():
     table = make_table(8, 1 << 20, evicts=True)
     locks = [b"lock %d" % number for number in range(400)]
-    table.apply_many(locks, [marked(make(ballot(1, 1), b"\x01holder", 0), protect=True)] * 400)
+    lock = marked(make(ballot(2, 1), b"\x01holder"), Purpose.PROTECTED)
+    table.apply_many(locks, [rec.rewritten_as(lock, ballot(2, 1))] * 400)
     cold, hot = ([b"%b %d" % (name, number) for number in range(50)] for name in (b"cold", b"hot"))
     table.apply_many(cold + hot, [record(1)] * 100)
     for key in cold + hot * 5:
         table.popularity.note([key] * SAMPLED)
-    sampler = VictimSampler(table, table.popularity, random.Random(1), lambda *_: True, ())
+    sampler = sampler_of(table)
     victims = dict(sampler.victims(range(8), 4, NOW_MS, popular_bytes_max=0))
     assert len(victims) == 4
     assert victims.keys() <= set(cold)
@@ -460,7 +470,7 @@ def test_a_draw_finds_all_values_of_a_table_whose_partitions_are_mostly_empty():
     table = make_table(1024, 1 << 20, evicts=True)
     keys = [b"key %d" % number for number in range(30)]
     table.apply_many(keys, [record(1)] * len(keys))
-    draw = VictimSampler(table, table.popularity, random.Random(1), lambda *_: True, ())
+    draw = sampler_of(table)
     assert draw.some(range(1024), 128).keys() == set(keys)
 
 

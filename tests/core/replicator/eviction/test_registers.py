@@ -6,7 +6,7 @@ from itertools import count
 
 import pytest
 
-from cluster.core.messages.operations import NO_LOCK, Atomic, AtomicKind
+from cluster.core.messages.operations import CACHED, PROTECTED, Atomic, AtomicKind
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.eviction.registers import MARKER_BYTES, UNDER_WAY_MAX
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, execute_steps
@@ -64,7 +64,7 @@ class FullCluster(Cluster):
         """Create evictable registers that hold the text "1", so that they can become counters."""
         for start in range(0, len(numbers), 20):
             keys = [b"numeral %d" % number for number in numbers[start : start + 20]]
-            self.atomic(name, AtomicKind.ADD, keys, b"\x021", condition=NO_LOCK, **options)
+            self.atomic(name, AtomicKind.ADD, keys, b"\x021", condition=CACHED, **options)
             self.run(0.01)
 
     def step(self):
@@ -92,7 +92,7 @@ class FullCluster(Cluster):
         return sum(each.evicted for each in self.evictors.values())
 
 
-FITS = LIMIT * 9 // 10 // (128 + len(b"numeral 100") + 19)
+FITS = LIMIT * 9 // 10 // (128 + len(b"numeral 100") + 35)
 """As many small registers as fill nine tenths of the limit."""
 
 
@@ -176,7 +176,8 @@ def test_without_a_majority_only_ordinary_records_end():
 
 def add(cluster, keys, body, ttl_ms):
     for start in range(0, len(keys), 20):
-        cluster.atomic("n1", AtomicKind.ADD, keys[start : start + 20], body, ttl_ms=ttl_ms)
+        some = keys[start : start + 20]
+        cluster.atomic("n1", AtomicKind.ADD, some, body, ttl_ms=ttl_ms, condition=PROTECTED)
         cluster.run(0.01)
 
 

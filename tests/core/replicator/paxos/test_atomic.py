@@ -6,11 +6,11 @@ expected body, or a zero byte and the expected stamp; if it is empty, any value 
 
 import pytest
 
-from cluster.core.messages.operations import NO_LOCK
+from cluster.core.messages.operations import CACHED
 from cluster.core.replicator.common.request import ATOMIC, PendingRequest, RequestStage
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, below, execute_steps
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import ballot, lock_stamp, stamp
+from cluster.core.storage.clock import ballot, cached_stamp, protected_stamp, stamp
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN, body_of_integer, integer_of_body
 from cluster.core.types import Level
 
@@ -44,6 +44,11 @@ def execute(act, held, *args, **kwargs):
     return record, result
 
 
+def cached(at, body, expiry_ms=0):
+    """Return the record of a short value that a step has written as cached data."""
+    return rec.rewritten_as(rec.make(cached_stamp(at), body, expiry_ms), at)
+
+
 def written_by(act, held, *args, **kwargs):
     record, _ = execute(act, held, *args, **kwargs)
     return record
@@ -59,14 +64,14 @@ def test_get_changes_nothing(held):
 @pytest.mark.parametrize("held", [VALUE, *ABSENT])
 def test_set_and_delete_always_write(held):
     record, _ = execute(Act.SET, held, b"\x02w", ttl_ms=TTL_MS)
-    assert record == rec.make(BALLOT, b"\x02w", WALL_MS + TTL_MS)
+    assert record == cached(BALLOT, b"\x02w", WALL_MS + TTL_MS)
     assert written_by(Act.DELETE, held) == rec.tombstone(BALLOT)
 
 
 @pytest.mark.parametrize("held", ABSENT)
 def test_where_nothing_is(held):
     """On an absent key, add and increment write, and the steps that need a value do not."""
-    assert written_by(Act.ADD, held, b"\x01w", NO_LOCK) == rec.make(BALLOT, b"\x01w")
+    assert written_by(Act.ADD, held, b"\x01w", CACHED) == cached(BALLOT, b"\x01w")
     record, _ = execute(Act.INCREMENT, held, body_of_integer(5), ttl_ms=TTL_MS)
     assert (rec.body_of(record), rec.expiry_of(record)) == (body_of_integer(5), WALL_MS + TTL_MS)
     for act in (Act.REPLACE, Act.REMOVE, Act.TOUCH, Act.EXPIRE):
@@ -103,7 +108,7 @@ def test_add_leaves_what_is_there():
 def test_conditions(condition, is_met):
     """Replace and remove write only if the held value meets their condition."""
     assert written_by(Act.REPLACE, VALUE, b"\x01w", condition) == (
-        rec.make(BALLOT, b"\x01w") if is_met else None
+        cached(BALLOT, b"\x01w") if is_met else None
     )
     assert written_by(Act.REMOVE, VALUE, condition=condition) == (
         rec.tombstone(BALLOT) if is_met else None
@@ -114,7 +119,7 @@ def test_the_stamp_of_a_value_outlives_what_only_keeps_it():
     kept = rec.rewritten_as(VALUE, BALLOT)
     higher = ballot(1 << 41, 7)
     record, _ = execute_steps([step(Act.REPLACE, b"\x01w", b"\0" + OLD)], kept, higher, WALL_MS)
-    assert record == rec.make(higher, b"\x01w")
+    assert record == cached(higher, b"\x01w")
 
 
 def test_touch_gives_no_end_to_what_has_none():
@@ -177,9 +182,11 @@ def test_steps_that_are_taken_together_see_each_other_and_have_stamps_of_their_o
     sums = [integer_of_body(rec.body_of(result.record)) for _, result in results]
     assert sums == [1, 2, 3, 3]
     assert [result.stamp for _, result in results] == [
-        *(lock_stamp(below(BALLOT, later)) for later in (3, 2, 1)),
+        *(protected_stamp(below(BALLOT, later)) for later in (3, 2, 1)),
         b"",
     ]
     assert rec.stamp_of(record) == BALLOT
-    assert rec.value_stamp_of(record) == lock_stamp(below(BALLOT, 1)), "the last writer's stamp"
+    assert rec.value_stamp_of(record) == protected_stamp(below(BALLOT, 1)), (
+        "the last writer's stamp"
+    )
     rec.check(record, 1000)

@@ -1,17 +1,19 @@
 """Which steps write a counter or a lock, and how its record tells that."""
 
+import pickle
 from itertools import pairwise
 
+import msgpack
 import pytest
 
-from cluster.core.messages.operations import NO_LOCK, PROTECT
+from cluster.core.messages.operations import CACHED, PROTECTED, RESTORED, RESTORED_OVER, UNDECLARED
 from cluster.core.replicator.paxos.acceptor import STRIDE
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, execute_steps
 from cluster.core.storage import claims
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, boot_of, hlc_of, stamp
 from cluster.core.storage.integers import body_of_integer
-from cluster.core.storage.protection import is_protected, must_keep
+from cluster.core.storage.protection import Purpose, adds_data, is_protected, purpose_of
 from cluster.core.storage.table import RecordTable
 from cluster.core.types import COUNTER_BITS
 from cluster.redis.core.commands.calls import body_of_calls, version_of
@@ -36,8 +38,13 @@ def record_after(held, *steps):
     return held
 
 
-def add(body, condition=b""):
-    return step(Act.ADD, body, condition, TTL_MS)
+def add(body, condition=PROTECTED, ttl_ms=TTL_MS):
+    return step(Act.ADD, body, condition, ttl_ms)
+
+
+def of_release_0_10(body):
+    """Return a record with the mark that this release gave to all counters and locks."""
+    return rec.make(OLD[:8] + b"\x80" + OLD[9:], body, END_MS)
 
 
 def command(*lines, version=None):
@@ -54,7 +61,7 @@ def test_the_operation_decides_whether_a_value_is_a_lock_and_its_shape_does_not(
     for value in (
         record_after(CLAIM, loaded),
         record_after(CLAIM, loaded, step(Act.REPLACE, body, ttl_ms=TTL_MS)),
-        record_after(None, add(body, NO_LOCK)),
+        record_after(None, add(body, CACHED)),
         record_after(None, step(Act.SET, body, ttl_ms=TTL_MS)),
         record_after(None, step(Act.SET, body), step(Act.EXPIRE, ttl_ms=TTL_MS)),
         record_after(
@@ -71,15 +78,29 @@ def test_a_loaded_text_of_16_hexadecimal_digits_is_no_lease():
 
 
 @pytest.mark.parametrize(("size", "is_lock"), [(128, True), (129, False)])
-def test_a_lock_has_a_short_value(size, is_lock):
-    assert is_protected(record_after(None, add(b"\x01" + bytes(size)))) == is_lock
+def test_only_an_undeclared_lock_needs_a_short_value(size, is_lock):
+    body = b"\x01" + bytes(size)
+    assert is_protected(record_after(None, add(body, UNDECLARED))) == is_lock
+    assert is_protected(record_after(None, add(body, PROTECTED, ttl_ms=0)))
 
 
-def test_a_lock_is_protected_with_or_without_an_expiry():
-    taken = record_after(None, command("setnx token"))
-    assert is_protected(taken)
-    assert is_protected(record_after(taken, command("expire 10")))
-    assert is_protected(record_after(taken, command("expire 10"), command("persist")))
+@pytest.mark.parametrize("taking", ["setnx token", "set token nx ex 600"])
+def test_a_lasting_conditional_write_stays_undeclared_until_it_is_incremented(taking):
+    taken = record_after(None, command(taking))
+    for change in ("expire 900", "set other xx", "set 5"):
+        assert purpose_of(record_after(taken, command(change))) is Purpose.UNDECLARED
+    assert is_protected(record_after(taken, command("set 5"), command("incr")))
+    assert purpose_of(record_after(taken, command("set " + "p" * 129))) is Purpose.CACHED
+
+
+def test_a_lock_stays_protected_when_it_is_extended():
+    taken = record_after(None, command("set token nx ex 5"))
+    assert is_protected(record_after(taken, command("expire 900"), command("persist")))
+
+
+def test_a_lock_that_is_taken_in_the_same_step_as_a_delete_is_protected():
+    held = record_after(None, command("set page"))
+    assert is_protected(record_after(held, command("del", "set token nx ex 5")))
 
 
 @pytest.mark.parametrize(
@@ -90,7 +111,10 @@ def test_a_lock_is_protected_with_or_without_an_expiry():
         (command("set token px 5000", version=version_of(None, WALL_MS)), True),
         (command("set token px 5000", version=b""), False),
         (command("set nx px 5000"), False),
-        (command("hset tokens 5", version=version_of(None, WALL_MS)), True),
+        (command("hset tokens 5", "expire 5", version=version_of(None, WALL_MS)), True),
+        (command("set token nx ex 59"), True),
+        (command("set token nx ex 60"), False),
+        (command("setnx token"), False),
         (command("set " + "p" * 129 + " nx"), False),
         (command("set " + "p" * 129, "incr"), False),
         (command("incr", "expire 5"), True),
@@ -105,7 +129,7 @@ def test_a_lock_is_protected_with_or_without_an_expiry():
         (command("hset field token", "expire 5"), False),
     ],
 )
-def test_redis_commands_protect_what_they_increment_or_write_only_if_absent(taking, is_lock):
+def test_redis_commands_protect_increments_and_brief_conditional_writes(taking, is_lock):
     assert is_protected(record_after(None, taking)) == is_lock
 
 
@@ -129,8 +153,7 @@ def test_redis_commands_protect_what_they_increment_or_write_only_if_absent(taki
     ],
 )
 def test_only_a_long_value_ends_the_protection(change, is_lock):
-    of_release_0_4 = rec.make(OLD, b"\x011", END_MS)
-    for held in (record_after(None, add(b"\x011")), of_release_0_4):
+    for held in (record_after(None, add(b"\x011")), of_release_0_10(b"\x011")):
         assert is_protected(record_after(held, change)) == is_lock
 
 
@@ -142,37 +165,71 @@ def test_a_counter_is_protected_from_its_first_increment_until_it_is_deleted():
     assert not is_protected(record_after(counter, step(Act.DELETE), zero))
 
 
-def test_a_django_session_is_evictable_but_a_lock_on_it_is_not():
-    session, added = b":1:django.contrib.sessions.cache" + b"a" * 32, record_after(None, add(TOKEN))
-    assert not must_keep(session, added)
-    assert must_keep(session + b":busy", added)
-
-
 def test_a_long_hash_of_counters_stays_protected():
     held = record_after(None, command("hincrby views 1"), command("hset text " + "p" * 200))
     assert is_protected(record_after(held, step(Act.EXPIRE, ttl_ms=TTL_MS)))
-    imported = add(rec.body_of(held), PROTECT)
-    assert is_protected(record_after(None, imported))
-    assert is_protected(record_after(None, step(Act.SET, rec.body_of(held)), imported))
+    assert is_protected(record_after(None, add(rec.body_of(held), RESTORED)))
+
+
+def test_an_import_replaces_and_protects_a_value_in_one_step():
+    held = record_after(None, step(Act.SET, b"\x01old"))
+    assert execute_steps([add(TOKEN, RESTORED)], held, ballot(END_MS, 1), WALL_MS)[0] is None
+    after = record_after(held, add(TOKEN, RESTORED_OVER))
+    assert (rec.body_of(after), rec.expiry_of(after), is_protected(after)) == (TOKEN, END_MS, True)
+
+
+@pytest.mark.parametrize(
+    ("first", "then", "does_add"),
+    [
+        ("set 9", "incrby 1000000000", False),
+        ("set 9", "incrbyfloat 0.123456789", False),
+        ("hset views 9", "hincrby views 1", False),
+        ("hincrby views 9", "hincrby v 1", True),
+        ("zincrby 1 a", "zincrby 1 b", True),
+        ("hset a 1 b 2", "hdel a", False),
+        ("set a", "append b", True),
+        ("set a", "expire 5", False),
+    ],
+)
+def test_digits_are_not_data_but_members_are(first, then, does_add):
+    held = record_after(None, command(first))
+    assert adds_data(held, record_after(held, command(then))) == does_add
 
 
 @pytest.mark.parametrize("body", SHAPES)
-@pytest.mark.parametrize("condition", [b"", NO_LOCK])
+@pytest.mark.parametrize("condition", [PROTECTED, CACHED])
 def test_the_note_outlives_a_rewrite_under_another_ballot(body, condition):
     """A rewrite keeps whether the value is a lock, and which boot wrote it."""
     record = rec.rewritten_as(
         record_after(None, add(body, condition)), ballot(END_MS << COUNTER_BITS, 9)
     )
-    assert is_protected(record) == (not condition)
+    assert is_protected(record) == (condition == PROTECTED)
     assert boot_of(rec.value_stamp_of(record)) == BOOT
 
 
 @pytest.mark.parametrize(
     ("body", "is_lock"),
-    [(TOKEN, True), (rec.lease_body(1), True), (body_of_integer(7), True), (b"\x02page", False)],
+    [(TOKEN, False), (rec.lease_body(1), True), (body_of_integer(7), True), (b"\x02page", False)],
 )
-def test_unmarked_locks_and_counters_of_earlier_releases_are_protected(body, is_lock):
+def test_unmarked_leases_and_counters_of_earlier_releases_are_protected(body, is_lock):
     assert is_protected(rec.make(OLD, body, END_MS)) == is_lock
+
+
+@pytest.mark.parametrize(
+    ("body", "purpose"),
+    [
+        (b"\x01" + pickle.dumps({}), Purpose.UNDECLARED),
+        (b"\x02worker 1", Purpose.PROTECTED),
+        (b"\x0141", Purpose.PROTECTED),
+        (b"\x01-0.5", Purpose.PROTECTED),
+        (b"\x01" + bytes(200), Purpose.PROTECTED),
+        (b"\x01" + rec.FIXED_LEASE_PREFIX + b"id", Purpose.PROTECTED),
+        (body_of_integer(7), Purpose.PROTECTED),
+        (b"\x03" + msgpack.packb({b"views": b"1"}), Purpose.PROTECTED),
+    ],
+)
+def test_counters_of_release_0_10_stay_protected_and_its_sessions_do_not(body, purpose):
+    assert purpose_of(of_release_0_10(body)) is purpose
 
 
 def test_the_stamps_of_a_full_batch_rise_above_the_held_record():
@@ -206,7 +263,7 @@ def test_a_table_counts_the_values_that_may_go_before_locks():
 @pytest.mark.parametrize("is_restored", [False, True])
 @pytest.mark.parametrize("ending", ["del", "set " + "p" * 129, "expire 1", "remove", "drop"])
 def test_a_table_counts_locks_without_an_expiry_until_they_end(is_restored, ending):
-    table, lock = RecordTable(1), record_after(None, command("set token nx"))
+    table, lock = RecordTable(1), record_after(None, add(TOKEN, ttl_ms=0))
     keys = [b"%02d" % number for number in range(40)]
     if is_restored:
         table.restore(0, dict.fromkeys(keys, lock))
