@@ -114,7 +114,10 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
         *_PREFIX,
         Parameter("first_database", "only the keys of database 0 of the Redis port", "boolean"),
     ),
-    "databases": (Parameter("check", "look for lost pages", "boolean"),),
+    "databases": (
+        Parameter("check", "look for lost pages", "boolean"),
+        Parameter("find", "look for these keys: in base64, separated by commas"),
+    ),
     "ordered_export": (_DATABASE, _CURSOR, *_PREFIX, Parameter("export", "from the previous page")),
     "ordered_import": (
         _DATABASE,

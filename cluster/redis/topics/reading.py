@@ -4,13 +4,14 @@ They read the register and the pages, and so leave the leader alone. An export t
 This node remembers its commit meanwhile, and has the leader keep the pages of that commit.
 """
 
+import base64
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 import attrs
 import trio
 
-from cluster.core.identity.identity import Identity
+from cluster.core.identity.identity import Identity, Scope
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.reserved_keys import DATABASES
 from cluster.errors import ClusterError, InternalError, InvalidValue, Unavailable
@@ -87,27 +88,36 @@ class OrderedTopics:
 
         `expires` counts those that expire, and `avg_ttl_ms` is an estimate. One that cannot be read
         has only an `error`, and `is_damaged` if it has lost pages. With `check`, some pages are
-        looked for.
+        looked for. With `find`, `found` is the index of the first of those keys that it has.
         """
         checks, used = given.flag("check"), await self.used(timeout_s)
+        keys = _keys_to_find(given)
         rows: dict[int, dict[str, Any]] = {}
 
         async def read(database: int) -> None:
-            rows[database] = await self._database(database, timeout_s, checks=checks)
+            is_seen = seen_by(given.asker, database, b"")
+            seen = {index: key for index, key in enumerate(keys) if is_seen(key)}
+            rows[database] = await self._database(database, seen, timeout_s, checks=checks)
 
         async with trio.open_nursery() as nursery:
             for database in used:
                 nursery.start_soon(read, database)
         return {"node": self._node.node_id, "databases": [rows[each] for each in used]}
 
-    async def _database(self, database: int, timeout_s: float, *, checks: bool) -> dict[str, Any]:
+    async def _database(
+        self, database: int, wanted: Mapping[int, bytes], timeout_s: float, *, checks: bool
+    ) -> dict[str, Any]:
         def read(snapshot: Snapshot) -> Loading[dict[str, Any]]:
             if checks:
                 yield from snapshot.verify(CHECKED_MAX)
             keys = yield from snapshot.count()
             expires, mean_ms = yield from snapshot.expiries()
             leader = snapshot.head.leader
-            return {"leader": leader, "keys": keys, "expires": expires, "avg_ttl_ms": mean_ms}
+            row = {"leader": leader, "keys": keys, "expires": expires, "avg_ttl_ms": mean_ms}
+            for index, key in wanted.items():
+                if (yield from snapshot.first_piece(key, 0)):
+                    return row | {"found": index}
+            return row
 
         try:
             return {"database": database, **await self.at_last_commit(database, read, timeout_s)}
@@ -199,6 +209,16 @@ class OrderedTopics:
                 raise _PageGoneError(ids[0])
             for page_id, data in pages.items():
                 cache.load(page_id, data)
+
+
+def _keys_to_find(given: Arguments) -> list[bytes]:
+    if not given.has("find"):
+        return []
+    given.check_keys((), [Scope.READ])
+    try:
+        return [base64.b64decode(each, validate=True) for each in given.text("find").split(",")]
+    except ValueError:
+        raise InvalidValue(f"{given.topic}: find is not valid base64") from None
 
 
 def cursor_in(text: str) -> bytes:
