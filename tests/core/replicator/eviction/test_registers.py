@@ -189,7 +189,7 @@ def test_counters_and_locks_never_end(token):
     counters = [b"visits %d" % number for number in range(20)]
     add(cluster, locks, token, 600_000)
     cluster.atomic("n1", AtomicKind.INCREMENT, counters, body_of_integer(1))
-    cluster.fill(range(FITS - 110), ttl_ms=30_000)
+    cluster.fill(range(FITS - 90), ttl_ms=30_000)
     cluster.make_room()
     assert cluster.evicted > 0
     assert {*locks, *counters} <= cluster.live().keys()

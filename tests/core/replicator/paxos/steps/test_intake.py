@@ -68,7 +68,7 @@ def test_a_write_that_an_owner_may_hold_is_not_refused_as_not_done(tried, outcom
 def test_a_key_without_room_waits_for_it_while_the_others_go_on():
     entrance = Entrance()
     entrance.replicas.memory_limit = SimpleNamespace(
-        evicts=False, has_room_for=lambda keys, *_: keys == [b"fits"]
+        evicts=False, surely_fits=lambda _: False, has_room_for=lambda keys, *_: keys == [b"fits"]
     )
     request = entrance.write(b"fits", b"waits")
     assert list(entrance.queues.by_key) == [b"fits"]
