@@ -396,8 +396,8 @@ class Cache(BaseCache):
     ) -> "DjangoLock":
         """Return a lock with the methods of redis-py's `Lock`. It never ignores errors.
 
-        Without a `timeout`, the lock is renewed until it is released, and expires within 10 s if
-        its process ends. `acquire(token=...)` is not renewed: it outlives the process.
+        Without a `timeout`, the lock is held while its process is connected, and expires 10 s after
+        the process ends. `acquire(token=...)` is not renewed: it outlives the process.
 
         Args:
             key: the cache key that holds the lock.

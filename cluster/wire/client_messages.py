@@ -12,6 +12,7 @@ import attrs
 
 from cluster.core.messages import operations as op
 from cluster.core.messages.invalidations import Changed, Follow
+from cluster.core.messages.leases import KeepLease
 from cluster.wire.control import ControlReply, ControlRequest
 from cluster.wire.handshake import Challenge, Hello, Proof, Reject, Welcome
 
@@ -113,6 +114,7 @@ CLIENT_MESSAGES: Final[Mapping[int, type[Any]]] = MappingProxyType(
         30: op.PollReply,
         31: RingRequest,
         32: RingState,
+        38: KeepLease,
         41: ControlRequest,
         42: ControlReply,
         51: Hello,

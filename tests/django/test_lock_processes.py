@@ -11,7 +11,7 @@ pytest.importorskip("django")
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")]
 
 BACKEND = """
-import os, sys, time
+import ctypes, os, sys, time
 from cluster.client import django
 from cluster.client.adapters import django_lock
 
@@ -44,7 +44,8 @@ from gevent import monkey
 monkey.patch_all()
 {BACKEND}
 with cache.lock("job") as lock:
-    time.sleep(2.5)
+    time.sleep(0.7)
+    ctypes.PyDLL(None).sleep(3)  # holds the GIL, and blocks all greenlets
     assert lock.owned()
 assert not lock.locked()
 """

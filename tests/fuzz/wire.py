@@ -9,6 +9,7 @@ import msgpack
 
 from cluster.core.identity.proofs import key_of
 from cluster.core.messages.invalidations import Follow
+from cluster.core.messages.leases import KeepLease
 from cluster.core.messages.operations import (
     CallReport,
     ClientRequest,
@@ -53,7 +54,7 @@ HANDSHAKE = (Hello, Welcome, Reject, Challenge, Proof)
 REQUESTS = (
     *ClientRequest.__args__, *DirectRequest.__args__, Settled, Inquiry, Follow, RingRequest,
     ControlRequest,
-    CallReport,
+    CallReport, KeepLease,
 )  # fmt: skip
 """Messages of clients."""
 AMONG_NODES = (

@@ -86,7 +86,7 @@ def test_tags_and_fields_are_part_of_the_protocol():
         21: "ReplicaWrite", 22: "ReplicaWriteReply", 23: "ReplicaRead", 24: "ReplicaReadReply",
         25: "RegisterPrepare", 26: "RegisterPromise", 27: "RegisterAccept",
         28: "RegisterAccepted",
-        31: "RingRequest", 32: "RingState", 33: "MembersUpdate",
+        38: "KeepLease", 31: "RingRequest", 32: "RingState", 33: "MembersUpdate",
         34: "RingPrepare", 35: "RingPromise", 36: "RingAccept", 37: "RingAccepted",
         41: "ControlRequest", 42: "ControlReply",
         51: "Hello", 52: "Welcome", 53: "Reject", 54: "ProtocolFailure", 55: "Challenge",

@@ -215,7 +215,7 @@ class DjangoLock:
         if not is_owned:
             text = (
                 "the lock is not held with this token: it has expired, or was released or deleted. "
-                "If it must outlive a process that stalls or ends, give it a `timeout`"
+                "If it must outlive its process or an outage, give it a `timeout`"
             )
             raise self._error(LockNotOwnedError, text)
 

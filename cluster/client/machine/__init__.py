@@ -13,6 +13,7 @@ Each module imports only those listed below it:
     in_flight                sends, bundles, retries and fails operations
     routing, output          chooses the node to ask; defines the actions for drivers
     heartbeat, near_feed     checks idle connections; handles near cache invalidations
+    kept_leases              asks nodes to renew locks while the process is stalled
     call_log, node_time      picks the calls to report; tracks the nodes' wall clock
     operation, statistics    operations and their requests; counters
     coordinators             chooses a key's coordinator at LINEARIZABLE

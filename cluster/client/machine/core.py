@@ -24,9 +24,10 @@ from cluster.client.machine.in_flight.answers import REPLY_TYPES, Answers
 from cluster.client.machine.in_flight.bundles import BYTES_MAX, FRAME_SHARE
 from cluster.client.machine.in_flight.operations import IN_FLIGHT_MAX, OperationsInFlight
 from cluster.client.machine.in_flight.refusals import RefusedKey
+from cluster.client.machine.kept_leases import tell_keepers
 from cluster.client.machine.links import ClientLink, Links, LinkState, NotAccepted
 from cluster.client.machine.node_time import NodeTime
-from cluster.client.machine.operation import BatchOperation, PollOperation
+from cluster.client.machine.operation import BatchOperation, KeepOperation, PollOperation
 from cluster.client.machine.output import AT_ONCE, Actions, Flush
 from cluster.client.machine.probing import SilenceJudge
 from cluster.client.machine.routing import Router
@@ -34,6 +35,7 @@ from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.client.machine.statistics import Statistics, of_link
 from cluster.core.membership.home import Home
 from cluster.core.messages.invalidations import Changed
+from cluster.core.messages.leases import KeepLease
 from cluster.core.messages.operations import InquiryReply, Refused, Settled
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.types import HASH_BITS, MS_PER_S
@@ -148,6 +150,7 @@ class ClientCore:
         self._header = FrameHeader(clock=0, epoch=0, digest=0)
         """The header for outgoing frames, reused until the clock or the ring changes."""
 
+        self._leases: Final = set[KeepLease]()
         self._polls: Polls | None = None
         """None until a shared near cache polls."""
         self._direct: DirectQuorums | None = None
@@ -252,6 +255,9 @@ class ClientCore:
         if type(operation) is PollOperation:
             self._poll(operation)
             return
+        if type(operation) is KeepOperation:
+            self._keep(operation)
+            return
         if self._direct is not None:
             self._direct.submit(operation)
             return
@@ -265,6 +271,15 @@ class ClientCore:
 
             self._polls = Polls(self._links, self._operations)
         self._polls.submit(operation)
+
+    def _keep(self, operation: KeepOperation) -> None:
+        (self._leases.add if operation.is_wanted else self._leases.discard)(operation.lease)
+        self._tell_keepers()
+        if self._operations.open.admit(operation):
+            self._operations.open.complete_if_ready(operation)
+
+    def _tell_keepers(self) -> None:
+        tell_keepers(self._leases, self._links.up.values(), self._requests.send_now)
 
     def forget(self, operation: BatchOperation) -> None:
         """Drop an operation whose caller has stopped waiting, without reporting its completion."""
@@ -316,6 +331,8 @@ class ClientCore:
         self._update_value_limit()
         if self.feed is not None:
             self.feed.lost(link)
+        if link.leases:
+            self._tell_keepers()
         self._reroute(now)
         if had_node:
             if self._direct is not None:
@@ -383,6 +400,8 @@ class ClientCore:
             if self._direct is not None:
                 self._direct.learn_boot(link.node_id, link.boot)
             self._operations.connected(link, now)
+            if self._leases:
+                self._tell_keepers()
 
     def _adopt_limits(self, link: ClientLink, welcome: Welcome) -> None:
         """Keep values, requests and bundles within the sizes that a node accepts."""
@@ -429,6 +448,8 @@ class ClientCore:
             messages += self._direct.fetch(link, now)
         if self._polls is not None:
             messages += self._polls.fetch(link, now)
+        if link.notes:
+            messages[:0], link.notes = link.notes, []
         if not messages:
             return None
         self._silence.sent(link)

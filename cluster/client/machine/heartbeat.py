@@ -63,8 +63,8 @@ class Heartbeat:
 
 
 def is_forgotten(link: ClientLink, now: float) -> bool:
-    """Whether a connection was idle for so long that it must be replaced."""
-    return _is_quiet(link) and link.heard_at + ASLEEP_S <= now
+    """Whether a connection was idle for so long that it must be replaced, unless locks need it."""
+    return _is_quiet(link) and link.heard_at + ASLEEP_S <= now and not link.leases
 
 
 def _is_quiet(link: ClientLink) -> bool:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 import attrs
 
 from cluster.core.backoff import RetryDelays
+from cluster.core.messages.leases import KeepLease
 from cluster.core.messages.operations import (
     NO_TTL,
     Atomic,
@@ -343,6 +344,14 @@ class PollOperation(BatchOperation):
     """The operation that has sent the requests, if this one only waits for more replies."""
     replies: dict[str, PollReply] = attrs.field(factory=dict)
     """The replies by node id. Later replies are added even after the operation is done."""
+
+
+@attrs.define(eq=False)
+class KeepOperation(BatchOperation):
+    """Starts or stops asking nodes to keep a lease. It has no keys, and waits for no answer."""
+
+    lease: KeepLease
+    is_wanted: bool
 
 
 @attrs.define(eq=False)

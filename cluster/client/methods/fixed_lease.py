@@ -16,21 +16,24 @@ effect. Clients of release 0.9.0 omit that id, or leave it unchanged.
 
 import hashlib
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from math import inf
 from typing import Any, Final, Self
 
 from cluster.client.drivers.time_check import check_time
 from cluster.client.entry import Stamp
+from cluster.client.machine.operation import KeepOperation
 from cluster.client.methods.calls import Calls, cluster_time_s
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.lease import RENEWAL_ANSWER_S, Lease
 from cluster.client.methods.retry_pauses import PASSING, PAUSE_MAX_S, Waiting
-from cluster.client.values import TTL_S_MAX, has_stamp
+from cluster.client.values import TTL_S_MAX, encode_key, has_stamp, ttl_to_ms
+from cluster.core.messages.leases import KeepLease
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import wall_ms_of
-from cluster.core.types import MS_PER_S
+from cluster.core.types import MS_PER_S, Level
 from cluster.errors import ClusterError, Effect, InvalidValue, Timeout, Unavailable
 
 # ruff: noqa: SLF001 - the internals of `Calls` belong to this package
@@ -70,6 +73,7 @@ class FixedLease(Lease):
         """The expiry of the last record that this client has read."""
         self._is_extended = False
         """Whether the lock may last longer than a renewal would make it."""
+        self._kept: KeepLease | None = None
 
     @classmethod
     def new(cls, calls: Calls, key: bytes, token: bytes, ttl_s: float) -> Self:
@@ -102,26 +106,44 @@ class FixedLease(Lease):
         """Try to take the lock every `sleep_s` for up to `wait_s`. Return whether it is held.
 
         With `is_renewed`, a background task renews it until it is gone, or until `stop_renewing`.
+        Nodes do so too while that task cannot run. They are asked first, because another thread may
+        stall the process as soon as the lock is taken.
 
         Raises:
             ClusterError: the nodes did not answer, even after retries.
         """
         deadline = self._driver.deadline(wait_s)
+        if is_renewed:
+            key = encode_key(self.key, self.calls._prefix)
+            self._kept = KeepLease(key, self._body[:_ACQUISITION_END], ttl_to_ms(self._ttl_s))
         try:
+            await self._tell_nodes(is_wanted=True)
             while not await _retried(self.calls, self.try_take, deadline - self._now()):
                 if not wait_s or self._now() + sleep_s > deadline:
+                    await self._tell_nodes(is_wanted=False)
                     return False
                 await self._driver.new_event().wait(sleep_s)  # this ends when the client closes
             if is_renewed:
                 self._driver.start_soon(self._keep_renewed)
         except BaseException:
             self.stop_renewing()
-            await self.leave()
+            try:
+                await self.leave()
+            finally:
+                await self._tell_nodes(is_wanted=False)
             raise
         return True
 
     async def _keep_renewed(self) -> None:
         await self._renew_until(self._over, inf)
+        await self._tell_nodes(is_wanted=False)
+
+    async def _tell_nodes(self, *, is_wanted: bool) -> None:
+        """Start or stop asking the nodes to keep the lock while this client is connected."""
+        if self._kept is not None:
+            until = self._now() + self._call_timeout_s
+            with suppress(ClusterError):  # the client is closed, and with it its connections
+                await self._driver.run(KeepOperation(Level.ONE, until, [], self._kept, is_wanted))
 
     def stop_renewing(self) -> None:
         """Let the lock expire, unless it is released first."""
@@ -209,6 +231,7 @@ class FixedLease(Lease):
 
     async def _renew(self, limit_s: float = inf) -> bool:
         if self.token is not None:
+            await self._tell_nodes(is_wanted=True)  # an interrupt may have replaced the session
             limit_s = max(RENEWAL_ANSWER_S, 2 * self._latency_s)  # leave time to try other nodes
             if self._is_extended:
                 # The write with this old stamp fails, and its answer carries the nodes' time.

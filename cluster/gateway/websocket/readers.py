@@ -14,7 +14,7 @@ from typing import Any, Final, assert_never, get_args
 import attrs
 import trio
 
-from actors import Context, Ref
+from actors import ChildSpec, Context, Ref
 from cluster.core.identity.identity import ALL_SCOPES
 from cluster.core.membership.tickets import LastTickets
 from cluster.core.messages.channels import Published, PublishedReply
@@ -24,9 +24,11 @@ from cluster.core.messages.digests import (
     RecordsReply,
 )
 from cluster.core.messages.invalidations import Follow
+from cluster.core.messages.leases import KeepLease
 from cluster.core.messages.operations import (
     UNANSWERED,
     AboutRequests,
+    Atomic,
     CallReport,
     ClientReply,
     ClientRequest,
@@ -67,6 +69,7 @@ from cluster.core.scheduling.fair_queue import (
 from cluster.core.scheduling.usage import InFlight
 from cluster.core.telemetry.large_writes import LARGE_WRITE_BYTES
 from cluster.core.telemetry.metrics import Counter
+from cluster.core.types import KEY_BYTES_MAX
 from cluster.errors import ConnectionLost, Forbidden, ProtocolError, Unauthorized
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.permissions import REQUESTS
@@ -76,6 +79,7 @@ from cluster.gateway.websocket.batches import ArrivedBatch
 from cluster.gateway.websocket.call_reports import CallReports
 from cluster.gateway.websocket.client_writer import SendRing, ToClientWriter
 from cluster.gateway.websocket.cut_off_clients import CutOffClients
+from cluster.gateway.websocket.lease_keeper import LeaseKeeper, LeaseNews
 from cluster.gateway.websocket.request_samples import RequestSamples
 from cluster.net.interface import Connection
 from cluster.services.decisions import SumsDue
@@ -143,6 +147,8 @@ class ReaderContext:
     draining: bool = False
     cluster_ids: ClusterIds = ()
     tickets: LastTickets = attrs.field(factory=LastTickets)
+    lease_keeper: Ref[LeaseNews] | None = None
+    """Started when the first client needs it."""
 
     @property
     def cluster_ids_told(self) -> list[int]:
@@ -282,6 +288,8 @@ class ClientReader:
             self.invalid_reason = str(error)
         finally:
             arrived.release()
+            if keeper := self._context.lease_keeper:
+                keeper.tell_control(LeaseNews(self._number))
 
     async def _catch_up(self) -> None:
         """Queue for turns until all received requests are processed."""
@@ -434,6 +442,8 @@ class ClientReader:
             )  # fmt: skip
         elif isinstance(message, Follow):
             self._follow(message)
+        elif isinstance(message, KeepLease):
+            self._keep_lease(message)
         elif isinstance(message, CallReport):
             self._take_report(message, arrived_at)
         else:
@@ -446,6 +456,17 @@ class ClientReader:
         if not self._principal.may(REQUESTS[CallReport], (report.key,)):
             report = attrs.evolve(report, key=b"")
         self._context.reports.take(self._ctx, self._session_id, report, arrived_at)
+
+    def _keep_lease(self, lease: KeepLease) -> None:
+        """Pass a lease to the keeper, if the client could renew it itself."""
+        if max(len(lease.key), len(lease.owner)) > KEY_BYTES_MAX:
+            raise ProtocolError(f"KeepLease: a key or owner exceeds {KEY_BYTES_MAX:,} bytes")
+        context = self._context
+        if self._principal.may(REQUESTS[Atomic], (lease.key,)):
+            context.lease_keeper = context.lease_keeper or self._ctx.start_child(
+                ChildSpec("lease_keeper", partial(LeaseKeeper, context.node))
+            )
+            context.lease_keeper.tell_control(LeaseNews(self._number, lease))
 
     def _follow(self, message: Follow) -> None:
         """Subscribe a client to changes. Without access to all keys, the subscription is empty."""

@@ -11,10 +11,12 @@ pytest.importorskip("django")
 
 from cluster.client import django
 from cluster.client.adapters.django_lock import LockError, LockNotOwnedError
+from cluster.client.machine.heartbeat import ASLEEP_S
 from cluster.client.methods.cache import LOCK_TTL_S
 from cluster.client.methods.fixed_lease import FixedLease
 from cluster.client.values import TTL_S_MAX
 from cluster.errors import Effect, InvalidValue, StoreFull, Timeout
+from cluster.net.tcp.keep_alive import UNREACHABLE_AFTER_S
 from tests.chaos.kit.applications import holds
 from tests.chaos.kit.playing import play
 
@@ -101,18 +103,99 @@ def test_a_block_keeps_its_lock_while_each_node_fails(fault, is_extended):
 def test_a_block_raises_if_its_lock_could_not_be_renewed():
     def work():
         with pytest.raises(LockNotOwnedError), backend().lock("job"):
-            time.sleep(3 * LOCK_TTL_S)
+            time.sleep(2 * UNREACHABLE_AFTER_S)
 
     async def scenario(world):
         holder = world.start_worker(work)
         await world.sleep(1)
         with world.partition(holder.name, world.nodes):
-            await world.sleep(GONE_S)
+            await world.sleep(3 * LOCK_TTL_S)
+            assert await world.run_worker(is_locked), "the nodes still see its connections"
+            await world.sleep(UNREACHABLE_AFTER_S)
+            assert not await world.run_worker(is_locked)
             assert await world.run_worker(lambda: backend().lock("job").acquire(token="next"))
         await holder.wait()
         assert await world.run_worker(lambda: adopted("next").owned())
 
     holds(scenario)
+
+
+@pytest.mark.parametrize("crashed", [(), ("n1",), ("n2",), ("n3",)])
+def test_a_stalled_holder_keeps_its_lock_until_it_dies(crashed):
+    async def scenario(world):
+        holder = world.start_worker(in_a_block)
+        await world.sleep(1)
+        with world.pause(holder.name):
+            for node in crashed:
+                await world.crash(node)
+            await world.sleep(3 * LOCK_TTL_S)
+            assert await world.run_worker(is_locked)
+            await world.crash(holder.name)
+        await world.sleep(GONE_S)
+        assert not await world.run_worker(is_locked)
+
+    holds(scenario, nodes=3)
+
+
+def test_a_holder_keeps_its_connections_between_long_stalls():
+    def work():
+        with backend().lock("job"):
+            time.sleep(150)
+
+    async def scenario(world):
+        holder = world.start_worker(work)
+        await world.sleep(1)
+        for _ in range(2):
+            with world.pause(holder.name):
+                await world.sleep(ASLEEP_S + 1)
+            await world.sleep(0.0001)
+        await holder.wait()
+
+    holds(scenario, nodes=3)
+
+
+def test_nodes_keep_a_lock_again_after_they_have_restarted():
+    async def scenario(world):
+        holder = world.start_worker(in_a_block)
+        for node in world.nodes:
+            await world.sleep(5)
+            await world.crash(node)
+            await world.restart(node)
+        await world.sleep(5)
+        with world.pause(holder.name):
+            await world.sleep(2 * LOCK_TTL_S)
+            assert await world.run_worker(is_locked)
+        await world.crash(holder.name)
+
+    holds(scenario, nodes=3)
+
+
+def test_nodes_do_not_keep_the_lock_of_the_next_holder():
+    async def scenario(world):
+        holder = world.start_worker(in_a_block)
+        await world.sleep(1)
+        with world.pause(holder.name):
+            assert await world.run_worker(lambda: backend().delete("job"))
+            assert await world.run_worker(lambda: backend().lock("job", timeout=5).acquire())
+            await world.sleep(6)
+            assert not await world.run_worker(is_locked)
+        await world.crash(holder.name)
+
+    holds(scenario)
+
+
+def test_older_nodes_are_not_asked_to_keep_a_lock():
+    async def scenario(world):
+        holder = world.start_worker(in_a_block)
+        await world.sleep(2 * LOCK_TTL_S)
+        assert await world.run_worker(is_locked)
+        with world.pause(holder.name):
+            await world.sleep(GONE_S)
+            assert not await world.run_worker(is_locked)
+        await world.crash(holder.name)
+
+    with patch("cluster.wire.handshake.RELEASE", (0, 10, 0)):
+        holds(scenario)
 
 
 def test_a_block_with_a_timeout_is_not_renewed():

@@ -8,6 +8,7 @@ import attrs
 import trio
 
 from cluster.core.messages.invalidations import Follow
+from cluster.core.messages.leases import KeepLease
 from cluster.core.messages.operations import (
     Atomic,
     CallReport,
@@ -158,7 +159,7 @@ class FakeNode:
         if isinstance(message, Read):
             records = [self._seen(self.table.get(key)) for key in message.keys]
             return ReadReply(message.request_id, records, [], 2, 2)
-        if isinstance(message, Follow):
+        if isinstance(message, Follow | KeepLease):
             return None
         if isinstance(message, Settled):
             self.settled = message.below

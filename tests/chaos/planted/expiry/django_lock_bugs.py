@@ -55,8 +55,8 @@ def blocks_hold_locks_without_an_expiry():
 
 
 def locks_are_not_renewed():
-    """The renewal task ends at once."""
-    return patch.object(FixedLease, "_keep_renewed", AsyncMock())
+    """Neither the holder nor the nodes renew a lock."""
+    return patch.multiple(FixedLease, _keep_renewed=AsyncMock(), _tell_nodes=AsyncMock())
 
 
 def renewals_shorten_extensions():
