@@ -28,7 +28,7 @@ from cluster.client.caching.keys.descriptions import Details, text_of
 from cluster.client.caching.keys.equality import canonical_text
 from cluster.client.caching.keys.escapes import with_stable_escapes
 from cluster.client.caching.keys.identity import FunctionIdentity
-from cluster.client.caching.keys.names import parts_of
+from cluster.client.caching.keys.names import filled, is_bound, parts_of
 from cluster.client.caching.keys.receivers import receiver_classes_of
 from cluster.client.caching.keys.signatures import (
     Arguments,
@@ -74,7 +74,8 @@ class CallKeys:
         shown = signature_of(inner)
         self._wrapper = signature_of_wrapper(inner, shown)
         if name:  # an explicit name also identifies a bound method's instance
-            ignore = [*ignore, *positional_names(shown)[: len(self._first)]]
+            names = enumerate(positional_names(shown))
+            ignore = [*ignore, *(each for at, each in names if is_bound(self._first, at))]
         self._ignored = IgnoredParameters(ignore, inner) if ignore else None
         self._tail = f"; without {', '.join(sorted(ignore))}" if ignore and not name else ""
         hides_receiver = self._ignored is not None and self._ignored.covers(0)
@@ -119,9 +120,9 @@ class CallKeys:
         Ignored arguments may be omitted. If it is unclear whether they were, both readings are
         used.
         """
-        args = self._first + args
         keys, errors = [], []
-        for reading in (args, *(self._ignored.readings_of(args) if self._ignored else ())):
+        others = self._ignored.readings_of(self._first, args) if self._ignored else ()
+        for reading in (args, *others):
             try:
                 keys += self._keys_to_delete(self._kept(*self._completed(reading, kwargs)))
             except UnknownDefault:
@@ -203,14 +204,14 @@ class CallKeys:
         self, args: tuple[Any, ...], kwargs: dict[str, Any]
     ) -> tuple[Arguments, str]:
         """Return the non-ignored arguments of a call, and the key suffix for its class."""
-        call = self._completed(self._first + args, kwargs)
+        call = self._completed(args, kwargs)
         if self._ignored:
             self._ignored.check_positions(*call)
         return self._kept(*call), self.classes.suffix(*call) if self.classes else ""
 
     def _completed(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Arguments:
         """Return all arguments, made positional where the wrapper allows it."""
-        kwargs = self._options | kwargs
+        args, kwargs = filled(self._first, args) if self._first else args, self._options | kwargs
         if self._wrapper is None:
             return args, kwargs
         bind = self._wrapper.bind_partial if self._ignored else self._wrapper.bind

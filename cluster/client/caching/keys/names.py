@@ -90,17 +90,31 @@ def name_of_file(file: str) -> str:
 
 
 def parts_of(function: Any) -> tuple[Any, tuple[Any, ...], dict[str, Any]]:
-    """Return the inner function, and the arguments that a partial or bound method adds."""
+    """Return the inner function, and the arguments that a partial or bound method adds.
+
+    The positional ones may contain placeholders; see `filled`.
+    """
     first: tuple[Any, ...] = ()
     options: dict[str, Any] = {}
     while True:
         if isinstance(function, functools.partial):
-            first, options = function.args + first, function.keywords | options
+            first, options = filled(function.args, first), function.keywords | options
             function = function.func
         elif inspect.ismethod(function):
             first, function = (function.__self__, *first), function.__func__
         else:
             return function, first, options
+
+
+def filled(first: tuple[Any, ...], args: tuple[Any, ...]) -> tuple[Any, ...]:
+    """Combine positional arguments as `partial` does: `args` first replace the placeholders."""
+    rest = iter(args)
+    return (*[next(rest, each) if each is functools.Placeholder else each for each in first], *rest)
+
+
+def is_bound(first: tuple[Any, ...], position: int) -> bool:
+    """Return whether the arguments from `parts_of` supply this position, or leave it to calls."""
+    return position < len(first) and first[position] is not functools.Placeholder
 
 
 def layers_of(function: Any) -> list[Any]:

@@ -13,7 +13,12 @@ from typing import Any, Final
 from cluster.client.caching.keys.cached_methods import may_be_method, owner_name, receiver_of
 from cluster.client.caching.keys.definitions import digest
 from cluster.client.caching.keys.descriptions import Details, text_of_class
-from cluster.client.caching.keys.names import is_class_identified_by_name, name_of, parts_of
+from cluster.client.caching.keys.names import (
+    is_bound,
+    is_class_identified_by_name,
+    name_of,
+    parts_of,
+)
 from cluster.client.caching.keys.wrappers import functions_inside
 from cluster.errors import InvalidKey
 
@@ -68,7 +73,12 @@ def receiver_classes_of(function: Any, name: str | None) -> ReceiverClasses | No
     inner, first, _ = parts_of(function)
     layers = functions_inside(inner)
     method = layers[-1]
-    if (name and first) or any(map(inspect.ismethod, layers)) or not inspect.isfunction(method):
+    has_receiver = is_bound(first, 0)
+    if (
+        (name and has_receiver)
+        or any(map(inspect.ismethod, layers))
+        or not inspect.isfunction(method)
+    ):
         return None
     is_method = may_be_method(inner) or receiver_of(method) == "self"
-    return ReceiverClasses(method, name, is_bound=bool(first)) if is_method else None
+    return ReceiverClasses(method, name, is_bound=has_receiver) if is_method else None

@@ -7,7 +7,7 @@ from inspect import Parameter, Signature
 from typing import Any, Final
 
 from cluster.client.caching.keys.definitions import only_caches
-from cluster.client.caching.keys.names import layers_of
+from cluster.client.caching.keys.names import is_bound, layers_of
 from cluster.client.caching.keys.wrappers import (
     hidden_function_of,
     hidden_functions_of,
@@ -78,9 +78,15 @@ class IgnoredParameters:
             if (name if name in self._known else self._more_kwargs) not in self._names
         }
 
-    def readings_of(self, args: tuple[Any, ...]) -> Iterator[tuple[Any, ...]]:
-        """Yield the possible readings of `args` if trailing ignored arguments were omitted."""
-        ignored = [at for at, name in self._positions.items() if name in self._names]
+    def readings_of(
+        self, first: tuple[Any, ...], args: tuple[Any, ...]
+    ) -> Iterator[tuple[Any, ...]]:
+        """Yield the possible readings of `args` if trailing ignored arguments were omitted.
+
+        `first` are the arguments that a partial or bound method adds to them.
+        """
+        left = [name for at, name in self._positions.items() if not is_bound(first, at)]
+        ignored = [at for at, name in enumerate(left) if name in self._names]
         for given in range(len(ignored)):
             reading = list(args)
             for at in ignored[given:]:

@@ -10,7 +10,7 @@ import sys
 from collections import OrderedDict, deque
 from dataclasses import dataclass, make_dataclass
 from decimal import Decimal
-from functools import cache, cached_property, partial, wraps
+from functools import Placeholder, cache, cached_property, partial, partialmethod, wraps
 from ipaddress import ip_address
 from itertools import product
 from pathlib import Path
@@ -349,6 +349,33 @@ def test_a_function_with_arguments_given_is_that_function():
     assert CallKeys(partial(report, 7)).key_of(full=True) == KEYS.key_of(7, True)
     assert CallKeys(partial(partial(report, 7), full=True)).key_of() == KEYS.key_of(7, True)
     assert CallKeys(partial(report, full=True)).key_of(7, full=False) == KEYS.key_of(7)
+
+
+def quote(db, product, currency, day=1):
+    """Not called."""
+
+
+@dataclass
+class Prices:
+    quote_in_euros = partialmethod(quote, Placeholder, "EUR")
+
+
+def test_arguments_fill_the_placeholders_of_a_partial():
+    inner = partial(quote, Placeholder, Placeholder, "EUR")
+    inner.note = "a partial with attributes is not flattened"
+    for function in (partial(inner, None), partial(inner, None, Placeholder, 1)):
+        assert CallKeys(function).key_of(7) == CallKeys(quote).key_of(None, 7, "EUR")
+    for function in (partial(inner, None), Prices().quote_in_euros):
+        assert CallKeys(function, "euros", ["day"]).key_of(7, 2) == "euros(7)"
+    keys = CallKeys(inner, "euros", ["db"])
+    assert keys.key_of(object(), 7) == "euros(7, 1)"
+    assert "euros(7, 1)" in keys.keys_to_delete(7)
+    assert "euros(7, 1)" in keys.keys_to_delete(object(), 7)
+
+
+def test_a_partial_that_leaves_self_open_tells_classes_apart():
+    keys = CallKeys(partial(Shop.price, Placeholder, "tea"), "tea", ["self"])
+    assert keys.key_of(Shop()) != keys.key_of(Prices())
 
 
 class Shop:
