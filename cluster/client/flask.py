@@ -24,6 +24,7 @@ from cluster.client.adapters.objects import Objects
 from cluster.client.machine.statistics import Statistics
 from cluster.client.near.fresh_reads import begin_fresh_reads, end_fresh_reads
 from cluster.errors import ConfigError
+from cluster.plugins import Serializer
 
 __all__ = ["Cache", "caching"]
 
@@ -55,6 +56,9 @@ class Cache(BaseCache):
             of pickle.
     """
 
+    serializer: Serializer | None = None
+    """Replaces pickle. Flask-Caching assigns `CACHE_SERIALIZER` here, as for cachelib's caches."""
+
     def __init__(
         self,
         *nodes: str | Startable,
@@ -70,13 +74,17 @@ class Cache(BaseCache):
                 "the cache needs a key_prefix to distinguish its keys from other keys"
             )
         self._front = key_prefix
-        self._objects = Objects(options.pop("serializer", None))
+        self.serializer = options.pop("serializer", None) or self.serializer
         self._location = Location(nodes, options)
         if options.get("near") is not None:
             install_hooks()
         self._app: Any = None
         """The Flask application, if Flask-Caching has created this cache."""
         _caches.add(self)
+
+    @property
+    def _objects(self) -> Objects:
+        return Objects(self.serializer)
 
     @property
     def _store(self) -> FrameworkStore:

@@ -86,3 +86,16 @@ def test_each_application_of_a_factory_can_clear_its_cache(backend):
     earlier.set("page", 1)
     assert later.clear()
     assert earlier.get("page") is None
+
+
+@pytest.mark.slow
+def test_an_application_with_a_serializer_loads_no_pickle(backend):
+    app, pickling = pytest.importorskip("flask").Flask("shop"), backend("json:")
+    app.config["CACHE_SERIALIZER"] = pytest.importorskip("cachelib.serializers").JSONSerializer
+    cache = backend("json:", app)
+    cache.set("own", {"a": 1})
+    assert cache.get("own") == {"a": 1}
+    assert cache._client.get("json:own") == b'{"a": 1}'
+    pickling.set("foreign", {"a": 1})
+    assert cache.get("foreign") is None
+    assert cache.get_many("foreign") == [None]
