@@ -318,17 +318,41 @@ def without_quorum(message):
 
 
 @in_time
-async def test_a_lost_quorum_is_an_outage_and_hits_that_arrive_late_count_once(town):
+async def test_a_lost_quorum_is_an_outage_whose_hits_count_afterwards(town):
     async with town.client("a") as cache:
         limit = RateLimit(cache, "api", 5, per=60)
         answer_with(town, without_quorum)
         assert allowed(await burst([limit], 6)) == list(range(5))
-        await limit.hit("grace", 3)
+        assert await limit.hit("grace", 3)
+        assert await limit.hit("edsger", 5)
+        await trio.sleep(20)
         answer_with(town, None)
-        await cache.incr("api:grace:rate:3:60000", 3, 60)
+        assert not await limit.hit("ada")
         assert await limit.hit("grace") == Hit(is_allowed=True, left=1)
-        answer_with(town, without_quorum)
+        assert await cache.get("api:grace:rate:3:60000") == 4
+        assert await cache.ttl("api:grace:rate:3:60000") < 41, "the window began in the outage"
         assert await limit.hit("grace") == Hit(is_allowed=True, left=0)
+        await trio.sleep(41)
+        assert await limit.hit("edsger") == Hit(is_allowed=True, left=4)
+
+
+@pytest.mark.parametrize("was_applied", [False, True])
+def test_an_unanswered_hit_counts_once(was_applied):
+    async def check(town):
+        async with town.client("a") as cache:
+            limit = RateLimit(cache, "api", 5, per=60)
+            answer_with(town, mute)
+            assert await limit.hit("grace", 3)
+            answer_with(town, None)
+            await trio.sleep(10)
+            if was_applied:
+                await cache.incr("api:grace:rate:3:60000", 3, 60)
+            assert await limit.hit("grace") == Hit(is_allowed=True, left=1)
+            assert await cache.get("api:grace:rate:3:60000") == (4 if was_applied else 1)
+            answer_with(town, without_quorum)
+            assert await limit.hit("grace") == Hit(is_allowed=True, left=0)
+
+    in_time(check)()
 
 
 @in_time

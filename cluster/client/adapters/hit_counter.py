@@ -4,7 +4,8 @@ Every hit gets a position in its window, and is allowed if that is within the li
 hits share one increment: if three of them raise the counter from 4 to 7, their positions are 5, 6
 and 7. The increment is atomic, so no other process gets the same positions.
 
-If the increment fails, positions continue from what this client knows, and never restart at 0.
+If the increment fails, positions continue from what this client knows, and never restart at 0. The
+next increment in the window adds those hits, unless they may have been counted already.
 `StoreFull` is raised instead, because it can last, and the clients who are limited can cause it.
 """
 
@@ -29,7 +30,7 @@ from cluster.client.values import amount_of, body_of_amount
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.record import expiry_of
 from cluster.core.types import MS_PER_S
-from cluster.errors import ClusterError, Overloaded, Unavailable
+from cluster.errors import ClusterError, Effect, Overloaded, Unavailable
 
 COUNTERS_MAX: Final = 10_000
 """Maximum number of counters that a client remembers, unless more are in use."""
@@ -80,7 +81,10 @@ class HitCounter:
         """The total cost of the hits that are waiting for a position."""
         self.ends_at = -inf
         self._counted = 0
-        self._uncounted = 0
+        self._unsent = 0
+        """The cost of the hits that the cluster has certainly not counted."""
+        self._in_doubt = 0
+        """The cost of the hits that it may have counted, but that are not part of `_counted`."""
         self._refusals = 0
         self._recheck_at = -inf
 
@@ -118,7 +122,7 @@ class HitCounter:
         """Return whether to refuse a hit locally. If not, postpone the next recheck."""
         with self._lock:
             if now >= self.ends_at:
-                self._counted = self._uncounted = self._refusals = 0
+                self._counted = self._unsent = self._in_doubt = self._refusals = 0
             if self._refusals >= REFUSALS_COUNTED and now < self._recheck_at:
                 return True
             self._recheck_at = now + RECHECK_S
@@ -166,34 +170,48 @@ class HitCounter:
     async def _count(self, cache: Cache, batch: _Batch, timeout_s: float) -> None:
         driver = cache._driver  # noqa: SLF001 - same package
         deadline = driver.deadline(timeout_s)
+        earlier = self._take_unsent(driver.now())
         try:
-            record = await self._increment(cache, batch.cost, timeout_s)
+            record = await self._increment(cache, earlier + batch.cost, timeout_s)
         except ClusterError as error:
             if self._rule.strict or not isinstance(error, PASSING):
                 self._finish(batch, error)
             else:
                 self._queue.record(has_failed=True)
                 is_outage = driver.core.all_away or isinstance(error, Unavailable)
-                self._count_locally(batch, driver.now(), is_outage=is_outage)
+                unsent = earlier + batch.cost if error.effect is Effect.NONE else 0
+                self._count_locally(batch, driver.now(), unsent, is_outage=is_outage)
                 warn("a hit was not counted in the cluster, only in this process", error)
             return
         self._queue.record(has_failed=False)
         total = amount_of(record)
-        if total > self._rule.limit:  # a refused hit's wait is computed from the cluster's clock
+        if total + self._unsent + self._in_doubt > self._rule.limit:
+            # A refused hit's wait is computed from the cluster's clock.
             await check_time(driver, deadline)
         with self._lock:
             # Increments that have timed out may have been applied after all.
-            applied = max(0, total - batch.cost - self._counted)
-            self._uncounted = max(0, self._uncounted - applied)
+            applied = max(earlier, total - batch.cost - self._counted)
+            self._in_doubt = max(0, self._in_doubt - applied)
             self._counted = total
             self.ends_at = driver.now() + expiry_of(record) / MS_PER_S - cluster_time_s(driver)
-            self._finish(batch, total - batch.cost)
+            self._finish(batch, total - batch.cost + self._unsent + self._in_doubt)
+
+    def _take_unsent(self, now: float) -> int:
+        """Return the cost of this window's earlier hits, which the next increment is to add."""
+        with self._lock:
+            if now >= self.ends_at:
+                self._unsent = self._in_doubt = 0
+            earlier, self._unsent = min(self._unsent, self._rule.limit), 0  # more changes nothing
+            self._in_doubt += earlier
+            return earlier
 
     async def _increment(self, cache: Cache, amount: int, timeout_s: float) -> bytes:
         """Increment the counter, retrying on overload. Return its record, with sum and expiry."""
         driver = cache._driver  # noqa: SLF001 - same package
         deadline, delays = driver.deadline(timeout_s), AttemptDelays(driver.rng)
-        body, ttl = body_of_amount(amount), self._rule.per_s
+        body, left_s = body_of_amount(amount), self.ends_at - driver.now()
+        # A window that began during an outage must not begin again.
+        ttl = left_s if self._in_doubt and left_s > 0 else self._rule.per_s
         while True:
             try:
                 _, record = await cache._decide(  # noqa: SLF001 - same package
@@ -209,16 +227,19 @@ class HitCounter:
                 assert record is not None, "an increment returns its record"
                 return record
 
-    def _count_locally(self, batch: _Batch, now: float, *, is_outage: bool) -> None:
+    def _count_locally(self, batch: _Batch, now: float, unsent: int, *, is_outage: bool) -> None:
+        """Count a failed batch. `unsent` is the increment's amount if it had no effect, or 0."""
         with self._lock:
             if now >= self.ends_at:
-                self._counted = self._uncounted = 0
+                self._counted = self._unsent = self._in_doubt = 0
                 self.ends_at = now + self._rule.per_s
-            start = self._counted + self._uncounted
+            start = self._counted + self._unsent + self._in_doubt
             # The burst itself may have caused the failure, and may be hitting other processes too.
             if not is_outage and start + self.pending > self._rule.limit:
                 start = self._rule.limit
-            self._uncounted += batch.cost
+            self._in_doubt += batch.cost
+            unsent = min(unsent, self._in_doubt)  # the earlier hits may be from a past window
+            self._unsent, self._in_doubt = self._unsent + unsent, self._in_doubt - unsent
             self._finish(batch, start)
 
 
