@@ -112,8 +112,9 @@ class LeaseKeeper(Behaviour[ToLeaseKeeper]):
         wall_ms, writes = self._node.environment.wall_ms(), list[Atomic]()
         for kept in self._kept.values():
             record, lease = found.get(kept.request_id), kept.lease
-            is_held = rec.has_value(record) and rec.body_of(record).startswith(lease.owner)
-            if is_held and 0 < rec.expiry_of(record) - wall_ms < lease.ttl_ms / 2:
+            if not rec.has_value(record) or not rec.body_of(record).startswith(lease.owner):
+                continue
+            if 0 < rec.expiry_of(record) - wall_ms < lease.ttl_ms / 2:
                 write = Atomic(
                     next(self._request_ids), Level.LINEARIZABLE, ctx.now() + TIMEOUT_S,
                     [lease.key], AtomicKind.REPLACE, [rec.body_of(record)],

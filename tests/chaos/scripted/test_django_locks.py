@@ -68,6 +68,7 @@ async def test_the_clients_are_cut_off_while_they_hold_locks(world):
     {
         bugs.blocks_hold_locks_without_an_expiry: LIVENESS,
         bugs.locks_are_not_renewed: EXCLUSION,
+        bugs.nodes_keep_locks_of_closed_connections: LIVENESS,
         bugs.renewals_shorten_extensions: EXCLUSION,
         bugs.any_extension_counts_as_ones_own: EXCLUSION,
     }

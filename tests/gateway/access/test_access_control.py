@@ -17,6 +17,7 @@ from actors.testing import virtual
 from cluster.core.identity.attempts import ATTEMPT_S, FREE_ATTEMPTS
 from cluster.core.identity.proofs import TOKEN_CHARS_MAX, key_of
 from cluster.core.messages.invalidations import Changed, Follow
+from cluster.core.messages.leases import KeepLease
 from cluster.core.messages.operations import FailureCode, Refused
 from cluster.core.telemetry.metrics import Counter
 from cluster.errors import ConnectionLost, Forbidden, HandshakeRefused, Unauthorized, Unavailable
@@ -96,6 +97,20 @@ async def test_only_a_client_that_may_read_all_keys_can_follow_changes():
             [followed] = world.told(world.replicator, Followed)
             assert followed.partitions == (b"\x01" if hears else b"")
             world.replicator.messages.clear()
+
+
+@virtual()
+async def test_a_node_keeps_only_leases_that_their_client_may_renew():
+    async with front_door(known()) as world:
+        for number, who in enumerate(("reader", "writer", "some")):
+            async with world.dial(f"c{number}", client_hello(number), with_token(who)) as caller:
+                await caller.send(KeepLease(b"foreign", b"owner", 5000))
+                await caller.send(KeepLease(b"own:job", b"owner", 5000))
+                await trio.sleep(1.5)
+        await trio.sleep(5)
+        [batch] = world.told(world.replicator, ClientBatch)
+        assert batch.requests[-1].keys == [b"own:job"]
+        assert len(batch.requests) == 2, "a `Settled` and one read"
 
 
 @virtual()

@@ -8,6 +8,7 @@ from cluster.client.machine.links import ClientLink
 from cluster.client.methods import lease
 from cluster.client.methods.fixed_lease import FixedLease
 from cluster.core.storage.record import stamp_of
+from cluster.gateway.websocket.lease_keeper import LeaseKeeper, LeaseNews
 
 
 @contextmanager
@@ -57,6 +58,17 @@ def blocks_hold_locks_without_an_expiry():
 def locks_are_not_renewed():
     """Neither the holder nor the nodes renew a lock."""
     return patch.multiple(FixedLease, _keep_renewed=AsyncMock(), _tell_nodes=AsyncMock())
+
+
+def nodes_keep_locks_of_closed_connections():
+    """A node ignores that the connection of a lock's holder has ended."""
+    receive = LeaseKeeper.receive
+
+    def ignore_ends(keeper, ctx, message):
+        if not isinstance(message, LeaseNews) or message.lease is not None:
+            receive(keeper, ctx, message)
+
+    return patch.object(LeaseKeeper, "receive", ignore_ends)
 
 
 def renewals_shorten_extensions():
