@@ -52,28 +52,29 @@ def _optional_limit() -> Any:
     return attrs.field(default=None, validator=optional(ge(1)))
 
 
-def _check_separators(_: Any, __: Any, prefixes: list[Prefix]) -> None:
-    """Refuse a prefix that opens a neighbour's keys, unless a `*` after it asks for that."""
-    for prefix in prefixes:
-        if cuts_a_name(prefix) and prefix + b"*" not in prefixes:
-            text = prefix.decode()
-            raise ValueError(
-                f"the key prefix {text!r} also matches longer names, such as {text + '2'!r}; end "
-                f"it with a separator, as in {text + ':'!r}, or allow those with {text + '*'!r}"
-            )
-
-
 @attrs.frozen(kw_only=True)
 class _Grant:
     """The permissions and limits of one entry."""
 
     scopes: list[Scope] = attrs.field(validator=min_len(1))
     key_prefixes: list[Prefix] | None = attrs.field(
-        default=None, validator=optional(and_(min_len(1), max_len(PREFIXES_MAX), _check_separators))
+        default=None, validator=optional(and_(min_len(1), max_len(PREFIXES_MAX)))
     )
     connections_max: int | None = _optional_limit()
     requests_max: int | None = _optional_limit()
     request_bytes_max: int | None = _optional_limit()
+
+    def __attrs_post_init__(self) -> None:
+        """Refuse a prefix that opens a neighbour's keys, unless it is also listed with a `*`."""
+        prefixes = self.key_prefixes or []
+        for prefix in prefixes:
+            if cuts_a_name(prefix) and prefix + b"*" not in prefixes:
+                text = prefix.decode()
+                raise ValueError(
+                    f"the key prefix {text!r} also matches longer names, such as {text + '2'!r}; "
+                    f"end it with a separator, as in {text + ':'!r}, or allow those with "
+                    f"{text + '*'!r}"
+                )
 
     def of(self, name: str) -> Identity:
         """Return an identity with this name and the entry's permissions and limits."""
