@@ -19,6 +19,7 @@ from cluster.assembly.node import Node
 from cluster.assembly.wiring import NodePlugins, plugins_of
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
+from cluster.core.journal.disk_errors import DAMAGE_RUNBOOK
 from cluster.core.journal.startup_state import FoundJournal
 from cluster.core.storage.memory.sizing import MIB, OWN_BYTES, MachineMemory, planned_bytes
 from cluster.core.telemetry.metrics import Counter
@@ -49,7 +50,7 @@ from cluster.process.otlp import exported
 from cluster.process.reloaded_files import ReloadedFiles
 from cluster.redis.port.parsing import check_parser
 from cluster.redis.port.port import Handle, RespStream, SocketPort, open_resp
-from cluster.services.journal.files import Directory
+from cluster.services.journal.files import Directory, startup_error
 from cluster.services.journal.loading import LoadedJournal, load_journal, quarantine_journal
 from cluster.wire.formats import rows  # noqa: F401 - preloaded so that no request waits for the import
 from cluster.wire.formats.limits import offered
@@ -271,7 +272,7 @@ async def _prepare_restart(config: Config, node: Node, failure: NodeFailed, boot
 
 
 async def _load(config: Config, directory: Directory) -> LoadedJournal:
-    began = trio.current_time()
+    began, damage = trio.current_time(), list[str]()
     try:
         journal = await load_journal(
             directory,
@@ -279,19 +280,35 @@ async def _load(config: Config, directory: Directory) -> LoadedJournal:
             node_id=config.node_id,
             partitions=config.virtual_nodes,
             replication_factor=config.replication_factor,
-            warn=partial(logger.error, "{}"),
+            warn=damage.append,
             evicts_above=config.evicts_above,
             uncounted_bytes_max=config.tombstone_max_bytes,
         )
     except OSError as error:
-        text = f"--data-dir: cannot read the journal in {config.data_dir}: {error.strerror}"
-        raise ConfigError(text) from None
+        raise startup_error(f"{config.data_dir}", error) from None
+    for each in damage:
+        if _has_only_replicas(config, journal.found):
+            raise ConfigError(
+                f"{each}, and no other node has its keys: stop the clients, add the suffix "
+                f".damaged to all files {config.data_dir}/journal-??????????, start the node, and "
+                f"run hypercache restore {config.data_dir} --skip-existing ({DAMAGE_RUNBOOK})"
+            )
+        logger.error("{}: the other owners send its records again ({})", each, DAMAGE_RUNBOOK)
     loaded = journal.found.records
     if loaded is not None:
         took_s = trio.current_time() - began
         logger.info("{} records loaded from {} in {:.1f} s", len(loaded), config.data_dir, took_s)
         _warn_if_over_limit(config, journal.found)
     return journal
+
+
+def _has_only_replicas(config: Config, found: FoundJournal) -> bool:
+    """Whether this node owns keys that no other node could send to it."""
+    if (ring := found.ring) is None:  # it is unreadable, too
+        has_peers = config.has_seeds or (config.bootstrap_expect or 1) > 1
+        return config.replication_factor == 1 or not has_peers
+    owners = [each.id for each in ring.members]
+    return config.node_id in owners and min(len(owners), ring.replication_factor) == 1
 
 
 def _warn_if_over_limit(config: Config, found: FoundJournal) -> None:

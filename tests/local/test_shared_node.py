@@ -64,7 +64,7 @@ def test_no_directory_is_named_after_a_variable(directory):
 def test_a_directory_that_is_not_for_this_node_is_left_as_it_is(directory, monkeypatch):
     directory.write_text("")
     assert "is a file" in refusal(ConfigError, shared(directory))
-    assert "Not a directory" in refusal(ConfigError, shared(directory / "below"))
+    assert "is a file" in refusal(ConfigError, shared(directory / "below"))
     directory.unlink()
     directory.mkdir()
     directory.chmod(0o777)

@@ -78,10 +78,12 @@ class JournalFrame:
     Attributes:
         content: the frame's payload.
         end: the segment offset just after the frame.
+        synced: how many bytes of the segment were known to be on disk when it was written.
     """
 
     content: bytes
     end: int
+    synced: int
 
 
 def framed(content: bytes, synced: int) -> bytes:
@@ -126,8 +128,8 @@ def frames_after(
     """Like `frames_in`, but start at the frame at offset `at`."""
     end = len(segment) if known_bytes is None else min(known_bytes, len(segment))
     while at < end:
-        found = _frame_at(segment, at)
-        if found is None:
+        frame = _frame_at(segment, at)
+        if frame is None:
             later = _next_frame(segment, at + 1)
             if known_bytes is None and not _is_synced(segment, at, later):
                 return
@@ -136,7 +138,6 @@ def frames_after(
                 return
             at = later
             continue
-        frame, _ = found
         yield frame
         at = frame.end
     if known_bytes is not None and at < known_bytes:
@@ -171,8 +172,8 @@ def check_start(segment: Stored) -> bool:
     )
 
 
-def _frame_at(segment: Stored, at: int) -> tuple[JournalFrame, int] | None:
-    """Return the frame at an offset and its `synced` field, or None if it is unreadable."""
+def _frame_at(segment: Stored, at: int) -> JournalFrame | None:
+    """Return the frame at an offset, or None if it is unreadable."""
     content_at = at + _HEAD.size
     if content_at > len(segment):
         return None
@@ -181,7 +182,7 @@ def _frame_at(segment: Stored, at: int) -> tuple[JournalFrame, int] | None:
     if mark != MARK or end > len(segment):
         return None
     content = segment[content_at:end]
-    return (JournalFrame(content, end), synced) if _digest(content, synced) == digest else None
+    return JournalFrame(content, end, synced) if _digest(content, synced) == digest else None
 
 
 def _next_frame(segment: Stored, at: int) -> int | None:
@@ -196,10 +197,9 @@ def _next_frame(segment: Stored, at: int) -> int | None:
 def _is_synced(segment: Stored, at: int, later: int | None) -> bool:
     """Return whether a frame at or after `later` records the byte at `at` as synced."""
     while later is not None:
-        found = _frame_at(segment, later)
-        assert found is not None, "only readable frames are found"
-        frame, synced = found
-        if synced > at:
+        frame = _frame_at(segment, later)
+        assert frame is not None, "only readable frames are found"
+        if frame.synced > at:
             return True
         later = _next_frame(segment, frame.end)
     return False

@@ -120,7 +120,7 @@ class Replay:
         state: the last `Moment.state`; empty if the journal's release did not save it.
         ceiling: the highest `Moment.ceiling`.
         aside: the last `Moment.aside`.
-        is_whole: False if any part of the journal is damaged or missing.
+        is_whole: False if any needed part of the journal is damaged or missing.
         has_ordered: whether any frame contained a record of an ordered database.
         retired: ballots of retired registers by key.
         watermarks: eviction watermarks by partition.
@@ -187,14 +187,17 @@ class Replay:
         if self.limit is not None:
             for partition in range(len(self._records)):
                 self.limit.forget(partition)
+        self._complete.clear()
         self.is_whole = self.is_closed = False
 
     def end(self, first: int) -> None:
         """Finish a pass over the journal, whose oldest segment has the number `first`.
 
-        Missing older segments count as damage unless every partition was rewritten since.
+        Damage and missing segments do not count if every partition was rewritten since.
         """
-        if first > 1 and len(self._complete) < len(self._records):
+        if len(self._complete) == len(self._records):
+            self.is_whole = True
+        elif first > 1:
             self.is_whole = self.is_closed = False
         if self.limit is not None:
             self._records = self.limit.end_pass(self._records)

@@ -107,6 +107,7 @@ class Upkeep:
         sizes: the size in bytes of each segment, by ascending segment number.
         last: number of the last segment; 0 if there is none.
         last_bytes: how much of the last segment is readable and known to be on disk.
+        unproven_from: where the loaded bytes begin whose sync may have failed; None once rewritten.
         again_from: the next partition to compact; None if no compaction is in progress.
         again_in: the segment in which the compaction began.
         is_incomplete: see `BeginTurn`.
@@ -122,6 +123,7 @@ class Upkeep:
     sizes: dict[int, int]
     last: int = 0
     last_bytes: int = 0
+    unproven_from: int | None = None
     again_from: int | None = None
     again_in: int = 0
     is_incomplete: bool = False

@@ -18,7 +18,7 @@ STALLED_ADVICE: Final = (
     "--rebalance-rate, or cancel the ring change (hypercache cancel)"
 )
 
-DISK_ADVICE: Final = "free space on the disk that holds --data-dir, or repair it"
+DISK_ADVICE: Final = "fix the disk error that hypercache doctor reports"
 
 
 def waiting_text(nodes: Sequence[NodeId], disks: Sequence[NodeId] = ()) -> str:

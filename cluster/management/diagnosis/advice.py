@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
+from cluster.core.journal.disk_errors import disk_remedy
 from cluster.management.diagnosis.findings import named
 from cluster.management.diagnosis.situation import Cut, Presence, Situation, presence_by
 from cluster.net.dial_causes import DialCause
@@ -60,12 +61,14 @@ def when_settled(situation: Situation, advice: str) -> str:
         when = "all nodes are ready and reach each other, and no ring change is under way"
         return f"not yet, but when {when}: {advice}"
     if failing := situation.failing_disks:
-        return f"{_freeing(failing)}; then {advice}"
+        return f"{_for_failing_disks(situation, failing)}; then {advice}"
     return advice
 
 
-def _freeing(disks: Sequence[str]) -> str:
-    return f"free space on the disk of {', '.join(disks)}, or repair it"
+def _for_failing_disks(situation: Situation, disks: Sequence[str]) -> str:
+    """Return the remedies that these nodes report. A node of an earlier release reports none."""
+    remedies = {x.id: (x.status.get("disk") or {}).get("remedy") for x in situation.nodes}
+    return named(remedies.get(each) or disk_remedy(None, each) for each in disks)
 
 
 def with_restarts(situation: Situation, advice: str, only: Sequence[str] = ()) -> str:
@@ -155,19 +158,19 @@ def for_late_answers(situation: Situation) -> str:
 
 def for_late_disks(situation: Situation, late: Sequence[str]) -> str:
     """Return the advice about some of the `late_disks`."""
-    failing = named((each for each in late if each in situation.failing_disks), ", ")
+    failing = [each for each in late if each in situation.failing_disks]
     hanging = named((each for each in late if each not in situation.failing_disks), ", ")
     steps = joined(
-        failing and f"free space on the disk of {failing}, or replace it if it is broken",
+        _for_failing_disks(situation, failing),
         hanging and f"find out what is blocking the disk of {hanging}, or replace it",
     )
     page = "docs/alerts/HyperCacheDiskBehind.md"
     return f"{steps} ({page}); the running node then saves everything"
 
 
-def for_disks_in_change(disks: Sequence[str]) -> str:
+def for_disks_in_change(situation: Situation, disks: Sequence[str]) -> str:
     """Return the advice about a ring change that waits for the disks of these nodes."""
-    return f"{_freeing(disks)}, or cancel the ring change (hypercache cancel)"
+    return f"{_for_failing_disks(situation, disks)}, or cancel the ring change (hypercache cancel)"
 
 
 def for_cuts(situation: Situation) -> str:
@@ -323,7 +326,7 @@ def for_strays(situation: Situation) -> str:
     targets = ", ".join(node.target for node in (*holders.values(), home))
     steps = [
         f"clusters never merge, so abandon the cluster formed by {ids}",
-        _freeing(failing) if failing else "",  # else an export cannot read ordered databases
+        _for_failing_disks(situation, failing),  # else an export cannot read ordered databases
         f"work on a machine that can connect to {targets}" if exports else "",
         *(f"save its keys using {each}" for each in exports),
         f"only then stop {ids}, and start {them} with {options}",

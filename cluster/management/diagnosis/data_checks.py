@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.client.control.answers import replicas_per_key
+from cluster.core.journal.disk_errors import DAMAGE_RUNBOOK
 from cluster.core.replicator.paxos.protected_room import Share
 from cluster.core.reserved_keys import database_label
 from cluster.core.ring.plan import lone_founder_advice
@@ -262,10 +263,7 @@ def _disks(situation: Situation) -> Finding:
     if damaged := [each.id for each in nodes if each.metric("journal_damaged")]:
         seen.append(f"the journal of {named(damaged, ', ')} was damaged when it was loaded")
         headlines.append(nodes_that(damaged, "had a damaged journal", "had damaged journals"))
-        advice.append(
-            "check the disk for errors; keep the files that end with .damaged until you know "
-            "that no keys are missing"
-        )
+        advice.append(f"check the disk for errors ({DAMAGE_RUNBOOK})")
     if without := [each.id for each in nodes if each.is_owner and not each.has_disk]:
         seen.append(
             f"there is no --data-dir on {named(without, ', ')}, so writes may be lost when all "
@@ -306,11 +304,11 @@ def _quarantined(situation: Situation) -> Finding:
     names = named((f"{node} ({size_text(size)})" for node, size in sizes.items() if size), ", ")
     return judged(
         "no records are set aside",
-        names and f"records that the cluster may lack were quarantined in .old files on {names}",
+        names and f"records that the cluster may lack are in .old or .damaged files on {names}",
         when_settled(
             situation,
             "if keys are missing, hypercache restore DIR --skip-existing adds them from the "
-            "--data-dir of these nodes, including deleted ones; if none are, delete the .old files "
+            "--data-dir of these nodes, including deleted ones; if none are, delete those files "
             "(docs/operating/disk.md#records-that-were-set-aside)",
         ),
         "as far as the nodes know",

@@ -242,7 +242,7 @@ def _change(situation: Situation) -> Finding:
     if away or disks:
         problem, remedy = waiting_text(away, disks), waiting_advice(away)
     if disks and not away:
-        remedy = advice.for_disks_in_change(disks)
+        remedy = advice.for_disks_in_change(situation, disks)
     if away and joining.issuperset(away):
         remedy = "wait: a change is cancelled when a joining node has been unreachable for 10 s"
     texts = ", ".join(dict.fromkeys(change["text"] for change in changes))

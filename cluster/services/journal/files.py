@@ -4,7 +4,6 @@ Everything that may wait for a disk is done in a thread.
 """
 
 import contextlib
-import errno
 import os
 import re
 import shutil
@@ -16,20 +15,19 @@ from typing import Any, Final, Protocol
 
 import trio
 
+from cluster.core.journal.disk_errors import disk_remedy
 from cluster.core.journal.frames import Stored
 from cluster.errors import ConfigError
+from cluster.services.journal.directory_lock import DirectoryLock
 from cluster.services.journal.new_directory import create_directory
-from cluster.services.journal.paged_file import PagedFile
+from cluster.services.journal.paged_file import PIECE_BYTES, PagedFile
 from cluster.services.journal.syncing import sync_directory, sync_file
-from cluster.unix import IS_UNIX, require_unix
+from cluster.unix import require_unix
 
-if IS_UNIX:
-    import fcntl
-
-
-LOCK: Final = "lock"
 OLD: Final = ".old"
 """The suffix of quarantined files."""
+DAMAGED: Final = ".damaged"
+"""The suffix of the segments that a node stopped using because of damage."""
 VOID: Final = ".void"
 """The ending of the journal of void replicas, until the node has been refilled."""
 HISTORY: Final = ".history"
@@ -40,6 +38,12 @@ _SEGMENT: Final = re.compile(r"journal-([0-9]{10})")
 def old_ending(boot: int, kind: str = OLD) -> str:
     """Return the suffix that all segments of one journal get when it is quarantined."""
     return f"{boot:016x}{kind}"
+
+
+def startup_error(path: str, error: OSError) -> ConfigError:
+    """Return the error that ends a node which cannot use its data directory."""
+    remedy = disk_remedy(error.errno, "this node")
+    return ConfigError(f"--data-dir: {error.filename or path}: {error.strerror}: {remedy}")
 
 
 class JournalFiles(Protocol):
@@ -55,13 +59,13 @@ class JournalFiles(Protocol):
         """Return a segment, which may be read only when its parts are looked at."""
 
     async def create(self, number: int, content: bytes) -> None:
-        """Begin a segment; one of this number is replaced."""
+        """Begin a segment, and sync it with its name; one of this number is replaced."""
 
     async def append(self, number: int, content: bytes) -> None:
         """Add to a segment."""
 
-    async def sync(self, number: int) -> None:
-        """Return once all of a segment is on the disk."""
+    async def rewrite(self, number: int, start: int) -> None:
+        """Write a segment again from an offset on, and sync it; from 0, its name too."""
 
     async def append_and_sync(self, number: int, content: bytes) -> float:
         """Add to a segment, and sync it. Returns the seconds that the sync alone has taken."""
@@ -69,7 +73,7 @@ class JournalFiles(Protocol):
     async def truncate(self, number: int, size: int) -> None:
         """Cut a segment off after this many bytes."""
 
-    async def quarantined_bytes(self, ending: str = OLD) -> int:
+    async def quarantined_bytes(self, ending: str | tuple[str, ...] = (OLD, DAMAGED)) -> int:
         """Return the size of all files with an ending."""
 
     async def end_void(self, *, keeps: bool) -> None:
@@ -97,6 +101,9 @@ class JournalFiles(Protocol):
 class Directory:
     """A directory of the machine, locked for this process until `close`.
 
+    A failed sync is never repeated. Linux reports the failure once and marks the pages as clean, so
+    a second sync would succeed without writing them. Bytes and names are written again instead.
+
     Raises:
         ConfigError: it cannot be used; one line that says why.
     """
@@ -104,28 +111,17 @@ class Directory:
     def __init__(self, path: str) -> None:
         """Create the directory if there is none, and lock it."""
         require_unix("--data-dir")
-        self._path: Final = Path(path)
+        self._path: Final = Path(path).absolute()
         self.disk_s = 0.0
         try:
             create_directory(self._path, "--data-dir")
-            self._lock: Final = os.open(self._path / LOCK, os.O_RDWR | os.O_CREAT, 0o600)
-        except FileExistsError:
-            raise ConfigError(f"--data-dir: {path} is a file, not a directory") from None
+            self._lock: Final = DirectoryLock(self._path)
         except OSError as error:
-            raise ConfigError(f"--data-dir: cannot write to {path}: {error.strerror}") from None
-        try:
-            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError as error:
-            os.close(self._lock)
-            if error.errno not in {errno.EWOULDBLOCK, errno.EACCES}:
-                raise ConfigError(f"--data-dir: cannot lock {path}: {error.strerror}") from None
-            raise ConfigError(
-                f"--data-dir: {path} is used by another process: each node needs its own directory"
-            ) from None
+            raise startup_error(path, error) from None
 
     def close(self) -> None:
         """Unlock the directory for other processes."""
-        os.close(self._lock)
+        self._lock.close()
 
     async def sizes(self) -> list[tuple[int, int]]:
         """Return the numbers of the segments, ascending, with their bytes."""
@@ -143,7 +139,7 @@ class Directory:
                 with contextlib.suppress(FileNotFoundError):
                     yield path.name, path.stat().st_size
 
-    async def quarantined_bytes(self, ending: str = OLD) -> int:
+    async def quarantined_bytes(self, ending: str | tuple[str, ...] = (OLD, DAMAGED)) -> int:
         """Return the size of all files with an ending."""
         return await self._in_thread(
             lambda: sum(n for name, n in self._files() if name.endswith(ending))
@@ -170,25 +166,48 @@ class Directory:
         return await self._in_thread(partial(PagedFile, Path(self._at(number))))
 
     async def create(self, number: int, content: bytes) -> None:
-        """Begin a segment; one of this number is replaced."""
-        await self._in_thread(partial(self._write, number, content, os.O_CREAT | os.O_TRUNC))
-        await self._in_thread(self._sync_names)
+        """Begin a segment, and sync it with its name; one of this number is replaced."""
+        await self._in_thread(partial(self._create, Path(self._at(number)), content))
+
+    def _create(self, path: Path, content: bytes) -> None:
+        path.touch(0o600)  # even on a full disk, the next start then sees that this one has run
+        with self._replacing(path) as file:
+            _write_all(file, content)
+
+    @contextlib.contextmanager
+    def _replacing(self, path: Path) -> Iterator[int]:
+        """Give a new file, which is synced and takes the place of `path` after the block."""
+        beside = self._path / "journal.new"
+        try:
+            with _opened(beside, os.O_WRONLY | os.O_CREAT | os.O_TRUNC) as file:
+                yield file
+                sync_file(file)
+            beside.replace(path)
+        finally:
+            beside.unlink(missing_ok=True)
+        self._sync_names()
 
     async def append(self, number: int, content: bytes) -> None:
         """Add to a segment."""
-        await self._in_thread(partial(self._write, number, content, os.O_APPEND))
+        await self._in_thread(partial(self._append, number, content))
 
-    def _write(self, number: int, content: bytes, how: int) -> None:
-        with _opened(self._at(number), os.O_WRONLY | how) as file:
+    def _append(self, number: int, content: bytes) -> None:
+        with _opened(self._at(number), os.O_WRONLY | os.O_APPEND) as file:
             _write_all(file, content)
 
-    async def sync(self, number: int) -> None:
-        """Return once all of a segment is on the disk."""
-        await self._in_thread(partial(self._sync, self._at(number)))
+    async def rewrite(self, number: int, start: int) -> None:
+        """Write a segment again from an offset on, and sync it; from 0, its name too."""
+        await self._in_thread(partial(self._rewrite, Path(self._at(number)), start))
 
-    def _sync(self, path: str) -> None:
-        with _opened(path, os.O_RDONLY) as file:
-            sync_file(file)
+    def _rewrite(self, path: Path, start: int) -> None:
+        with path.open("rb") as old:
+            sync_file(old.fileno())  # this needs no space, and suffices unless a sync has failed
+            in_place = start and os.access(path, os.W_OK)
+            with _opened(path, os.O_WRONLY) if in_place else self._replacing(path) as new:
+                os.lseek(new, old.seek(start if in_place else 0), os.SEEK_SET)
+                while piece := old.read(PIECE_BYTES):
+                    _write_all(new, piece)
+                sync_file(new)
 
     async def append_and_sync(self, number: int, content: bytes) -> float:
         """Add to a segment, and sync it. Returns the seconds that the sync alone has taken."""
@@ -213,13 +232,13 @@ class Directory:
     async def quarantine(self, number: int, why: str) -> None:
         """Rename a segment so that it ends with `.` and `why`, and is not read again."""
         path = Path(self._at(number))
-        await self._in_thread(partial(path.rename, path.with_name(f"{path.name}.{why}")))
+        with contextlib.suppress(FileNotFoundError):  # it was deleted, or only the sync had failed
+            await self._in_thread(partial(path.rename, path.with_name(f"{path.name}.{why}")))
         await self._in_thread(self._sync_names)
 
     async def move_to_history(self, number: int) -> None:
         """Like `delete`, but keep the file with the ending `HISTORY`."""
-        with contextlib.suppress(FileNotFoundError):  # the disk may have been replaced
-            await self.quarantine(number, HISTORY.removeprefix("."))
+        await self.quarantine(number, HISTORY.removeprefix("."))
 
     async def history_sizes(self) -> list[tuple[int, int]]:
         """Like `sizes`, for the segments in the history."""
@@ -248,6 +267,7 @@ class Directory:
     def _timed[T](self, work: Callable[[], T]) -> T:
         began = time.perf_counter()  # not the environment's clock: this only measures a duration
         try:
+            self._lock.confirm()
             return work()
         finally:
             self.disk_s += time.perf_counter() - began
@@ -260,7 +280,7 @@ def _write_all(file: int, content: bytes) -> None:
 
 
 @contextlib.contextmanager
-def _opened(path: str, how: int) -> Iterator[int]:
+def _opened(path: str | Path, how: int) -> Iterator[int]:
     file = os.open(path, how | os.O_CLOEXEC, 0o600)
     try:
         yield file

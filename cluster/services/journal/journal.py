@@ -24,6 +24,7 @@ import trio
 
 from actors import Behaviour, Context
 from cluster.core.backoff import ExponentialBackoff
+from cluster.core.journal.disk_errors import disk_remedy
 from cluster.core.journal.flushes import (
     BeginTurn,
     ChangesToSave,
@@ -48,6 +49,7 @@ from cluster.services.inboxes import ToJournal
 from cluster.services.journal.contents import packed, packed_head
 from cluster.services.journal.files import VOID, JournalFiles, old_ending
 from cluster.services.journal.history import JournalHistory
+from cluster.services.journal.loading import rewrite_tail
 from cluster.services.messages.journal import GetJournal, JournalStatus
 from cluster.services.messages.republish import Republish
 from cluster.services.node_context import NodeContext
@@ -145,6 +147,7 @@ class Journal(Behaviour[ToJournal]):
         self._head_bytes = 0
         self._is_full = False
         """Whether the last flush failed for lack of room."""
+        self._remedy = ""
         self._failures = 0
         self._failed_at = self._failing_s = 0.0
         """How long the disk has been failing in total. Traces count it as a wait for the disk."""
@@ -185,7 +188,6 @@ class Journal(Behaviour[ToJournal]):
         self._node.refs.ring_keeper.tell_control(self._upkeep.saved)
         try:
             await self._begin_segment()
-            await self._files.sync(self._number)
         except OSError as error:
             self._on_failure(ctx, error)
         if ctx.incarnation == 1:  # after a crash, replies may wait for a flush that was lost
@@ -212,6 +214,7 @@ class Journal(Behaviour[ToJournal]):
                     upkeep.saved.failure,
                     upkeep.quarantined_bytes,
                     self._history.cut_to_s(ctx.now()),
+                    upkeep.saved.failure and self._remedy,
                 )
                 ctx.answer(message, JournalStatus(*status))
             case Republish():
@@ -298,7 +301,6 @@ class Journal(Behaviour[ToJournal]):
             self._number = 0
             await self._look_for_lost_segments()
             await self._begin_segment()
-            await self._files.sync(self._number)
         elif not self._number:
             await self._look_for_lost_segments()
             self._due_at = 0.0  # a loss between this check and the new segment would go unnoticed
@@ -449,6 +451,7 @@ class Journal(Behaviour[ToJournal]):
 
     async def _begin_segment(self) -> None:
         upkeep = self._upkeep
+        await rewrite_tail(self._files, upkeep)
         head = SegmentHead(
             number=self._next_number,
             cluster=self._options.cluster,
@@ -520,10 +523,8 @@ class Journal(Behaviour[ToJournal]):
         reason = error.strerror or str(error)
         self._report(failure=reason)
         self._failed_at = ctx.now()
-        text = (
-            f"--data-dir: {reason}: the node continues, and saves all changes once the disk "
-            "works again"
-        )
+        self._remedy = disk_remedy(error.errno, self._node.node_id)
+        text = f"--data-dir: {reason}: {self._remedy}; the running node then saves all changes"
         decision = (
             Decision.FINDS_ITS_DISK_FULL if self._is_full else Decision.FINDS_ITS_DISK_FAILING
         )

@@ -1,5 +1,6 @@
 """Loads a journal when a node starts."""
 
+import errno
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -75,7 +76,7 @@ async def load_journal(
         node_id: id of this node.
         partitions: number of partitions of its ring.
         replication_factor: number of owners of a partition in its ring.
-        warn: called with a line about damaged segments.
+        warn: called with a line about damaged or missing segments.
         evicts_above: `--memory-max` of a node that evicts; 0: all records are loaded.
         uncounted_bytes_max: memory of markers that does not count for that limit.
 
@@ -97,19 +98,28 @@ async def load_journal(
         damaged = await _replay_all(files, numbers, replay, upkeep, check)
         if not replay.needs_another_pass:
             break
-    # The next segment will record how much of this one was readable. So that part has to be on the
-    # disk: a power cut must not undo it.
-    if upkeep.last in upkeep.sizes:
-        await files.sync(upkeep.last)
+    try:
+        await rewrite_tail(files, upkeep)
+    except OSError as error:  # with a full disk, the node starts, and its journal tries again
+        if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
+            raise
     upkeep.saved = ChangesSaved(ceiling=replay.ceiling)
     upkeep.has_ordered = replay.has_ordered
     _check_ring(RingSpec.from_wire(replay.ring) if replay.ring else None, replication_factor)
-    _note_gaps(upkeep, replay, damaged, warn)
+    _note_gaps(upkeep, replay, set() if replay.is_whole else damaged, warn)
     records = RecordTable(partitions)
     for _ in replay.restore_into(records):
         await trio.lowlevel.checkpoint()
     found = FoundJournal(replay, records, sum(size_bytes for _, size_bytes in sizes))
     return LoadedJournal(found, upkeep, files)
+
+
+async def rewrite_tail(files: JournalFiles, upkeep: Upkeep) -> None:
+    """Make the loaded end of the journal durable, before a new segment declares that it is."""
+    if upkeep.unproven_from is not None:
+        with suppress(FileNotFoundError):  # deleted segments are saved again anyway
+            await files.rewrite(upkeep.last, upkeep.unproven_from)
+        upkeep.unproven_from = None
 
 
 async def _replay_all(
@@ -126,12 +136,13 @@ async def _replay_all(
         following = await _read(files, numbers[place + 1]) if place + 1 < len(numbers) else None
         if segment.head is not None:
             check(segment.head)
-        is_damaged, end = await replay_segment(segment, following, replay)
+        is_damaged, last = await replay_segment(segment, following, replay)
         if following is None and segment.head is None and not is_damaged:
             # It is begun again: a second one without a head would make this one count as damaged.
             upkeep.last = segment.number - 1
         else:
-            upkeep.last, upkeep.last_bytes = segment.number, end
+            upkeep.last, upkeep.last_bytes = segment.number, last.end if last else 0
+            upkeep.unproven_from = last.synced if last else None
         if is_damaged:
             damaged.update(numbers[: place + 1])
         if following is not None:
@@ -148,19 +159,12 @@ def _note_gaps(
     """Plan to save everything again if segments are missing, damaged or awaiting quarantine."""
     upkeep.is_incomplete = not damaged and not replay.is_whole
     if upkeep.is_incomplete:
-        warn(
-            "--data-dir: the first files of the journal are missing: the other owners send what "
-            "was in them"
-        )
+        warn("--data-dir: the first files of the journal are missing")
     pending = {number: ending for number, ending in replay.aside if number in upkeep.sizes}
     upkeep.aside = dict.fromkeys(damaged, "damaged") | pending
     upkeep.is_incomplete = upkeep.is_incomplete or bool(upkeep.aside)
     if damaged:
-        warn(
-            f"--data-dir: segment {max(damaged)} of the journal is damaged or missing: what was "
-            "saved before is not used, since newer values and deletes may be lost with it; the "
-            "other owners send it again. The files are kept with the suffix .damaged"
-        )
+        warn(f"--data-dir: segment {max(damaged)} of the journal is damaged or missing")
 
 
 async def quarantine_journal(journal: LoadedJournal) -> None:
@@ -228,13 +232,14 @@ def _check_ring(ring: RingSpec | None, replication_factor: int) -> None:
 
 async def replay_segment(
     segment: Segment, following: Segment | None, replay: Replay
-) -> tuple[bool, int]:
-    """Apply a segment. Returns whether anything is damaged, and where the readable part ends."""
+) -> tuple[bool, JournalFrame | None]:
+    """Apply a segment. Returns whether anything is damaged, and the last readable frame."""
     # The next segment tells how much of this one was readable when it was begun; None: unknown.
     readable_bytes = (
         None if following is None or following.head is None else following.head.before_bytes
     )
-    end, is_damaged = 0, False
+    last: JournalFrame | None = None
+    is_damaged = False
     complete_until: int | None = None
     if segment.head is not None:
         replay.begin(segment.head)
@@ -243,15 +248,15 @@ async def replay_segment(
                 await trio.lowlevel.checkpoint()
             is_head = index == 0  # `begin` has applied it
             if isinstance(found, JournalFrame) and (is_head or _try_apply(found, replay)):
-                end = found.end
+                last = found
             else:
                 is_damaged = True
                 replay.damaged()
-            if replay.is_flush_long:
+            if last and replay.is_flush_long:
                 # Too many frames wait for the end of their flush. Look ahead whether it has one.
                 if complete_until is None:
                     complete_until = await _end_of_last_flush(segment, readable_bytes)
-                if not _try_settle(replay, is_complete=end < complete_until):
+                if not _try_settle(replay, is_complete=last.end < complete_until):
                     is_damaged = True
                     replay.damaged()
     # The last segment may be empty, if the node crashed when it had begun it.
@@ -262,7 +267,7 @@ async def replay_segment(
     if is_head_lost or is_next_missing:
         is_damaged = True
         replay.damaged()
-    return is_damaged, end
+    return is_damaged, last
 
 
 async def _end_of_last_flush(segment: Segment, known: int | None) -> int:

@@ -13,7 +13,7 @@ from typing import Final
 import attrs
 import trio
 
-from cluster.services.journal.files import OLD, VOID
+from cluster.services.journal.files import DAMAGED, OLD, VOID
 
 
 @attrs.define
@@ -143,9 +143,9 @@ class MemoryFiles:
         await self._wait()
         return sorted((number, len(file.data)) for number, file in self._files.items())
 
-    async def quarantined_bytes(self, ending: str = OLD) -> int:
+    async def quarantined_bytes(self, ending: str | tuple[str, ...] = (OLD, DAMAGED)) -> int:
         """Return the size of all files with an ending."""
-        return sum(len(data) for (_, why), data in self.aside.items() if why.endswith(ending))
+        return sum(len(data) for (_, why), data in self.aside.items() if f".{why}".endswith(ending))
 
     async def end_void(self, *, keeps: bool) -> None:
         """Delete the files that end with `VOID`, or keep them with the ending `OLD`."""
@@ -160,10 +160,11 @@ class MemoryFiles:
         return bytes(self._files[number].data)
 
     async def create(self, number: int, content: bytes) -> None:
-        """Begin a segment; one of this number is replaced."""
+        """Begin a segment, and sync it with its name; one of this number is replaced."""
         await self._wait()
         failure = self.failure
-        await self._name(number, _File(bytearray(b"" if failure else content)))
+        data = bytearray(b"" if failure else content)
+        await self._name(number, _File(data, synced=len(data)))
         if failure:  # though it has ended meanwhile
             raise OSError(failure, os.strerror(failure))
 
@@ -188,6 +189,10 @@ class MemoryFiles:
         await self._wait()
         file = self._file(number)
         file.synced = len(file.data)
+
+    async def rewrite(self, number: int, start: int) -> None:  # noqa: ARG002 - see `JournalFiles`
+        """Sync a segment; this disk forgets no write while it has power."""
+        await self.sync(number)
 
     async def append_and_sync(self, number: int, content: bytes) -> float:
         """Add to a segment, and sync it; the disk may fail or lose power between the two."""

@@ -20,16 +20,29 @@ def create_directory(path: Path, name: str, mode: int = 0o777) -> None:
         mode: its permissions, if it is created.
 
     Raises:
-        ConfigError: the name of a missing folder looks like a variable that was not expanded.
-        OSError: a folder cannot be created, or `path` is a file.
+        ConfigError: the name of a missing folder looks like a variable that was not expanded,
+            or a part of the path is a file or a broken link.
+        OSError: a folder cannot be created.
     """
-    missing = [each for each in (path, *path.parents) if not each.exists()]
+    missing = [each for each in (path, *path.parents) if not each.is_dir()]
     for each in missing:
+        if each.exists() and not each.is_dir():  # another process may have just created it
+            raise ConfigError(f"{name}: {each} is a file, not a directory")
+        if each.is_symlink():
+            raise ConfigError(
+                f"{name}: {each} is a symbolic link to {each.readlink()}, which is missing or "
+                "inaccessible: mount or create that directory, or correct the link"
+            )
         if _VARIABLE.search(each.name):
             raise ConfigError(
                 f"{name}: {each.name!r} in {path} looks like a variable, but variables are not "
                 "expanded here: write the actual path, or create the folder if this is its name"
             )
     path.mkdir(mode, parents=True, exist_ok=True)
-    for each in missing:
-        sync_directory(each.parent)
+    try:
+        for each in missing:
+            sync_directory(each.parent)
+    except OSError:
+        for each in missing:  # or the next start would find them, and believe that they are saved
+            each.rmdir()
+        raise

@@ -16,6 +16,7 @@ class JournalStatus:
         set_aside_bytes: size of the quarantined files.
         history_cut_to_s: if history segments were deleted early in the last day, how long the last
             of them had been kept. Otherwise None.
+        remedy: what to do about `failure`.
     """
 
     behind_s: float
@@ -23,6 +24,7 @@ class JournalStatus:
     failure: str
     set_aside_bytes: int = 0
     history_cut_to_s: float | None = None
+    remedy: str = ""
 
 
 @attrs.frozen

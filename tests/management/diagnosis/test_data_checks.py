@@ -143,7 +143,7 @@ def test_scripts_that_were_refused():
 
 def test_records_that_were_set_aside():
     [(word, seen, advice)] = found(on_disks("n2", disk=DISK | {"set_aside_bytes": 3 * MIB}))
-    assert (word, seen.endswith("in .old files on n2 (3.0 MiB)")) == ("LOOK", True)
+    assert (word, seen.endswith("in .old or .damaged files on n2 (3.0 MiB)")) == ("LOOK", True)
     assert "hypercache restore DIR" in advice
 
 
@@ -166,8 +166,10 @@ def test_disks():
         "n2 has not saved its changes for 3 min, although no write has failed",
     )
     full = {"failure": "No space left on device"}
-    [(word, seen, advice)] = found(on_disks("n2", metrics=disk, disk=full))
-    assert advice.startswith("free space on the disk")
+    [(_, _, advice)] = found(on_disks("n2", metrics=disk, disk=full))
+    assert advice.startswith("check the --data-dir of n2"), "an earlier release names no remedy"
+    [(word, seen, advice)] = found(on_disks("n2", metrics=disk, disk=full | {"remedy": "free it"}))
+    assert advice.startswith("free it")
     assert (word, seen) == (
         "WRONG",
         "n2 has not saved its changes for 0 s: No space left on device",

@@ -97,10 +97,10 @@ def test_a_lower_memory_limit_is_raised_or_made_up_for_by_a_weight(size):
 def test_a_void_member_is_not_waited_for_while_its_disk_fails():
     asked = outage()
     asked.rings[0].body["nodes"][2]["void"] = True
-    stuck = {"ready": False, "reason": "void", "disk": {"failure": "full"}}
+    stuck = {"ready": False, "reason": "void", "disk": {"failure": "full", "remedy": "free it"}}
     first, *_ = troubles(with_fields(asked, n3=stuck))
     assert first.headline == "Node n3 is not ready"
-    assert first.advice.startswith("free space on the disk of n3")
+    assert first.advice.startswith("free it")
 
 
 @pytest.mark.slow

@@ -336,11 +336,10 @@ def test_no_restart_and_no_ring_change_is_advised_during_an_outage():
 
 
 def test_a_full_disk_is_freed_before_a_ring_change_would_wait_for_it():
-    idle = {"role": "coordinator", "replication_factor": 3, "disk": DISK | {"failure": "full"}}
+    full = DISK | {"failure": "full", "remedy": "free space on n3"}
+    idle = {"role": "coordinator", "replication_factor": 3, "disk": full}
     first, *_ = troubles(with_fields(outage(replicas=2), n3=idle))
-    assert first.advice == (
-        "free space on the disk of n3, or repair it; then run hypercache plan join n3 --commit"
-    )
+    assert first.advice == ("free space on n3; then run hypercache plan join n3 --commit")
 
 
 @pytest.mark.parametrize(

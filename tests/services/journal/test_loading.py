@@ -162,6 +162,18 @@ async def test_a_missing_segment_is_damage():
     assert len(warnings) == 1
 
 
+@pytest.mark.parametrize("rewritten", [PARTITIONS, PARTITIONS - 1])
+async def test_a_gap_before_a_complete_compaction_loses_nothing(rewritten):
+    """Segment 1 is back after a power cut, because the sync of its deletion had failed."""
+    first, second = example()
+    files = await written(first)
+    again = Portion(dropped=[*range(rewritten)], keys=[b"f"], records=[VALUE])
+    await files.create(3, segment(head(3, len(second)), again))
+    journal, warnings = await load(files)
+    assert records(journal).keys() == {b"f"}
+    assert (journal.found.is_whole, not warnings) == (rewritten == PARTITIONS,) * 2
+
+
 async def test_a_torn_end_is_no_damage_and_stays_so():
     first, _ = example()
     torn = first[:-5]
@@ -303,7 +315,6 @@ async def test_segments_in_a_directory(tmp_path):
     directory = Directory(str(tmp_path))
     await directory.create(1, b"a")
     await directory.append(1, b"bc")
-    await directory.sync(1)
     await directory.create(12, b"d")
     assert await directory.sizes() == [(1, 3), (12, 1)]
     assert (await directory.read(1))[:] == b"abc"
@@ -430,6 +441,6 @@ async def test_a_long_flush_does_not_wait_in_memory_and_counts_as_a_whole(has_en
         moment = Moment(goes_on=at < count or not has_end)
         data += framed(packed(moment, Portion(keys=[b"%d" % at], records=[VALUE])), len(data))
     replay = Watched(PARTITIONS)
-    is_damaged, readable_bytes = await replay_segment(segment_of(1, data), None, replay)
-    assert (is_damaged, readable_bytes) == (False, len(data))
+    is_damaged, last = await replay_segment(segment_of(1, data), None, replay)
+    assert (is_damaged, last.end) == (False, len(data))
     assert sum(map(len, replay._records)) == (1 + count if has_end else 1)

@@ -130,7 +130,7 @@ function diskFacts({ disk, error, unanswered, health }) {
     ["State", trouble ? bad(disk.failure ? `${trouble}: ${disk.failure}` : trouble) : "working"],
     ["Journal", bytes(disk.bytes)],
     ["Unsaved changes", disk.behind_s ? `from the last ${seconds(disk.behind_s)}` : "none"],
-    ["Quarantined", disk.set_aside_bytes ? bad(`${bytes(disk.set_aside_bytes)} in .old files`) : null],
+    ["Quarantined", disk.set_aside_bytes ? bad(`${bytes(disk.set_aside_bytes)} in .old or .damaged files`) : null],
   ];
 }
 

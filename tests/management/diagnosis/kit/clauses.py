@@ -31,7 +31,8 @@ CLAUSES = {
     r"run (hypercache .*)": "run",
     r"restart (\w+) with --seed and --join, and without --bootstrap-expect 1": "rejoin",
     r"if you do not need the data, start all N nodes with --bootstrap-expect N instead": None,
-    r"free space on the disk (?:of|that holds) (.*?), or .*": "free_disks",
+    r"free space on the disk of (.*?), or .*": "free_disks",
+    r"check the disk of (.*?), and replace it if it is broken.*": "free_disks",
     r"(?:find out what is blocking|look for other users of) the disk of (.*?), or .*": (
         "relieve_disks"
     ),
