@@ -2,6 +2,8 @@
 
 import json
 from contextlib import asynccontextmanager
+from itertools import groupby
+from operator import itemgetter
 
 import pytest
 
@@ -161,9 +163,12 @@ async def each_in_multi(link):
 
 
 async def all_in_multi(link):
-    """Return the answers of one EXEC; if that fails, the answers from queueing the commands."""
-    _, *noted, done = await link.ask([["MULTI"], *WORDS, ["EXEC"]], 60)
-    return done if isinstance(done, list) else noted
+    """Return the answers of one EXEC per key; if that fails, those from queueing the commands."""
+    found = []
+    for _, on_key in groupby(WORDS, itemgetter(1)):
+        _, *noted, done = await link.ask([["MULTI"], *on_key, ["EXEC"]], 60)
+        found += done if isinstance(done, list) else noted
+    return found
 
 
 async def in_scripts(link):
