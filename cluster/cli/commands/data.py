@@ -30,6 +30,7 @@ from cluster.cli.terminal.quoting import (
 from cluster.client import Stamp
 from cluster.client.methods.listing import check_clearable
 from cluster.client.values import OMITTED, Packed, PassOn
+from cluster.core.globs import escaped
 from cluster.core.reserved_keys import DATABASES, OTHER_DATABASE, PREFIX
 from cluster.core.types import CoreError, Level, check_key
 from cluster.errors import BatchError, ClusterError, ConfigError, Forbidden
@@ -132,6 +133,11 @@ def _add_clear(commands: Commands) -> None:
         metavar="TEXT",
         help="only keys with this prefix, which ends in a separator; redis-db2: selects database 2 "
         "of the cache port",
+    )
+    clear.add_argument(
+        "--any-prefix",
+        action="store_true",
+        help="accept a prefix without a separator, so that shop1 also clears shop12",
     )
     clear.add_argument(
         "--all",
@@ -382,7 +388,10 @@ async def _clear(shell: Shell, arguments: argparse.Namespace) -> int:
         # The client's `clear` counts nothing: it also deletes keys that may not exist.
         total, by_database = await _count_keys(cache, prefix)
         with _trace_id_shown(shell, arguments, cache):
-            await cache.clear(prefix)
+            if arguments.any_prefix:
+                await cache.clear(b"", match=escaped(prefix) + b"*")
+            else:
+                await cache.clear(prefix)
         remaining, _ = await _count_keys(cache, prefix)
         is_checked = prefix and not arguments.unordered
         left = await find_in_ordered(shell, cache, prefix=prefix) if is_checked else ""
@@ -413,7 +422,8 @@ def _prefix_to_clear(arguments: argparse.Namespace) -> bytes:
         raise ConfigError("clear: --prefix is empty; to delete every key, write --all")
     if prefix.startswith((PREFIX, *_ORDERED_PREFIXES)):
         raise ConfigError(f"clear: {ORDERED_STAY}")
-    check_clearable(prefix, "hypercache keys --prefix TEXT | hypercache del -")
+    if not arguments.any_prefix:
+        check_clearable(prefix, "--any-prefix")
     return prefix
 
 

@@ -39,6 +39,21 @@ async def test_a_prefix_then_a_redis_database_then_all():
         assert await left(cache) == []
 
 
+@pytest.mark.slow
+@virtual()
+async def test_any_prefix_also_cancels_a_running_load():
+    async with memory_cluster(1) as cluster, cluster.client() as cache:
+
+        async def load():
+            ran = await run(cluster, "clear", "--prefix", "tmp", "--any-prefix")
+            assert (ran.code, ran.out) == (0, b"deleted 3 keys with the prefix tmp\n")
+            return "outdated"
+
+        await cache.set_many(dict.fromkeys(KEYS, 1))
+        await cache.get_or_load("tmp:3", load)
+        assert await left(cache) == KEYS[:4]
+
+
 @pytest.mark.parametrize(
     ("arguments", "part"),
     [
@@ -48,7 +63,7 @@ async def test_a_prefix_then_a_redis_database_then_all():
         (["--prefix", "$''"], "--prefix is empty"),
         (["--prefix", "user:*"], "is not a pattern"),
         (["--prefix", "user:*:"], "is not a pattern"),
-        (["--prefix", "re"], "hypercache del -"),
+        (["--prefix", "re"], "--any-prefix"),
         (["--prefix", "user:1"], "separator"),
         (["--prefix", "redis-"], "Name one database"),
         (["--prefix", "redis-db16:"], "send it FLUSHDB"),
