@@ -1,6 +1,7 @@
 """Commands on strings and counters: SET, APPEND, INCR and the like."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 from decimal import Decimal
 from typing import Final
 
@@ -107,6 +108,10 @@ def getex(cell: Value, options: Sequence[bytes]) -> Answer:
     before = cell.string()
     if options and before is not None:
         cell.expire_at(expiry_of(cell, word, options[1], "getex") if has_time else 0)
+    elif has_time:
+        with suppress(CommandError):  # Redis does not check the time for an absent key
+            if expiry_of(cell, word, options[1], "getex") <= cell.wall_ms:
+                cell.end()  # as a delete, it ends a claim
     return before
 
 

@@ -19,6 +19,7 @@ WRITES = {
     "DEL": (Act.COMMAND, body_of_calls([[b"del"]], 100)),
     "GETDEL": (Act.COMMAND, body_of_calls([[b"getdel"]], 100)),
     "EXPIRE 0": (Act.COMMAND, body_of_calls([[b"expire", b"0"]], 100)),
+    "GETEX PXAT 1": (Act.COMMAND, body_of_calls([[b"getex", b"pxat", b"1"]], 100)),
 }
 
 
