@@ -271,6 +271,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, channels: Channels) -> RedisAct
         request_max=max(config.resp_request_max_bytes, REQUEST_VALUES * config.value_max_bytes),
         wall_ms=environment.wall_ms,
         reads_own=reads_own,
+        refuses_ordered=config.refuses_ordered,
     )
     return RedisActor(
         services,

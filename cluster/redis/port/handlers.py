@@ -7,6 +7,7 @@ from typing import Final, TypeAlias
 import attrs
 import trio
 
+from cluster.config.disk import NEEDS_DISK
 from cluster.config.redis_ports import PortKind
 from cluster.core.identity.identity import Scope
 from cluster.core.key_limits import LISTED_KEYS_MAX
@@ -64,6 +65,7 @@ class Services:
         request_max: see `--resp-request-max`.
         wall_ms: returns the wall clock.
         reads_own: whether connections begin as if they had sent READONLY.
+        refuses_ordered: whether the node has neither `--data-dir` nor `--memory-only`.
         may_block: whether a command may wait. Within a transaction it may not.
     """
 
@@ -78,6 +80,7 @@ class Services:
     request_max: int
     wall_ms: Callable[[], int]
     reads_own: bool = False
+    refuses_ordered: bool = False
     may_block: bool = True
 
 
@@ -133,12 +136,14 @@ async def _readwrite(_: Services, client: RespClient, __: Sequence[bytes]) -> An
 
 
 @HANDLERS.executes("select")
-async def _select(_: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+async def _select(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     number = integer(arguments[0])
     if not 0 <= number < len(client.port.databases):
         raise CommandError(
             Problem("ERR DB index is out of range", cause=ErrorCause.NO_SUCH_DATABASE)
         )
+    if services.refuses_ordered and number in DATABASES:
+        raise CommandError(Problem(f"ERR cannot select database {number}: {NEEDS_DISK}"))
     client.database = client.port.databases[number]
     return OK
 
