@@ -24,7 +24,7 @@ from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.client.values import Key, encode_prefix
 from cluster.core.globs import escaped, matcher, mistake_in, portable
 from cluster.core.key_limits import LONG_PAGE_KEYS_MAX
-from cluster.core.reserved_keys import REDIS_PREFIX
+from cluster.core.reserved_keys import REDIS_PREFIX, cuts_a_name
 from cluster.core.storage.record import has_value
 from cluster.errors import (
     BatchError,
@@ -53,8 +53,7 @@ def check_clearable(prefix: bytes, instead: str) -> None:
     Raises:
         InvalidKey: the prefix does not end in a separator, or spans several Redis databases.
     """
-    last = prefix[-1:]
-    if last.isalnum() or not last.isascii():
+    if cuts_a_name(prefix):
         reason = "longer names that begin with it. End it with a separator such as ':'"
     elif prefix == REDIS_PREFIX:
         reason = "Redis databases 1 to 15 and scripts. Name one database, as in 'redis-db2:'"
