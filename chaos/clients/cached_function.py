@@ -151,6 +151,10 @@ class CachedProgram:
         """Change the source, and delete the key."""
         await self._change(key, "delete", cache.delete(result_key(key)))
 
+    async def pop(self, cache: Cache, key: str) -> None:
+        """Change the source, and pop the key."""
+        await self._change(key, "pop", cache.pop(result_key(key)))
+
     async def set(self, cache: Cache, key: str) -> None:
         """Change the source, and overwrite the key for a moment."""
         await self._change(key, "set", cache.set(result_key(key), WRITTEN, WRITTEN_TTL_S))

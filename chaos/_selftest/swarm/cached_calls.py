@@ -88,7 +88,7 @@ class CachedCalls:
 
     async def _invalidate(self, cache: Cache) -> None:
         program = self._program
-        by_python = (program.invalidate, program.delete, program.set, program.clear)
+        by_python = (program.invalidate, program.delete, program.pop, program.set, program.clear)
         ways = [partial(way, cache, key) for way in by_python for key in KEYS]
         ways += [partial(program.invalidate, cache, NAMED, each) for each in EQUAL_ARGUMENTS]
         ways.append(partial(program.invalidate_all, cache))

@@ -27,6 +27,7 @@ import trio
 
 from chaos._selftest.swarm.cached_calls import CachedCalls
 from chaos._selftest.swarm.loads.bursts import BURST, STEADY_BUSY_MS
+from chaos._selftest.swarm.loads.codes import Codes
 from chaos._selftest.swarm.loads.counts import CountLoad
 from chaos._selftest.swarm.loads.deletes import DELETES, Deletes
 from chaos._selftest.swarm.loads.django_locks import DjangoLockLoad
@@ -108,6 +109,9 @@ way.
 """
 
 
+type _SpecialLoad = LockLoad | DjangoLockLoad | CountLoad | Codes | Trials
+
+
 def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
     """Wrap a plan into a scenario."""
 
@@ -118,8 +122,10 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
         locks = [_lock_load(world, **x.options) for x in plan.loads if "lock" in x.options]
         counts = [CountLoad(world, **x.options) for x in plan.loads if _is_counting(x)]
         deletes = Deletes(world, plan) if DELETES in plan.kinds else None
+        codes = [Codes(world)] if _has_codes(plan) else []
         trials = Trials(world, plan)
-        watcher = await _safety(world, plan, cached_calls, [*locks, *counts, trials], deletes)
+        special_loads: list[_SpecialLoad] = [*locks, *counts, *codes, trials]
+        watcher = await _safety(world, plan, cached_calls, special_loads, deletes)
         buggify_sites.stop_site("container_is_full")  # a full node rightly refuses writes
         await _liveness(world, plan, watcher)
         buggify_sites.stop()
@@ -141,6 +147,8 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
             world.found(fills.check(world.history.operations))
         for count in counts:
             await count.judge()
+        for code_load in codes:
+            await code_load.judge()
         if deletes:
             await deletes.judge()
         await trials.judge()
@@ -154,6 +162,12 @@ def _lock_load(world: World, *, django: bool = False, **options: Any) -> LockLoa
     return (DjangoLockLoad if django else LockLoad)(world=world, **options)
 
 
+def _has_codes(plan: Plan) -> bool:
+    """Whether nodes sync every write, and have no small memory limit."""
+    is_strict = "data_dir" in plan.options and "fsync_interval_s" not in plan.options
+    return is_strict and ALONE.isdisjoint(plan.kinds)
+
+
 def _is_counting(load: Load) -> bool:
     return "counting_clients" in load.options
 
@@ -162,7 +176,7 @@ async def _safety(
     world: World,
     plan: Plan,
     cached_calls: CachedCalls,
-    special_loads: list[LockLoad | DjangoLockLoad | CountLoad | Trials],
+    special_loads: list[_SpecialLoad],
     deletes: Deletes | None,
 ) -> KeyWatcher | None:
     """Play the first phase: run all loads while the steps inject faults.

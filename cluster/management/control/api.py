@@ -510,7 +510,7 @@ class ControlApi(ControlAccess):
         the number that `memory_max` limits; 0 there means no limit. With a limit it leaves out
         `tombstone_bytes`, the memory of keys that are gone, up to `tombstone_bytes_max`.
         `disk` is None without `--data-dir`. `loss` is a `PossibleLoss`, or None.
-        `disk.trouble` says why the disk holds up answers, and is empty if it does not.
+        The `trouble` of a disk says why it holds up answers, and is empty if it does not.
         """
         refs, skipped = self._node.refs, self._skipped(given)
         body = self._process_status()

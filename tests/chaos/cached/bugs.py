@@ -6,6 +6,7 @@ from unittest.mock import patch
 from chaos.clients.cached_function import NAMED
 from cluster.client import caching
 from cluster.client.caching.results import annotations, forms, shapes
+from cluster.client.methods import calls
 from cluster.client.methods.data import DataCache
 from cluster.client.methods.loading.caller_context import CallerContext
 from cluster.client.methods.loading.misses import Miss
@@ -73,6 +74,10 @@ def invalidations_of_all_results_that_leave_claims():
         await cache.delete_many([key async for key in cache.keys(names[0])])
 
     return patch.object(caching, "delete_all_results", delete_all)
+
+
+def pops_that_leave_claims():
+    return patch.object(calls, "is_claim", lambda *_, **__: False)
 
 
 def redis_deletes_that_leave_claims():

@@ -23,6 +23,7 @@ from tests.chaos.kit.search import search_plans
         bugs.invalidations_that_spare_absent_keys,
         bugs.members_that_keep_their_values_when_they_join_a_group,
         bugs.invalidations_of_all_results_that_leave_claims,
+        bugs.pops_that_leave_claims,
         bugs.redis_deletes_that_leave_claims,
         bugs.clears_that_leave_claims,
         bugs.flushes_that_leave_claims,

@@ -20,6 +20,7 @@ pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
         bugs.results_stored_by_a_plain_set: CACHED_RESULTS,
         bugs.late_callers_that_share_a_result: CACHED_RESULTS,
         bugs.invalidations_that_spare_absent_keys: CACHED_RESULTS,
+        bugs.pops_that_leave_claims: CACHED_RESULTS,
         bugs.redis_deletes_that_leave_claims: CACHED_RESULTS,
         bugs.clears_that_leave_claims: CACHED_RESULTS,
     },
@@ -28,7 +29,7 @@ pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
 async def test_a_key_is_invalidated_while_it_is_loaded(world):
     program = CachedProgram(world.now_s, 60)
     async with world.cache() as cache, world.redis_link(world.new_client()) as link:
-        by_python = (program.invalidate, program.delete, program.set, program.clear)
+        by_python = (program.invalidate, program.delete, program.pop, program.set, program.clear)
         client_by_method = dict.fromkeys(by_python, cache)
         for invalidate, client in (client_by_method | {program.redis_delete: link}).items():
             key = f"{invalidate.__name__}:"
@@ -36,7 +37,7 @@ async def test_a_key_is_invalidated_while_it_is_loaded(world):
                 await invalidate(client, key)
                 await world.sleep(0.4)
                 await program.call(cache, key, 0.0)
-    assert len(program.invalidations) == 5
+    assert len(program.invalidations) == 6
     world.found(cached_results.check(program.calls, program.invalidations))
 
 
