@@ -1,4 +1,4 @@
-"""A crawler fills the cache of a Django site with sessions, and its users stay logged in."""
+"""A crawler fills the cache of a Django site, and its users stay logged in and can log in."""
 
 import json
 import os
@@ -18,9 +18,12 @@ OPTIONS = ("--resp", "127.0.0.1:0", "--memory-max", "256KiB", "--value-max", "16
 PATIENCE_S = 600
 
 SITE = """
-import json, sys
+import hashlib, json, sys
 import django
 from django.conf import settings
+
+def hashed(key, prefix, version):
+    return hashlib.sha256(f"{prefix}:{version}:{key}".encode()).hexdigest()
 
 settings.configure(
     SECRET_KEY="only for this test",
@@ -33,7 +36,7 @@ settings.configure(
         "django.contrib.auth.middleware.AuthenticationMiddleware",
     ],
     SESSION_ENGINE="django.contrib.sessions.backends.cache",
-    CACHES={"default": {"BACKEND": sys.argv[1], "LOCATION": sys.argv[2]}},
+    CACHES={"default": {"BACKEND": sys.argv[1], "LOCATION": sys.argv[2], "KEY_FUNCTION": hashed}},
 )
 django.setup()
 
@@ -49,32 +52,51 @@ def home(request):
     request.session.setdefault("currency", "EUR")
     return JsonResponse({"is_logged_in": request.user.is_authenticated})
 
-def log_in(request, name):
-    login(request, User.objects.create(username=name))
+def article(request, number):
+    cache.get_or_set(f"title:{number}", "t" * 90)
+    cache.get_or_set(f"comments:{number}", number, 86_400)
+    cache.get_or_set(f"text:{number}", "p" * 1500, 3600)
     return home(request)
 
-urlpatterns = [path("", home), path("login/<name>", log_in)]
+def log_in(request, name):
+    cache.add(f"attempts:{name}", 0, 3600)
+    assert cache.incr(f"attempts:{name}") == 1
+    assert cache.add(f"login:{name}", "held", 30)
+    login(request, User.objects.create(username=name))
+    cache.incr("logins")
+    cache.delete(f"login:{name}")
+    return home(request)
+
+urlpatterns = [path("", home), path("article/<int:number>", article), path("login/<name>", log_in)]
 call_command("migrate", verbosity=0)
 
 def logged_in():
     return sum(user.get("/").json()["is_logged_in"] for user in users)
 
+cache.set_many({"logins": 0, "orders": 1000}, None)
 users = [Client() for _ in range(20)]
 for number, user in enumerate(users):
     user.get(f"/login/{number}")
-for _ in range(20):
+for _ in range(60):
     logged_in()
 locks = [f"job:{number}" for number in range(10)]
 assert all(cache.add(name, "worker 1", 3600) for name in locks)
 crawled = []
-for number in range(1500):
-    cookie = Client().get("/").cookies["sessionid"]
+new_logins = 0
+for number in range(1000):  # about ten times as much as fits
+    cookie = Client().get(f"/article/{number}").cookies["sessionid"]
     crawled.append("django.contrib.sessions.cache" + cookie.value)
     if number % 10 == 0:
-        cache.set(f"page:{number}", "p" * 2000, 3600)
+        visitor = Client()
+        visitor.get("/")
+        visitor.get(f"/login/visitor{number}")
+        new_logins += visitor.get("/").json()["is_logged_in"]
     if number % 20 == 0:
         logged_in()
 kept = {"users": logged_in(), "locks": len(cache.get_many(locks))}
+attempts = [cache.incr(f"attempts:visitor{number}") for number in range(0, 1000, 10)]
+kept |= {"new_logins": new_logins, "attempts": sum(attempts)}
+kept |= {name: cache.incr(name) for name in ("logins", "orders")}
 print(json.dumps(kept | {"crawled": len(cache.get_many(crawled))}))
 """
 
@@ -86,12 +108,21 @@ print(json.dumps(kept | {"crawled": len(cache.get_many(crawled))}))
         pytest.param("django.core.cache.backends.redis.RedisCache", "redis://{0.resp}", id="redis"),
     ],
 )
-async def test_logins_and_locks_outlive_the_sessions_of_a_crawler(backend, location, tmp_path):
+async def test_logins_counters_and_locks_outlive_the_sessions_and_results_of_a_crawler(
+    backend, location, tmp_path
+):
     environment = os.environ | {"PYTHONPATH": os.pathsep.join([str(ROOT), PATIENT])}
     async with launch_cluster(3, options=OPTIONS, log_dir=tmp_path) as cluster:
         command = [sys.executable, "-c", SITE, backend, location.format(cluster.nodes[0])]
         with trio.fail_after(PATIENCE_S):
             done = await trio.run_process(command, env=environment, capture_stdout=True)
     kept = json.loads(done.stdout)
-    assert (kept["users"], kept["locks"]) == (20, 10), kept
-    assert 0 < kept["crawled"] < 1000
+    assert 0 < kept.pop("crawled") < 700
+    assert kept == {
+        "users": 20,
+        "locks": 10,
+        "new_logins": 100,
+        "attempts": 200,
+        "logins": 121,
+        "orders": 1001,
+    }
