@@ -27,7 +27,7 @@ from cluster.local.flags import FREE_PORT, OPTIONAL_PORTS, flags_of
 from cluster.local.standby import part_from_user
 from cluster.net.addresses import parse_address
 from cluster.process.starting import STOPPED_WITHIN_S, kept_port
-from cluster.services.journal.syncing import sync_directory
+from cluster.services.journal.new_directory import create_directory
 
 TICK_S: Final = 0.2
 """How often the keeper looks for users."""
@@ -318,8 +318,7 @@ def main(directory: Path, options: dict[str, list[str]], release: str) -> None:
     starter: IO[bytes] = sys.stdout.buffer
     try:
         files.check(directory)
-        (directory / files.JOURNAL).mkdir(exist_ok=True)
-        sync_directory(directory)
+        create_directory(directory / files.JOURNAL, "shared")
         locks = [files.open_lock(directory / name) for name in (files.JOURNAL, files.NODE_LOCK)]
         while not files.try_lock(fcntl.LOCK_EX, *locks):
             _, is_serving = files.read_address(directory)

@@ -162,8 +162,7 @@ class SharedNode:
         # The directory may have been deleted, and a daemon closes all its descriptors.
         if all(map(self._holds, self._locks)):
             return
-        with suppress(FileExistsError):
-            create_directory(self.directory, "shared", 0o700)
+        create_directory(self.directory, "shared", 0o700)
         files.check(self.directory)
         self._has_standby &= self._holds(self.directory)
         with ExitStack() as unless_locked:

@@ -30,10 +30,9 @@ from cluster.redis.core.ordered.pieces import name_of, weight_max
 from cluster.redis.core.ordered.snapshots import Loading, Snapshot, SnapshotPage
 from cluster.redis.core.ordered.storing import page_prefix, register_key
 from cluster.redis.core.ordered.tree import PageCache
-from cluster.services.journal.files import HISTORY
+from cluster.services.journal.files import DAMAGED, HISTORY
 from cluster.services.journal.offline import (
     ALL,
-    DAMAGED,
     OfflineJournal,
     all_states,
     journals_in,

@@ -267,7 +267,11 @@ def _written(path: Path, target: Callable[[], Path]) -> Iterator[tuple[IO[bytes]
     try:
         with _locked(partial_path) as file:
             yield file, partial_path
-            sync_file(file.fileno())
+            try:
+                sync_file(file.fileno())
+            except OSError:
+                partial_path.unlink()  # the sync of `--resume` would succeed without writing it
+                raise
             partial_path.replace(target())
     except OSError as error:
         raise Unavailable(f"{partial_path} cannot be written: {error.strerror}") from error

@@ -146,7 +146,7 @@ def _add(path: Path, entry: str) -> str:
         if not before:
             secret = path.parent / SECRET_FILE
             if not secret.exists():
-                _write_new(secret, entropy(SECRET_BYTES).hex() + "\n")
+                _replace(secret, entropy(SECRET_BYTES).hex() + "\n")
                 notice = (
                     f"{secret}: created, the secret of the nodes; copy both files to each node\n"
                 )

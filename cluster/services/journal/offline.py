@@ -21,14 +21,12 @@ from cluster.core.storage.record import has_value
 from cluster.core.storage.unsaved import Portion
 from cluster.core.types import has_bit
 from cluster.services.journal.contents import states_of
-from cluster.services.journal.files import HISTORY, OLD
+from cluster.services.journal.files import DAMAGED, HISTORY, OLD
 from cluster.services.journal.loading import replay_segment, segment_of
 from cluster.services.journal.paged_file import PagedFile
 
 ALL: Final = -1
 """The bitmap of all partitions."""
-DAMAGED: Final = ".damaged"
-"""The suffix of the segments that a node stopped using because of damage."""
 _FRAME_BYTES: Final = len(framed(b"", 0))
 _NAME: Final = re.compile(r"journal-([0-9]{10})\.([0-9a-f]{16})" + re.escape(OLD))
 

@@ -4,6 +4,7 @@ Exit codes besides 0: 1 (some keys are missing or left out), 2 (usage error), 3 
 time), 4 (not allowed), 130 (Ctrl-C).
 """
 
+import errno
 import fcntl
 import gc
 import gzip
@@ -524,6 +525,18 @@ async def test_an_export_is_synced_before_its_rename_and_its_folder_after(tmp_pa
         assert (await run(cluster, "export", "~/backup")).code == 0
         assert (await run(cluster, "import", "~/backup")).code == 0
     assert synced == [(False, ["backup.partial"]), (True, ["backup"])]
+
+
+@virtual()
+async def test_a_file_whose_sync_has_failed_cannot_be_resumed(tmp_path, monkeypatch):
+    def fail(_descriptor):
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    monkeypatch.delattr(fcntl, "F_FULLFSYNC", raising=False)
+    monkeypatch.setattr(os, "fsync", fail)
+    async with memory_cluster(1) as cluster:
+        assert "Input/output error" in (await run(cluster, "export", str(tmp_path / "backup"))).err
+    assert not [*tmp_path.iterdir()]
 
 
 async def test_the_keys_of_a_page_are_freed_without_the_garbage_collector():

@@ -1,6 +1,7 @@
 """`hypercache token`, and tokens on the command line: they are shown only to their owner."""
 
 import contextlib
+import errno
 import stat
 import subprocess
 import sys
@@ -149,3 +150,13 @@ async def test_a_tilde_is_the_home_directory_for_both_files(tmp_path, monkeypatc
     path = tmp_path / "auth.toml"
     path.write_text(path.read_text().replace('"peer.secret"', '"~/peer.secret"'))
     assert IdentityFile(str(path)).paths() == [str(path), str(tmp_path / "peer.secret")]
+
+
+async def test_a_secret_whose_sync_has_failed_is_not_kept(tmp_path, monkeypatch):
+    def fail(_descriptor):
+        raise OSError(errno.EIO, "Input/output error")
+
+    monkeypatch.setattr(token, "sync_file", fail)
+    with pytest.raises(ConfigError, match="Input/output error"):
+        await make("web", "--file", tmp_path / "auth.toml")
+    assert not [*tmp_path.iterdir()]
