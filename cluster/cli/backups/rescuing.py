@@ -13,7 +13,7 @@ import attrs
 
 from cluster.cli.asking import bytes_argument
 from cluster.cli.backups.ordered_keys import may_have
-from cluster.cli.backups.restoring import _ordered_parts
+from cluster.cli.backups.restoring import database_parts
 from cluster.cli.backups.retrying import Retry
 from cluster.cli.terminal.output import readable
 from cluster.client.control.answers import replicas_per_key
@@ -63,7 +63,7 @@ class Rescue:
         for database in databases:
             if register_key(database) in unsaved:
                 self._remark(f"{UNSAVED}last commit of ordered database {database_label(database)}")
-            for part in _ordered_parts(database, values, self._prefix, wall_ms):
+            for part in database_parts(database, values, self._prefix, wall_ms):
                 yield part
 
     async def pages(self) -> AsyncGenerator[dict[bytes, bytes]]:

@@ -152,7 +152,7 @@ async def read_offline_journals(
         paths = [path for each in (*history, *files) for _, path in each]
         first_ms = min((x.until_ms for x in journals if x.until_ms and x.is_used), default=0)
         outdated = _use_complete_commits(paths, databases, values, first_ms)
-    ordered = [part for each in databases for part in _ordered_parts(each, values, prefix, wall_ms)]
+    ordered = [part for each in databases for part in database_parts(each, values, prefix, wall_ms)]
     ordered += [ExportPart(incomplete=each) for each in outdated]
     for key in {*locks, *unwanted, *reserved}:
         del newest[key]
@@ -279,7 +279,7 @@ def _use_complete_commits(
     return outdated
 
 
-def _ordered_parts(
+def database_parts(
     database: int, values: Mapping[bytes, bytes], prefix: bytes, wall_ms: int
 ) -> Iterator[ExportPart]:
     """Yield the keys of a database as of its newest commit, up to the first page that is lost."""
