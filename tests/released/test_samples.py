@@ -25,6 +25,7 @@ from chaos.simulated import cluster as simulation
 from cluster.client import blocking
 from cluster.client.caching import cached
 from cluster.client.django import Cache as DjangoCache
+from cluster.core.replicator.eviction.spared import group_of
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.storage import record
 from cluster.core.storage.claims import is_claim
@@ -225,7 +226,7 @@ async def assert_locks_and_claims(cluster, sample):
         cluster, HELD_LOCK.encode(), b"mutex", DJANGO_LOCK.encode(), b"claimed", part=bytes
     )
     assert is_protected(held)  # which protects it from eviction
-    assert is_protected(mutex)
+    assert group_of(mutex).is_register  # it has a long TTL, so it is evicted last
     assert (django is not None and record.is_lease(django)) == (sample.release >= (0, 9))
     assert is_claim(claim, simulation.WALL_START_MS) == (sample.release >= (0, 4))
     async with cluster.client() as cache:

@@ -8,7 +8,7 @@ Example: `incr("visits")` and `add("job", "worker 1")` write protected records, 
 
 Redis clients cannot declare anything, and send `SET NX` for locks, sessions and cached results
 alike. Such a value is protected only if it is short and expires within a minute. Otherwise it is
-*undeclared*: never refused for lack of protected memory, but evicted last (`eviction.spared`).
+*undeclared*: never refused for lack of protected memory, but the evictor takes it last.
 
 The mark is part of the value's own stamp (`clock.protected_stamp`, `clock.cached_stamp`), which the
 record carries in addition to its ballot (`record.KEPT`). All nodes therefore store it, forward it,

@@ -119,6 +119,7 @@ MARKED = {
         ("reset", 0, True),
         ("cached number", 7, False),
     ],
+    (0, 11): [("declared lock", b"token", True), ("declared title", "short", False)],
 }
 """Keys, values, and whether the stamp protects them from eviction; see `writer.store_marks`."""
 

@@ -28,13 +28,16 @@ def store_django(location):
     assert django.lock("import").acquire(token="job-7")
 
 
-def store_marks(cache):
+def store_marks(cache, release):
     """Store values whose stamps say whether they are protected from eviction."""
     assert cache.add("added", "worker 1")
     assert cache.add("added page", content.LONG)
     cache.incr("reset")
     cache.set("reset", 0, consistency=Consistency.LINEARIZABLE)
     cache.set("cached number", 7, consistency=Consistency.LINEARIZABLE)
+    if release >= (0, 11):
+        assert cache.add("declared lock", b"token")
+        assert cache.add("declared title", "short", evictable=True)
     cache.set("popped", "code")
     assert cache.pop("popped") == "code"
 
@@ -55,7 +58,7 @@ def store(release, address, redis_address):
         store_values(release, cache)
         cache.set_many(dict.fromkeys([*DELETED, *PURGED, "changed"], "old"), consistency=ALL)
         if release >= (0, 10):
-            store_marks(cache)
+            store_marks(cache, release)
         cache.set("expiring", "soon", ttl=DAY_S)
         cache.incr("counter", 5, ttl=DAY_S)
         cache.incr("counter")
