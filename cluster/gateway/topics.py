@@ -107,6 +107,7 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
         Parameter("match", "only keys that match this Redis pattern: * ? [a-z] [^a-z]"),
         Parameter("match_b64", "the pattern in base64", schema=BASE64),
         Parameter("claims", "include missing keys that a client is loading", "boolean"),
+        Parameter("deleted", "only keys that have a tombstone", "boolean"),
         Parameter("rescue", "return records too, and do not wait for the disk", "boolean"),
     ),
     "key_counts": (

@@ -8,6 +8,8 @@ asked for the keys after the same cursor, and the page ends where the earliest o
 * Owners drop replicas when the ring changes. If one of them knows a newer ring, the page is listed
   again with the owners of that ring.
 * An owner may have missed a delete, so a key that few owners list may no longer exist.
+* A delete that has failed may have left a tombstone at one owner, and the value only at a silent
+  one. A listing for `clear` then includes the keys whose tombstones are not at a majority.
 
 As a result, every key that exists throughout the listing appears on a page. This module does not
 depend on trio.
@@ -18,6 +20,7 @@ from base64 import b64encode
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import chain, pairwise
 from typing import Any, Final, TypeAlias
@@ -174,7 +177,7 @@ class KeyListing:
         # An owner with an older ring may list replicas that have missed a delete. A key is then
         # certain only if all its owners list it.
         is_behind = any(a["epoch"] < self._ring["epoch"] for a in answers.values())
-        return ListedPage(
+        page = ListedPage(
             lists=[_counting_keys(self._ring, each) for each in answers.values()],
             ends=[place_of(each["cursor"]) for each in answers.values()],
             after=min((each["cursor"] for each in answers.values()), key=place_of),
@@ -183,6 +186,24 @@ class KeyListing:
             silent=silent,
             gap=gap,
         )
+        if "claims" not in self._wanted or has_gap or len(answered) == len(owners):
+            return page
+        deleted = Counter[bytes]()
+        for owner in answered:
+            deleted.update(await self._deleted(owner, cursor, place_of(page.after)))
+        unsure = sorted((key for key in deleted if deleted[key] < page.witnesses), key=page.place)
+        return attrs.evolve(page, lists=[*page.lists, unsure], ends=[*page.ends, END])
+
+    async def _deleted(self, owner: str, cursor: str, end: Place) -> list[bytes]:
+        """Return an owner's deleted keys from a cursor up to at least `end`."""
+        ask = partial(self._control, "keys", node=owner, deleted=True, **self._wanted)
+        keys = list[bytes]()
+        with suppress(InvalidValue):  # release 0.10.0 does not know the argument
+            while place_of(cursor) < end:
+                answer = await ask(cursor=cursor, limit=LISTED_KEYS_MAX)
+                keys += _counting_keys(self._ring, answer)
+                cursor = answer["cursor"]
+        return keys
 
     async def _ask(self, answers: dict[str, Any], cursor: str, limit: int, owner: str) -> None:
         """Record an owner's answer. A recovering owner still counts as failed in the poll."""

@@ -167,6 +167,11 @@ class Calls:
         pairs = dict(zip(operation.keys, operation.bodies, strict=True))
         too_large = {key: self._too_large(body) for key, body in pairs.items() if len(body) > limit}
         left = {key: body for key, body in pairs.items() if key not in too_large}
+        if isinstance(operation, AtomicOperation):
+            conditions = zip(operation.keys, operation.conditions, strict=False)
+            operation = attrs.evolve(
+                operation, conditions=[x for key, x in conditions if key in left]
+            )
         return attrs.evolve(operation, keys=list(left), bodies=list(left.values())), too_large
 
     async def _decide(

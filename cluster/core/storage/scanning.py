@@ -66,6 +66,7 @@ def scan(
     wall_ms: int | None = None,
     *,
     with_claims: bool = False,
+    only_deleted: bool = False,
 ) -> ScanPage:
     """Return one page of keys, ordered by partition and then by key.
 
@@ -82,6 +83,7 @@ def scan(
         wall_ms: omit records that are not visible at this wall clock time. If None, return all.
         with_claims: return the keys that a clear deletes. They include those that are claimed or
             have just expired, but no locks.
+        only_deleted: return the keys that have a tombstone instead.
 
     Raises:
         InvalidCursorError: the cursor is not from a scan of this table.
@@ -100,7 +102,9 @@ def scan(
         if after or part:
             keys = [key for key in keys if key > after and part in key]
             after = _BEFORE_ALL_KEYS  # the cursor applies only to the first partition
-        if wall_ms is not None:
+        if only_deleted:
+            keys = [key for key in keys if is_tombstone(records[key])]
+        elif wall_ms is not None:
             held = records.values() if len(keys) == len(records) else map(records.__getitem__, keys)
             keys = (_deletable if with_claims else visible_keys)(keys, held, wall_ms)
         looked += len(records) + 2 * len(keys)

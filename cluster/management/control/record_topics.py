@@ -147,7 +147,7 @@ class RecordTopics:
         if not prefixes and given.flag("claims"):  # an empty list would pass for a finished clear
             raise Forbidden("cannot clear the prefix: it is outside this identity's key_prefixes")
         prefix_index, cursor = parse_cursor(given, len(prefixes))
-        first_cursor = cursor
+        first_cursor, kinds = cursor, (given.flag("claims"), given.flag("deleted"))
         keys = list[bytes]()
         pages = list[RecordPage]()
         deadline = trio.current_time() + SEARCH_SHARE * timeout_s
@@ -156,7 +156,7 @@ class RecordTopics:
             room = limit - len(keys)
             # Few keys may match a glob, so its slices are as large as possible.
             size = SLICE_KEYS if match else room
-            request = ScanKeys(cursor, size, prefixes[prefix_index], literal, given.flag("claims"))
+            request = ScanKeys(cursor, size, prefixes[prefix_index], literal, *kinds)
             page = await self._ask(request, timeout_s)
             pages.append(page)
             if match:

@@ -225,7 +225,7 @@ ENDPOINTS: Final = (
     Endpoint(
         "/v1/cache",
         "Lists a page of keys, and any nodes that did not respond.",
-        parameters=tuple(each for each in LISTING if each.name != "claims"),
+        parameters=tuple(each for each in LISTING if each.name not in {"claims", "deleted"}),
         failures=(400, 503),
     ),
     Endpoint(

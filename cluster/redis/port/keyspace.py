@@ -159,13 +159,13 @@ class StoredKeys:
         if topic != "keys" or node != self._node_id:
             return await self._store.ask(topic, node, **arguments)
         prefix = base64.b64decode(arguments.get("prefix_b64", ""))
-        with_claims = arguments.get("claims", False)
+        kinds = arguments.get("claims", False), arguments.get("deleted", False)
         keys = list[bytes]()
         cursor = arguments["cursor"]
         pages = list[RecordPage]()
         while cursor and len(keys) != arguments["limit"] and len(pages) < KEYS_ASKS_MAX:
             room = arguments["limit"] - len(keys)
-            pages.append(await self._scan_own(ScanKeys(cursor, room, prefix, b"", with_claims)))
+            pages.append(await self._scan_own(ScanKeys(cursor, room, prefix, b"", *kinds)))
             keys += pages[-1].keys
             cursor = pages[-1].cursor
         covered = partitions_between(arguments["cursor"], cursor, self._partitions)

@@ -315,6 +315,8 @@ class ScanKeys(Request[RecordPage]):
     """Return only keys that contain this substring."""
     with_claims: bool = False
     """Whether to include absent keys whose value a client is loading."""
+    only_deleted: bool = False
+    """Whether to list the keys that have a tombstone instead."""
 
 
 @attrs.frozen

@@ -72,6 +72,7 @@ class RecordQueries:
                 message.part,
                 self._time.wall_ms,
                 with_claims=message.with_claims,
+                only_deleted=message.only_deleted,
             )
         except CoreError as error:
             ctx.fail(error)  # an invalid request must not crash this actor

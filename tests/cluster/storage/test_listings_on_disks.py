@@ -8,7 +8,7 @@ import trio
 from actors.testing import virtual
 from chaos.clients.redis.link import ErrorReply
 from cluster.errors import ClusterError, Unavailable
-from tests.cluster.kit.memory_cluster import memory_cluster
+from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
 from tests.cluster.storage.test_durable_default import FAULTS, cut_power
 
 pytestmark = pytest.mark.slow
@@ -127,3 +127,27 @@ async def test_listings_do_not_wait_with_an_fsync_interval():
         assert await listed(cache) == {*SESSIONS}
         await cache.clear("session:")
         assert await listed(cache) == set()
+
+
+@pytest.mark.parametrize("by_redis", [False, True])
+@virtual(horizon_s=100)
+async def test_a_clear_completes_a_delete_that_has_reached_only_one_owner(by_redis):
+    options = OPTIONS | QUIET | {"no_hints": True}
+    async with memory_cluster(3, **options) as cluster:
+        partition = cluster.network.faults.partition
+        for away, call in (
+            (["n2"], lambda cache: cache.set_many(SESSIONS)),
+            (["n2", "n3"], lambda cache: cache.delete_many(SESSIONS, consistency="ONE")),
+            (["n3"], lambda cache: redis(cluster, "FLUSHDB") if by_redis else cache.clear("")),
+        ):
+            cuts = partition(away, sorted({*cluster.names} - {*away}))
+            await trio.sleep(10)
+            async with cluster.only("n1") as cache:
+                await call(cache)
+            await trio.sleep(5)
+            for cut in cuts:
+                cut.stop()
+        partition("n1", ["n2", "n3"])
+        await trio.sleep(10)
+        async with cluster.only("n2") as cache:
+            assert await cache.get_many(SESSIONS) == {}

@@ -7,7 +7,7 @@ from cluster.core.messages.paxos import RegisterAccept, RegisterPrepare
 from cluster.core.replicator.paxos.acceptor import STRIDE
 from cluster.core.replicator.paxos.key_queues import PROPOSALS_MAX
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import hlc_of
+from cluster.core.storage.clock import hlc_of, step_stamp
 from cluster.core.storage.memory.limit import make_memory_limit
 from cluster.core.types import Level
 from tests.core.replicator.paxos.world import RegisterCluster
@@ -58,7 +58,7 @@ def test_many_keys_take_one_message_to_each_owner():
     cluster.run(ROUND_TRIP_S)
     reply = cluster.reply(request)
     assert [to for to, _ in sent(cluster, RegisterAccept)] == ["n2", "n3"]
-    assert [hlc_of(each) for each in stamps(reply)] == [each + STRIDE for each in before]
+    assert [hlc_of(step_stamp(x)) for x in stamps(reply)] == [each + STRIDE for each in before]
     assert (reply.asked, reply.answered) == (3, 2)
     cluster.run(0.001)
     assert busy_keys_and_rounds(cluster) == (0, 0), "all have answered"
