@@ -1,7 +1,7 @@
 """Values that may be counters or locks, although nobody has declared them so, are evicted last.
 
-These are the short values, such as a counter's start value or a Redis lock with a long TTL, and the
-values without an expiry. They are grouped by how they were written and by their TTL.
+These are the short values, such as a counter's start value or a Redis lock with a long TTL, Redis
+hashes, and the values without an expiry. They are grouped by their kind and their TTL.
 
 Invariant: the spared groups take at most half of the evictable memory, so they cannot displace the
 cache. Beyond that, the largest groups are evicted like cached data, and the others stay spared.
@@ -20,6 +20,7 @@ from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import LOWEST_BALLOT, is_cached_stamp, wall_ms_of
+from cluster.core.storage.members import has_named_members
 from cluster.core.storage.protection import SHORT_BYTES_MAX, is_number, must_keep
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
 from cluster.core.types import MS_PER_S
@@ -52,7 +53,7 @@ def group_of(record: bytes) -> Group | None:
     """Return the group of a record that has a value, or None if it is plainly cached data."""
     flags = record[rec.FLAGS_AT]
     is_short = len(record) - rec.VALUE_AT[flags] <= SHORT_BYTES_MAX
-    if flags & rec.EXPIRES and not is_short:
+    if flags & rec.EXPIRES and not is_short and not has_named_members(record):
         return None
     stamp = rec.value_stamp_of(record)
     is_register, is_numeric = stamp >= LOWEST_BALLOT, is_number(record)

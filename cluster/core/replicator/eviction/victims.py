@@ -60,6 +60,9 @@ DRAWN_PER_PARTITION: Final = 16
 PARTITIONS_MAX: Final = 64
 """Maximum records sampled per partition, and maximum partitions per sample."""
 
+FILTERED_MAX: Final = 2_000
+"""A sample that is large enough for one victim ends after filtering this many records (2 ms)."""
+
 
 def eviction_marker(record: bytes, wall_ms: int) -> bytes:
     """Return the eviction marker for an ordinary record. It never replaces a later write."""
@@ -95,6 +98,7 @@ class VictimSampler:
         self._may_evict: Final = may_evict
         self._under_way: Final = under_way
         self._choices = 0
+        self._filtered = 0
         self._capacity = 0
 
     def victims(
@@ -210,6 +214,7 @@ class VictimSampler:
         """
         rotated = self._rotated(partitions)
         found: dict[bytes, bytes] = {}
+        self._filtered = 0
         for partition in islice(filter(self._table.values_in, rotated), PARTITIONS_MAX):
             found.update(
                 (key, record)
@@ -217,7 +222,7 @@ class VictimSampler:
                 if record < LOWEST_BALLOT  # an ordinary record
                 or (key not in self._under_way and self._may_evict(partition, record))
             )
-            if len(found) >= wanted:
+            if len(found) >= (DRAWN_PER_VICTIM if self._filtered > FILTERED_MAX else wanted):
                 break
         return found
 
@@ -231,6 +236,7 @@ class VictimSampler:
         keys = self._sample(list(records))
         found = [key for key in keys if self._may_go(key, records[key])]
         if 2 * len(found) < len(keys) < len(records):
+            self._filtered += len(records)
             found = self._sample(
                 [key for key, record in records.items() if self._may_go(key, record)]
             )

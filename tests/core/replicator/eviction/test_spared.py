@@ -2,6 +2,7 @@
 
 import random
 
+import msgpack
 import pytest
 
 from cluster.core.replicator.common.batch_time import BatchTime
@@ -23,13 +24,15 @@ KINDS = {
     "page": value(PLAIN, bytes(2000), 300),
     "loaded": rec.rewritten_as(value(cached_stamp(REGISTER), b"title", 600), REGISTER),
     "lasting page": value(PLAIN, bytes(2000)),
+    "hash": rec.make(PLAIN, b"\x03" + msgpack.packb({b"views": bytes(200)}), NOW_MS + 300_000),
+    "dict": rec.make(PLAIN, b"\x03" + msgpack.packb({"views": bytes(200)}), NOW_MS + 300_000),
     "flag": value(PLAIN, b"on"),
     "start value": value(PLAIN, b"1000"),
     "lock": value(REGISTER, b"token", 600),
     "result": value(REGISTER, b"title", 300),
     "session": value(REGISTER, b"data", 1_209_600),
 }
-CACHED = {"page", "loaded"}
+CACHED = {"page", "loaded", "dict"}
 
 
 def evictable(counts, *, partitions=16, are_registers_blocked=False):
