@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from cluster.client import connect
-from cluster.errors import ClusterError
+from cluster.errors import Timeout, Unavailable
 from cluster.launch import LaunchError, launch_cluster
 from tests.process.cluster.test_rolling_upgrade import redis_at
 from tests.process.kit.raw import PATIENCE_S, UNHURRIED
@@ -99,8 +99,8 @@ async def test_a_node_keeps_its_path_and_its_data_when_its_directory_is_moved(tm
         async with connect(node.ws, timeout=PATIENCE_S) as cache:
             await cache.set_many(ORDERS)
             directory.rename(tmp_path / "moved")
-            with pytest.raises(ClusterError):
-                await cache.set("unsaved", 1, timeout=0.5)
+            with pytest.raises((Timeout, Unavailable)):
+                await cache.set("unsaved", 1, ttl=None, timeout=1)
             said = " ".join((await shell("hypercache doctor", node, directory)).split())
             assert "the directory was deleted or moved" in said
             assert "create it again" in said
