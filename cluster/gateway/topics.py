@@ -108,7 +108,7 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
         Parameter("match_b64", "the pattern in base64", schema=BASE64),
         Parameter("claims", "include missing keys that a client is loading", "boolean"),
         Parameter("deleted", "only keys that have a tombstone", "boolean"),
-        Parameter("rescue", "return records too, and do not wait for the disk", "boolean"),
+        Parameter("rescue", "for exports: unsaved records too; refused over HTTP", "boolean"),
     ),
     "key_counts": (
         _whole("partition", "the first one that is counted", 0, NUMBER_MAX),

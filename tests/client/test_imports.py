@@ -21,8 +21,8 @@ CLIENT = {
     "cluster.client.drivers": ["host", "loops", "time_check"],
     "cluster.client.near": ["fresh_reads", "options", "outcomes"],
     "cluster.core": ["backoff", "types", "values"],
-    "cluster.core.messages": ["operations"],
-    "cluster.core.storage": ["clock", "record"],
+    "cluster.core.messages": ["leases", "operations"],
+    "cluster.core.storage": ["claims", "clock", "record"],
     "cluster.core.telemetry": ["calls", "spans"],
     "cluster.net": ["addresses"],
     "cluster.wire": ["control"],
@@ -45,7 +45,7 @@ OTHERS = [
 ]  # fmt: skip
 """Modules that a program without trio does not need."""
 
-MODULES_MAX = 119
+MODULES_MAX = 122
 """The most modules of this project in a client without trio. Each delays the start of every
 program.
 """

@@ -30,8 +30,13 @@ from cluster.client.values import (
     ttl_to_ms,
 )
 from cluster.core.messages.operations import CACHED, PROTECTED, AtomicKind
-from cluster.core.storage.protection import SHORT_BYTES_MAX
-from cluster.core.storage.record import ENCODING_BYTES, body_of, has_value, stamp_of
+from cluster.core.storage.record import (
+    ENCODING_BYTES,
+    SHORT_BYTES_MAX,
+    body_of,
+    has_value,
+    stamp_of,
+)
 from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue
 
 

@@ -330,5 +330,7 @@ def highest_reading(stamps: Collection[bytes]) -> int:
 def boot_of(stamp: Stamp) -> BootId:
     """Return the boot id of a stamp or record."""
     boot = int.from_bytes(stamp[READING_BYTES:STAMP_BYTES], "big")
-    is_marked = boot >> _KIND_SHIFT in (_FINAL, _LOCK, _CACHED)
-    return boot % (1 << _PROTECTED_SHIFT) if is_marked else boot
+    if boot >> _PROTECTED_SHIFT == _PROTECTED:
+        return boot % (1 << _PROTECTED_SHIFT)
+    kind, without_kind = divmod(boot, 1 << _KIND_SHIFT)
+    return without_kind if kind in (_FINAL, _LOCK, _CACHED) else boot

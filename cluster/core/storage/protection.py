@@ -32,9 +32,7 @@ from cluster.core.storage.clock import (
 )
 from cluster.core.storage.integers import integer_of_body
 from cluster.core.storage.members import member_count
-
-SHORT_BYTES_MAX: Final = 128
-"""The maximum length of a lock's value, unless its writer explicitly protects a longer one."""
+from cluster.core.storage.record import SHORT_BYTES_MAX
 
 LOCK_MS: Final = 60_000
 """An undeclared conditional write is a lock if its TTL is below this."""

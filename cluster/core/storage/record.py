@@ -88,6 +88,9 @@ LONG_AGO_MS: Final = 1
 FIXED_EXPIRY: Final = 1 << 52
 """To set an absolute expiry, pass this plus that time as `ttl_ms`."""
 
+SHORT_BYTES_MAX: Final = 128
+"""The maximum length of a lock's value, unless its writer explicitly protects a longer one."""
+
 LOCK_SUFFIX: Final = b":lock"
 LOADING_SUFFIX: Final = b":load"
 LEASE_SUFFIXES: Final = (LOCK_SUFFIX, LOADING_SUFFIX)

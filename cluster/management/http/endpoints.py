@@ -47,7 +47,7 @@ class Endpoint:
         return self.path.endswith("{key}")
 
 
-LISTING: Final = tuple(each for each in ARGUMENTS["keys"] if each.name != "rescue")
+LISTING: Final = ARGUMENTS["keys"]
 """The arguments of the topic `keys` that HTTP offers. JSON cannot carry raw records."""
 
 
@@ -225,7 +225,9 @@ ENDPOINTS: Final = (
     Endpoint(
         "/v1/cache",
         "Lists a page of keys, and any nodes that did not respond.",
-        parameters=tuple(each for each in LISTING if each.name not in {"claims", "deleted"}),
+        parameters=tuple(
+            each for each in LISTING if each.name not in {"claims", "deleted", "rescue"}
+        ),
         failures=(400, 503),
     ),
     Endpoint(

@@ -83,7 +83,10 @@ def key_errors(operations, folder, counts):
         own = [x for x in rows if x["key"] == op.key and x["chain"] in requests[op.chain]]
         own = [x for x in own if x["event"] != "write-back"]  # a coordinator's repair
         explained.update(map(id, own))
-        if any((row["caller"], row["event"]) != (op.client, op.action) for row in own):
+        # A conditional delete of an absent key then looks for a running load to cancel.
+        is_void_delete = op.action == "delete" and not op.stamp
+        events = {op.action, "get"} if is_void_delete else {op.action}
+        if any(row["caller"] != op.client or row["event"] not in events for row in own):
             yield "caller", op, own
         if op.outcome != "ok":
             continue

@@ -126,7 +126,7 @@ class Replicator(Behaviour):
                 ctx.reply(table.get(message.key))
             case ScanKeys():
                 try:
-                    page = scan(table, *attrs.astuple(message))
+                    page = scan(table, message.cursor, message.limit, message.prefix, message.part)
                 except ValueError as error:
                     ctx.fail(error)
                 else:

@@ -309,7 +309,8 @@ async def _missing(cache: Cache, keys: Collection[str]) -> list[str]:
 async def _make_sessions_popular(cache: Cache, level: Consistency) -> None:
     for _ in range(FIRST_READS):  # a key that is not popular yet may be evicted
         found = await cache.get_many(SESSIONS, consistency=level)
-        await cache.set_many({key: SESSION for key in SESSIONS if key not in found})
+        missing = {key: SESSION for key in SESSIONS if key not in found}
+        await cache.set_many(missing, FLOOD_TTL_S)  # without a TTL, they would be evicted last
 
 
 async def _hold(

@@ -21,7 +21,7 @@ from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import LOWEST_BALLOT, is_cached_stamp, wall_ms_of
 from cluster.core.storage.members import has_named_members
-from cluster.core.storage.protection import SHORT_BYTES_MAX, is_number, must_keep
+from cluster.core.storage.protection import is_number, must_keep
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
 from cluster.core.types import MS_PER_S
 
@@ -52,7 +52,7 @@ class Group(NamedTuple):
 def group_of(record: bytes) -> Group | None:
     """Return the group of a record that has a value, or None if it is plainly cached data."""
     flags = record[rec.FLAGS_AT]
-    is_short = len(record) - rec.VALUE_AT[flags] <= SHORT_BYTES_MAX
+    is_short = len(record) - rec.VALUE_AT[flags] <= rec.SHORT_BYTES_MAX
     if flags & rec.EXPIRES and not is_short and not has_named_members(record):
         return None
     stamp = rec.value_stamp_of(record)

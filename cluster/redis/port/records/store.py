@@ -22,7 +22,17 @@ from cluster.client.machine.operation import (
     WriteOperation,
 )
 from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
-from cluster.core.messages.operations import Atomic, AtomicKind, Delete, FailureDetail, Read, Write
+from cluster.core.messages.operations import (
+    STAMP_FOLLOWS,
+    Atomic,
+    AtomicKind,
+    Delete,
+    FailureDetail,
+    Read,
+    Write,
+)
+from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.record import BYTES
 from cluster.core.telemetry.calls import NO_CHAIN, NO_NODE, STEP_TIME
 from cluster.errors import (
     ClusterError,
@@ -234,6 +244,17 @@ class RecordStore(ClientStore):
         is_own = len(keys) <= REDIS_REQUEST_KEYS_MAX and all(map(self._coordinates, keys))
         outcomes = await self.finish(local.begin_alone(call) if is_own else call.elsewhere())
         return self._answers_of(keys, outcomes)
+
+    async def ask_for_room(self, key: bytes, size_bytes: int) -> object:
+        """Send a write of this size whose condition is never met. It may end in `StoreFull`."""
+        body, never = bytes((BYTES,)) + bytes(size_bytes), STAMP_FOLLOWS + bytes(STAMP_BYTES)
+
+        def make(deadline: float) -> BatchOperation:
+            level = Consistency.LINEARIZABLE
+            return AtomicOperation(level, deadline, [key], AtomicKind.REPLACE, [body], [never])
+
+        (outcome,) = await self._by_client(make, 1)
+        return outcome
 
     def _coordinates(self, key: bytes) -> bool:
         return self._has_steps and self.local.own.reader.is_first_owner(key)

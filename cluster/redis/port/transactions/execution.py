@@ -338,10 +338,7 @@ class Execution:
         self._check(self._room.problem)
 
     async def _ask_for_room(self, order: Sequence[Sequence[TransactionStep]]) -> None:
-        """Ask the owner of the value that grows most whether it has room for all that grow.
-
-        A coordinator judges commands by their size. So this sends a read of that size.
-        """
+        """Ask the owner of the value that grows most whether it has room for all that grow."""
         growing = [step for wave in order for step in wave if step.growth_bytes > 0]
         if not growing:
             return
@@ -354,8 +351,7 @@ class Execution:
             for step in growing
             if step is not largest
         )
-        question = [[b"hexists", bytes(min(size_bytes, value_max))]]
-        (outcome,) = await execute_each(self._services.store, {largest.key: question}, value_max)
+        outcome = await self._services.store.ask_for_room(largest.key, min(size_bytes, value_max))
         if isinstance(outcome, StoreFull):  # the writes report other errors themselves
             raise self._stop(problem_of(outcome))
 
