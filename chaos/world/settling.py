@@ -71,6 +71,9 @@ REPAIR_S: Final = 5.0
 """Seconds allowed for read repair to complete."""
 PROBES_MAX: Final = 2_000
 """Maximum total number of keys to try when looking for one test key per set of owners."""
+LEASES_KEPT: Final = "hypercache_dist_leases_kept"
+DISCONNECTED_S: Final = 90.0
+"""Seconds within which a node closes the connection of a client that has vanished."""
 PURGED_S: Final = 600.0
 """Seconds within which an owner purges a marker that another owner lacks."""
 OWN_KEYS_MAX: Final = 100
@@ -485,6 +488,8 @@ class Settling(Transacting):
                 moved = await self._idle_violations(idle_s)
                 if not moved:
                     break
+            if moved and await self._outwait_kept_leases():
+                moved = await self._idle_violations(idle_s)
         except ClusterError as error:
             self._report_not_live(f"the counters of an idle node cannot be read: {error}")
             return
@@ -495,6 +500,21 @@ class Settling(Transacting):
         else:
             self.found(moved)
             await self.take_samples(quiet=True)
+
+    async def _outwait_kept_leases(self) -> bool:
+        """Wait until no node renews locks for a client, and return whether one did.
+
+        A client that ended during a partition looks connected until its connection times out.
+        """
+        deadline_s, has_waited = self.now_s() + DISCONNECTED_S, False
+        for node in self.up():
+            while self.now_s() < deadline_s:
+                metrics = (await self.ask(node, "stats"))["metrics"]
+                if not any(each["value"] for each in metrics[LEASES_KEPT]["series"]):
+                    break
+                has_waited = True
+                await trio.sleep(CALM_S)
+        return has_waited
 
     async def _idle_violations(self, idle_s: float) -> list[Violation]:
         """Watch the counters for `idle_s`, and return violations for unexplained increases."""

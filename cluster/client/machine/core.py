@@ -274,6 +274,9 @@ class ClientCore:
 
     def _keep(self, operation: KeepOperation) -> None:
         (self._leases.add if operation.is_wanted else self._leases.discard)(operation.lease)
+        if operation.is_wanted:
+            for link in self._links.up.values():  # repeat it, or the keepers may forget it
+                link.leases -= {operation.lease}
         self._tell_keepers()
         if self._operations.open.admit(operation):
             self._operations.open.complete_if_ready(operation)

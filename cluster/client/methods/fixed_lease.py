@@ -123,6 +123,7 @@ class FixedLease(Lease):
                     await self._tell_nodes(is_wanted=False)
                     return False
                 await self._driver.new_event().wait(sleep_s)  # this ends when the client closes
+                await self._tell_nodes(is_wanted=True)
             if is_renewed:
                 self._driver.start_soon(self._keep_renewed)
         except BaseException:

@@ -56,6 +56,7 @@ from cluster.gateway.websocket.client_writer import (
 from cluster.gateway.websocket.connected_principals import ConnectedPrincipals
 from cluster.gateway.websocket.cut_off_clients import CutOffClients
 from cluster.gateway.websocket.graceful_close import GracefulClose
+from cluster.gateway.websocket.lease_keeper import LEASES_KEPT
 from cluster.gateway.websocket.metrics import FrontDoorMetrics
 from cluster.gateway.websocket.readers import ClientReader, PeerReader, ReaderContext, may_follow
 from cluster.gateway.websocket.request_samples import RequestSamples
@@ -233,6 +234,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         self._decisions: Final = DecisionSums(node.trace)
         self._ring: Final = FollowedRing()
         self._peers: Final = FollowedPeers(node.trace)
+        node.registry.gauge(*LEASES_KEPT).follow(lambda: 0)  # until the lease keeper starts
         self._reader_context: Final = ReaderContext(
             node,
             node.refs.replicator,

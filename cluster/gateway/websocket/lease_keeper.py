@@ -7,6 +7,9 @@ Example: a worker sends `KeepLease` to three nodes, and takes a lock for 10 s. I
 minute in a regular expression, and its renewal thread cannot run. Each node reads the lock every
 2 s. The first to find less than 5 s left writes it again, on the condition that its stamp is
 unchanged. A failed read or write is simply followed by the next check.
+
+The client repeats its request with each attempt and renewal. A lease that it neither holds nor has
+asked for within its TTL is forgotten, in case the withdrawal was lost.
 """
 
 from itertools import count
@@ -35,6 +38,11 @@ from cluster.wire.client_messages import FrameHeader
 LEASES_MAX: Final = 10_000
 """The maximum number of leases that a node keeps. Only their holders renew any further ones."""
 
+LEASES_KEPT: Final = (
+    "hypercache_dist_leases_kept",
+    "Locks that connected clients have asked this node to renew while they cannot run.",
+)
+
 CHECKS_PER_TTL: Final = 5
 TICK_S: Final = 0.25
 TIMEOUT_S: Final = 2.0
@@ -59,6 +67,7 @@ class _Due:
 @attrs.define
 class _Kept:
     lease: KeepLease
+    asked_at: float
     checked_at: float
     request_id: int = 0
     """The id of the last read."""
@@ -76,6 +85,7 @@ class LeaseKeeper(Behaviour[ToLeaseKeeper]):
         self._request_ids: Final = count(1)
         self._kept: dict[_Id, _Kept] = {}
         self._timer: Final = Timer(_Due())
+        node.registry.gauge(*LEASES_KEPT).follow(lambda: len(self._kept))
 
     def receive(self, ctx: Context[ToLeaseKeeper], message: ToLeaseKeeper) -> None:
         """Track the leases, read those that are due, and renew those that are about to expire."""
@@ -86,7 +96,9 @@ class LeaseKeeper(Behaviour[ToLeaseKeeper]):
                 elif not lease.ttl_ms:
                     self._kept.pop((connection, lease.key, lease.owner), None)
                 elif len(self._kept) < LEASES_MAX:
-                    self._kept[connection, lease.key, lease.owner] = _Kept(lease, ctx.now())
+                    self._kept[connection, lease.key, lease.owner] = _Kept(
+                        lease, ctx.now(), ctx.now()
+                    )
             case _Due():
                 self._timer.fired()
                 self._read(ctx)
@@ -108,13 +120,15 @@ class LeaseKeeper(Behaviour[ToLeaseKeeper]):
         self._submit(ctx, reads)
 
     def _renew(self, ctx: Context[ToLeaseKeeper], replies: Replies) -> None:
-        found = {x.request_id: x.records[0] for x in replies.replies if type(x) is ReadReply}
+        reads = (x for x in replies.replies if type(x) is ReadReply and not x.failures)
+        found = {x.request_id: x.records[0] for x in reads}
         wall_ms, writes = self._node.environment.wall_ms(), list[Atomic]()
-        for kept in self._kept.values():
-            record, lease = found.get(kept.request_id), kept.lease
+        for at, kept in [each for each in self._kept.items() if each[1].request_id in found]:
+            record, lease = found[kept.request_id], kept.lease
             if not rec.has_value(record) or not rec.body_of(record).startswith(lease.owner):
-                continue
-            if 0 < rec.expiry_of(record) - wall_ms < lease.ttl_ms / 2:
+                if kept.checked_at > kept.asked_at + lease.ttl_ms / MS_PER_S:
+                    del self._kept[at]
+            elif 0 < rec.expiry_of(record) - wall_ms < lease.ttl_ms / 2:
                 write = Atomic(
                     next(self._request_ids), Level.LINEARIZABLE, ctx.now() + TIMEOUT_S,
                     [lease.key], AtomicKind.REPLACE, [rec.body_of(record)],

@@ -63,7 +63,8 @@ def test_many_keys_take_one_message_to_each_owner():
     cluster.run(0.001)
     assert busy_keys_and_rounds(cluster) == (0, 0), "all have answered"
     for key, stamp in zip(KEYS, stamps(reply), strict=True):
-        assert cluster.held(key) == dict.fromkeys(cluster.nodes, stamp + b"\x011")
+        record = rec.rewritten_as(stamp + b"\x011", step_stamp(stamp))
+        assert cluster.held(key) == dict.fromkeys(cluster.nodes, record)
 
 
 @pytest.mark.parametrize("ttl_ms", [0, 60_000])
