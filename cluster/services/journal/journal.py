@@ -245,10 +245,6 @@ class Journal(Behaviour[ToJournal]):
             self._stop_began.set()
             await self._flushes_ended.wait()
             self._due_at = 0.0
-            try:  # an idle node has not noticed yet, and this flush can rewrite what is missing
-                await self._look_for_lost_segments()
-            except OSError as error:
-                self._on_failure(ctx, error)
             await self._save(ctx, is_last=True)
 
     async def _ask(self, ctx: _Context, question: JournalQuestion) -> ChangesToSave | None:
@@ -321,11 +317,7 @@ class Journal(Behaviour[ToJournal]):
     async def _look_for_lost_segments(self) -> None:
         """Check whether any segments have vanished: the disk may be a new one."""
         upkeep = self._upkeep
-        try:
-            there = {number for number, _ in await self._files.sizes()}
-        except NotADirectoryError:
-            upkeep.is_incomplete = True
-            raise
+        there = {number for number, _ in await self._files.sizes()}
         upkeep.is_incomplete = upkeep.is_incomplete or not there.issuperset(upkeep.sizes)
 
     def _note_start(self, start: FlushStart) -> None:
