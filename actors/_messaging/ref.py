@@ -50,16 +50,20 @@ class Ref[M]:
         """
         return self._recipient.post(message, cause, chain)
 
-    def hand_over(self, message: M, *, cause: int = 0, chain: int = 0) -> bool:
+    def hand_over(
+        self, message: M, *, cause: int = 0, chain: int = 0, is_control: bool = False
+    ) -> bool:
         """Like `tell`, but an idle `never_waits` actor handles the message immediately.
 
         The handler runs in the caller's task, which saves an event loop iteration. Ordering,
         tracing and crash isolation are unchanged. Use it for external input and in `settled`;
-        inside a handler, it is a plain `tell`.
+        inside a handler, it is a plain `tell`. With `is_control`, it is like `tell_control`.
         """
         recipient, active = self._recipient, ACTIVE.get()
         is_in_handler = active.in_hand is not None and active.blocks is not None
         if is_in_handler or (handle_now := recipient.free()) is None:
+            if is_control:
+                return self.tell_control(message, cause=cause, chain=chain)
             return recipient.post(message, cause, chain)
         trace, weigh = recipient.trace, recipient.weigh
         weight = 0 if weigh is None else weigh(message)

@@ -82,7 +82,11 @@ class FakeRef(Ref[Any]):
             self._world.told.append(Told(self.path, message, chain))
         return self.accepts
 
-    hand_over = tell  # inside a handler, `hand_over` is a plain `tell`
+    def hand_over(
+        self, message: Any, *, cause: int = 0, chain: int = 0, is_control: bool = False
+    ) -> bool:
+        """Record a message: inside a handler, this is a plain `tell` or `tell_control`."""
+        return (self.tell_control if is_control else self.tell)(message, cause=cause, chain=chain)
 
     def tell_control(self, message: Any, *, cause: int = 0, chain: int = 0) -> bool:  # noqa: ARG002
         """Record a message on the control lane."""

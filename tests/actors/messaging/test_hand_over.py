@@ -103,6 +103,9 @@ async def test_a_full_mailbox_refuses():
         await trio.sleep(0.1)
         assert ref.hand_over("waits")
         assert not ref.hand_over("refused")
+        assert ref.hand_over("overtakes", is_control=True)
+        await trio.sleep(5)
+        assert log == ["in hand", "overtakes", "waits"]
 
 
 @virtual()
