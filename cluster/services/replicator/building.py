@@ -81,7 +81,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
     metrics = ReplicatorMetrics(node, coordinator.counters, coordinator.output.early_sessions)
     spans = None if node.spans is None else RequestSpans(node.spans)
     reply_routes = ReplyRoutes()
-    held = replicas.disk = None if ledger is None else HeldReplies(ledger, time)
+    held = replicas.disk = None if ledger is None else HeldReplies(ledger, time, node.registry)
     outbox = ReplicatorOutbox(
         node,
         time,

@@ -14,11 +14,13 @@ waits only for the changes made before it was read, so that later writes cannot 
 With an `--fsync-interval`, only answers about reserved keys (`core.reserved_keys`) are held.
 
 While the disk is busy, many answers wait for the same flush. If the disk hangs or fails, they are
-dropped after `HELD_MAX_S`, by which time their requests have timed out.
+dropped after `HELD_MAX_S`, by which time their requests have timed out, or earlier if they exceed
+`HELD_BYTES_MAX`. A dropped answer is like a lost one: the request completes elsewhere or times out.
 
 Flushes are numbered consecutively. *Answers* go to peers, and *replies* to clients.
 """
 
+from collections import OrderedDict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -29,13 +31,16 @@ from cluster.core.journal.ledger import JournalLedger
 from cluster.core.messages.operations import (
     DirectRead,
     DirectWrite,
+    ReplicaReadReply,
     ReplicaReply,
     ReplicaWrite,
     chain_of,
 )
+from cluster.core.messages.paxos import RegisterPromise
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.output import NodeReply, NodeRequest
 from cluster.core.storage.promises import AWAITED
+from cluster.core.telemetry.metrics import Registry
 from cluster.errors import Unavailable
 from cluster.services.hops import flush_id
 from cluster.services.messages.replicator import AwaitSaved
@@ -43,11 +48,17 @@ from cluster.services.replicator.destinations import AnswersByNode, RepliesBySes
 
 HELD_MAX_S: Final = 60.0
 """Age at which held replies may be dropped; equal to the longest request timeout."""
+HELD_BYTES_MAX: Final = 32 << 20
+"""Total size above which the oldest held replies are dropped, once they are `HELD_MIN_S` old."""
+HELD_MIN_S: Final = 1.0
+"""Younger replies are kept, so that a burst of large reads loses nothing while the disk works."""
+REPLY_BYTES: Final = 1_400
+"""Estimated memory of a reply without its records, if it is the only one in its batch."""
 TRACED_S: Final = 0.001
 """The part of a wait that is not disk I/O is traced only if it lasts at least this long."""
 
 
-@attrs.frozen
+@attrs.define
 class ReplyBatch:
     """Answers and replies that are held together.
 
@@ -59,6 +70,8 @@ class ReplyBatch:
         replies: for clients, by session.
         rounds: the ids of this node's rounds whose local answers wait.
         listings: the `AwaitSaved` requests that wait.
+        count: the number of all these.
+        size_bytes: their estimated memory.
     """
 
     flush: int
@@ -68,6 +81,8 @@ class ReplyBatch:
     replies: RepliesBySession = attrs.field(factory=dict)
     rounds: list[int] = attrs.field(factory=list)
     listings: list[Reply[None]] = attrs.field(factory=list)
+    count: int = 0
+    size_bytes: int = 0
 
     def trace_wait(self, trace: TraceLog, actor: str, took_s: float, disk_s: float) -> None:
         """Trace each request's wait, split into disk I/O and the rest of the flush.
@@ -105,15 +120,31 @@ class ReplyBatch:
                 yield chain, chain
 
 
+def _size_of(answer: NodeReply) -> int:
+    """Estimate the memory that an answer retains: its records may be replaced in the table."""
+    if isinstance(answer, (ReplicaReadReply, RegisterPromise)):
+        return REPLY_BYTES + 8 * len(answer.records) + sum(map(len, filter(None, answer.records)))
+    return REPLY_BYTES + sum([len(record) for _, record in answer.higher])
+
+
 class HeldReplies:
     """The queue of answers that are waiting for the disk."""
 
-    def __init__(self, ledger: JournalLedger, time: BatchTime) -> None:
+    def __init__(self, ledger: JournalLedger, time: BatchTime, registry: Registry) -> None:
         """Start with an empty queue. `ledger` tracks which flushes are on disk."""
         self._ledger: Final = ledger
         self._time: Final = time
-        self._held: Final[dict[tuple[int, float], ReplyBatch]] = {}
+        self._held: Final = OrderedDict[tuple[int, float], ReplyBatch]()
         """The batches by flush and creation time, oldest first."""
+        self._size_bytes = 0
+        registry.gauge(
+            "hypercache_dist_journal_held_reply_bytes",
+            "Estimated memory of the replies that wait for the disk.",
+        ).follow(lambda: self._size_bytes)
+        self._dropped: Final = registry.counter(
+            "hypercache_dist_journal_dropped_replies_total",
+            "Replies that were dropped because too many waited for the disk, or for too long.",
+        ).labels()
 
     def __len__(self) -> int:
         """Return the number of held batches."""
@@ -150,7 +181,7 @@ class HeldReplies:
             reply.fail(Unavailable(f"it cannot list unsaved changes, because {trouble}"))
         else:
             flush = ledger.flush + 1 if len(ledger.unsaved) else ledger.flush
-            self._batch_of(flush).listings.append(reply)
+            self._batch_of(flush, REPLY_BYTES).listings.append(reply)
 
     def hold_own(self, round_id: int, keys: Sequence[bytes]) -> bool:
         """Hold the local answer in a round if it must wait. Return whether it is held."""
@@ -165,7 +196,7 @@ class HeldReplies:
         is_background = isinstance(request, ReplicaWrite) and request.origin not in AWAITED
         if answer.refused or (is_background and not self._ledger.is_strict):
             return False
-        batch = self._batch_for(request.keys)
+        batch = self._batch_for(request.keys, answer)
         if batch is not None:
             batch.answers.setdefault(node, []).append(answer)
         return batch is not None
@@ -176,26 +207,41 @@ class HeldReplies:
         """Hold a reply on the direct path if it must wait. Return whether it is held."""
         if reply.refused or (isinstance(request, DirectRead) and request.is_at_one):
             return False
-        batch = self._batch_for(request.keys)
+        batch = self._batch_for(request.keys, reply)
         if batch is not None:
             batch.replies.setdefault(session_id, []).append(reply)
         return batch is not None
 
-    def _batch_for(self, keys: Sequence[bytes]) -> ReplyBatch | None:
+    def _batch_for(
+        self, keys: Sequence[bytes], answer: NodeReply | None = None
+    ) -> ReplyBatch | None:
         """Request the flush that saves these keys, and return its batch; None if none is needed."""
         flush = self._ledger.awaited_by(keys)
-        return None if flush is None else self._batch_of(flush)
+        if flush is None:
+            return None
+        return self._batch_of(flush, REPLY_BYTES if answer is None else _size_of(answer))
 
-    def _batch_of(self, flush: int) -> ReplyBatch:
+    def _batch_of(self, flush: int, size_bytes: int) -> ReplyBatch:
+        """Return the batch for a reply of this size, and count the reply."""
         held, now = self._held, self._time.now
-        if (flush, now) not in held:
+        if (batch := held.get((flush, now))) is None:
             self._ledger.await_flush(flush)
-            held[flush, now] = ReplyBatch(flush, now, self._ledger.saved.disk_s)
-            while now - (oldest := next(iter(held.values()))).at > HELD_MAX_S:
-                del held[oldest.flush, oldest.at]  # its requests have timed out
-        return held[flush, now]
+            batch = held[flush, now] = ReplyBatch(flush, now, self._ledger.saved.disk_s)
+        batch.count += 1
+        batch.size_bytes += size_bytes
+        self._size_bytes += size_bytes
+        while now - (oldest := next(iter(held.values()))).at > (
+            HELD_MIN_S if self._size_bytes > HELD_BYTES_MAX else HELD_MAX_S
+        ):
+            del held[oldest.flush, oldest.at]
+            self._size_bytes -= oldest.size_bytes
+            self._dropped.value += oldest.count
+        return batch
 
     def release(self, flush: int) -> list[ReplyBatch]:
         """Remove and return the batches that waited for this flush or an earlier one."""
-        due = [key for key, batch in self._held.items() if batch.flush <= flush]
-        return [self._held.pop(key) for key in due]
+        due = [batch for batch in self._held.values() if batch.flush <= flush]
+        for batch in due:
+            del self._held[batch.flush, batch.at]
+            self._size_bytes -= batch.size_bytes
+        return due

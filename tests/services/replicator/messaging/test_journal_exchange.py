@@ -11,6 +11,7 @@ from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.table import RecordTable
 from cluster.services.messages.ring_keeper import VoteCast
+from cluster.core.telemetry.metrics import Registry
 from cluster.services.replicator.held_replies import HeldReplies
 from cluster.services.replicator.messaging.journal_exchange import JournalExchange
 
@@ -30,7 +31,7 @@ class Journal:
             next_ceiling=lambda _: CEILING,
         )
         self.time = BatchTime()
-        self.held = HeldReplies(self.ledger, self.time)
+        self.held = HeldReplies(self.ledger, self.time, Registry())
         self.received = []
         self.events = []
         self.exchange = JournalExchange(

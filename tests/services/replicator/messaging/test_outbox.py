@@ -12,13 +12,14 @@ from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.table import RecordTable
+from cluster.core.telemetry.metrics import Registry
 from cluster.services.messages.peers import PeerUp
 from cluster.services.replicator.destinations import PeerLinks, ReplyRoutes
 from cluster.services.replicator.held_replies import HeldReplies
 from cluster.services.replicator.messaging.outbox import ReplicatorOutbox
 
 REQUEST = SimpleNamespace(keys=[b"a"], chains=[], round_id=1)
-ANSWER = SimpleNamespace(refused=0)
+ANSWER = SimpleNamespace(higher=[], refused=0)
 
 
 def flush_request_and_answer(held):
@@ -56,7 +57,7 @@ def test_answers_and_requests_for_a_peer_share_a_frame():
 def test_only_the_answer_waits_for_a_strict_disk():
     ledger = JournalLedger(FoundJournal(), RecordTable(256), HybridClock(), is_strict=True)
     ledger.unsaved.note([b"a"])
-    held = HeldReplies(ledger, BatchTime())
+    held = HeldReplies(ledger, BatchTime(), Registry())
     outbox, frames = flush_request_and_answer(held)
     assert frames == [[REQUEST]]
     assert outbox.waits_for_disk
