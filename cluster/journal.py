@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from cluster.core.journal.frames import Damage, Stored, frames_in
+from cluster.core.journal.frames import Damage, Stored, frames_in, unreadable_after
 from cluster.core.journal.replay import InvalidEntryError, Moment
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import expiry_of, is_tombstone, value_of
@@ -90,7 +90,7 @@ def described(segment: Stored, *, keys: bool) -> Iterator[str]:
                 flush_portions = []
         frames += 1
     yield from _listed("not used", flush_portions)
-    rest = len(segment) - end
+    rest = unreadable_after(segment, end)
     yield f"{frames} frames, {states} states of keys, {rest} unreadable bytes at the end"
 
 

@@ -119,7 +119,7 @@ async def test_a_direct_write_passes_the_journal_of_each_owner(traces):
         async with traces.of(cluster):
             await cache.set("key", 1, consistency="ALL")
         chain = cache.last_chain
-    saving = ["journal ChangesToSave", "replicator ChangesSaved"]
+    saving = ["journal ChangesToSave", "replicator BeginTurn"]
     way = ["(reader) DirectWrite", "replicator ClientBatch", *saving, "session Replies"]
     assert traces.ways(chain) == dict.fromkeys(("n1", "n2", "n3"), way)
 

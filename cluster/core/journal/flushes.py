@@ -12,8 +12,9 @@ Example: a client writes one key three times between two flushes.
    states in one step. It answers with `ChangesToSave`, which has only the key's third record.
 3. If there were more changes, the journal would fetch them with `ContinueTurn`. It starts over if
    replicas are dropped in the meantime.
-4. The journal appends the last frames and syncs the file in one call to a thread, and then sends
-   `ChangesSaved`. Only now are waiting replies and votes released.
+4. The journal appends the frames with one synchronous write. Its next `BeginTurn` carries
+   `ChangesSaved`, and only now are waiting replies and votes released. If the journal has slow work
+   to do first, it sends that report at once.
 
 The journal's messages use the control lane, which keeps their order despite a full mailbox.
 The ring keeper sends each vote (`VoteCast`) to the replicator before the ring that it concerns.
@@ -44,6 +45,7 @@ class BeginTurn:
         is_full: whether the last flush failed because the disk is full.
         is_incomplete: whether segments are missing, so that the whole table must be rewritten.
         has_quarantined: whether the journal has acted on `FlushStart.quarantines` in this boot.
+        saved: the journal's report, unless that has been sent already.
     """
 
     due_at: float = 0.0
@@ -53,6 +55,7 @@ class BeginTurn:
     is_full: bool = False
     is_incomplete: bool = False
     has_quarantined: bool = False
+    saved: "ChangesSaved | None" = None
 
 
 @attrs.frozen
@@ -84,7 +87,7 @@ class FlushStart:
         flush: the flush number.
         at: when the changed keys were collected, on the node's clock.
         wall_ms: the wall clock at that time, or shortly before.
-        state: the ring, vote and replica states at that time.
+        state: the ring, vote and replica states at that time; the same object until they change.
         begins_again: whether this flush starts a compaction, in a new segment.
         again_from: the value of `BeginTurn.again_from` for the next flush.
         quarantines: whether to quarantine the earlier segments instead of deleting them.

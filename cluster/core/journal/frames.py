@@ -14,6 +14,9 @@ and may have held the latest state of any key. Nothing before it can then be tru
 deleted value could come back. A frame is known to have been synced if it is covered by the `synced`
 field of a later frame, or by the size that the next segment records for this one.
 
+A segment may end with fewer than `ALLOCATED_BYTES` zeros, which later frames would replace.
+They read like any other unsynced end.
+
 Version 1 exists on users' disks, so every later release must be able to read it.
 """
 
@@ -37,6 +40,8 @@ MARK: Final = b"\xf5HCJ"
 _HEAD: Final = struct.Struct(">4sIQQ")
 _NUMBERS: Final = struct.Struct(">IQ")
 CONTENT_BYTES_MAX: Final = (1 << 32) - 1
+ALLOCATED_BYTES: Final = 64 << 10
+"""A segment grows by multiples of this."""
 
 
 class Stored(Protocol):
@@ -142,6 +147,12 @@ def frames_after(
         at = frame.end
     if known_bytes is not None and at < known_bytes:
         yield Damage(at)
+
+
+def unreadable_after(segment: Stored, end: int) -> int:
+    """Return how many bytes follow a segment's last frame, without the zeros written ahead."""
+    tail = segment[max(end, len(segment) - ALLOCATED_BYTES) :]
+    return max(0, len(segment) - end) - len(tail) + len(tail.rstrip(b"\0"))
 
 
 def is_start_damaged(segment: Stored) -> bool:

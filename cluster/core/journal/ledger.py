@@ -94,6 +94,7 @@ class JournalLedger:
         self._awaited_flush = 0
         """The latest flush that a reply has waited for."""
         self._has_urgent_state = False
+        self._state, self._state_fields = SavedState(), dict[str, Any]()
         self._portions: Iterator[Portion] = iter(())
 
     # ------------------------------------------------------------------ state to save
@@ -166,17 +167,19 @@ class JournalLedger:
         self.flush += 1
         self._has_dropped = False
         self._has_urgent_state = False
-        state = SavedState(
-            ring=self.ring,
-            replicas=replicas,
-            vote=self._vote,
-            boots=self.known_boots.changes,
-            fences=tuple(self.known_boots.fences.items()),
-            cluster_ids=self._cluster_ids,
-            founding=self._founding,
-        )
+        fields: dict[str, Any] = {
+            "ring": self.ring,
+            "replicas": replicas,
+            "vote": self._vote,
+            "boots": self.known_boots.changes,
+            "fences": tuple(self.known_boots.fences.items()),
+            "cluster_ids": self._cluster_ids,
+            "founding": self._founding,
+        }
+        if fields != self._state_fields:
+            self._state, self._state_fields = SavedState(**fields), fields
         return FlushStart(
-            self.flush, now, wall_ms, state, begins_again, again_from, quarantines, void
+            self.flush, now, wall_ms, self._state, begins_again, again_from, quarantines, void
         )
 
     def _note_saved_again(self, asked: BeginTurn, *, needs_all: bool) -> tuple[bool, int | None]:

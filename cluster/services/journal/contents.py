@@ -6,6 +6,7 @@ that a later release can add some.
 
 import re
 from collections.abc import Mapping
+from itertools import compress
 from operator import attrgetter
 from typing import Any, Final
 
@@ -60,8 +61,7 @@ def _numbers(fields: dict[str, Any], name: str) -> list[int]:
 def packed(moment: Moment, portion: Portion) -> bytes:
     """Return the content of a frame with saved states."""
     values = _values_of_moment(moment) + _values_of_portion(portion)
-    fields = zip(_NAMES, values, strict=True)
-    return packed_fields({name: value for name, value in fields if value})
+    return packed_fields(dict(compress(zip(_NAMES, values, strict=True), values)))
 
 
 def states_of(content: bytes) -> tuple[Moment, Portion]:

@@ -11,17 +11,18 @@ import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 import trio
 
 from cluster.core.journal.disk_errors import disk_remedy
 from cluster.core.journal.frames import Stored
 from cluster.errors import ConfigError
+from cluster.services.journal.appender import Appender, FileAppender
 from cluster.services.journal.directory_lock import DirectoryLock
 from cluster.services.journal.new_directory import create_directory
 from cluster.services.journal.paged_file import PIECE_BYTES, PagedFile
-from cluster.services.journal.syncing import sync_directory, sync_file
+from cluster.services.journal.syncing import open_synced, sync_directory, sync_file
 from cluster.unix import require_unix
 
 OLD: Final = ".old"
@@ -61,14 +62,11 @@ class JournalFiles(Protocol):
     async def create(self, number: int, content: bytes) -> None:
         """Begin a segment, and sync it with its name; one of this number is replaced."""
 
-    async def append(self, number: int, content: bytes) -> None:
-        """Add to a segment."""
+    def appender(self) -> Appender:
+        """Return a new appender for the segments, which the caller closes."""
 
     async def rewrite(self, number: int, start: int) -> None:
         """Write a segment again from an offset on, and sync it; from 0, its name too."""
-
-    async def append_and_sync(self, number: int, content: bytes) -> float:
-        """Add to a segment, and sync it. Returns the seconds that the sync alone has taken."""
 
     async def truncate(self, number: int, size: int) -> None:
         """Cut a segment off after this many bytes."""
@@ -187,13 +185,16 @@ class Directory:
             beside.unlink(missing_ok=True)
         self._sync_names()
 
-    async def append(self, number: int, content: bytes) -> None:
-        """Add to a segment."""
-        await self._in_thread(partial(self._append, number, content))
+    def appender(self) -> Appender:
+        """Return a new appender for the segments, which the caller closes."""
+        return FileAppender(self._open_segment, self._note_took)
 
-    def _append(self, number: int, content: bytes) -> None:
-        with _opened(self._at(number), os.O_WRONLY | os.O_APPEND) as file:
-            _write_all(file, content)
+    def _open_segment(self, number: int) -> tuple[int, str]:
+        self._lock.confirm()
+        return open_synced(path := self._at(number)), path
+
+    def _note_took(self, took_s: float) -> None:
+        self.disk_s += took_s
 
     async def rewrite(self, number: int, start: int) -> None:
         """Write a segment again from an offset on, and sync it; from 0, its name too."""
@@ -208,18 +209,6 @@ class Directory:
                 while piece := old.read(PIECE_BYTES):
                     _write_all(new, piece)
                 sync_file(new)
-
-    async def append_and_sync(self, number: int, content: bytes) -> float:
-        """Add to a segment, and sync it. Returns the seconds that the sync alone has taken."""
-        return await self._in_thread(partial(self._append_and_sync, number, content))
-
-    def _append_and_sync(self, number: int, content: bytes) -> float:
-        # The file is opened each time, so that a segment which has vanished is an error.
-        with _opened(self._at(number), os.O_WRONLY | os.O_APPEND) as file:
-            _write_all(file, content)
-            began = time.perf_counter()
-            sync_file(file)
-            return time.perf_counter() - began
 
     def _sync_names(self) -> None:
         sync_directory(self._path)
@@ -262,7 +251,7 @@ class Directory:
         So a disk that hangs does not keep the process from ending. Late writes of such a thread do
         no harm: the next segment records how much of this one counts.
         """
-        return await in_thread(partial(self._timed, work))
+        return await trio.to_thread.run_sync(self._timed, work, abandon_on_cancel=True)
 
     def _timed[T](self, work: Callable[[], T]) -> T:
         began = time.perf_counter()  # not the environment's clock: this only measures a duration
@@ -270,7 +259,7 @@ class Directory:
             self._lock.confirm()
             return work()
         finally:
-            self.disk_s += time.perf_counter() - began
+            self._note_took(time.perf_counter() - began)
 
 
 def _write_all(file: int, content: bytes) -> None:
@@ -286,25 +275,3 @@ def _opened(path: str | Path, how: int) -> Iterator[int]:
         yield file
     finally:
         os.close(file)
-
-
-async def in_thread[T](work: Callable[[], T]) -> T:
-    """Run a blocking call in one of trio's worker threads. A cancel abandons the thread.
-
-    Replies wait for this in each flush. `trio.to_thread.run_sync` would also rename the thread
-    twice, and take a pass of the event loop for a limit on threads that the journal does not need.
-    """
-    await trio.lowlevel.checkpoint_if_cancelled()
-    token = trio.lowlevel.current_trio_token()
-    outcomes: list[Any] = []
-    done = trio.Event()
-
-    def deliver(outcome: Any) -> None:
-        outcomes.append(outcome)
-        with contextlib.suppress(trio.RunFinishedError):  # the thread was abandoned
-            token.run_sync_soon(done.set)
-
-    trio.lowlevel.start_thread_soon(work, deliver)
-    await done.wait()
-    result: T = outcomes[0].unwrap()
-    return result

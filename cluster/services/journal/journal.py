@@ -11,12 +11,13 @@ again later, in a new segment, and the room that the failed flush took is given 
 answers wait, and the other owners form the quorums.
 
 The rules are in `core.journal`: the files in `frames`, their meaning in `replay`, their deletion in
-`upkeep`, the messages in `flushes`.
+`upkeep`, the messages in `flushes`. The methods that return `Steps` are run by `steps`.
 """
 
 import errno
 import math
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final, TypeAlias, assert_never
 
 import attrs
@@ -27,6 +28,7 @@ from cluster.core.backoff import ExponentialBackoff
 from cluster.core.journal.disk_errors import disk_remedy
 from cluster.core.journal.flushes import (
     BeginTurn,
+    ChangesSaved,
     ChangesToSave,
     ContinueTurn,
     FlushStart,
@@ -46,10 +48,12 @@ from cluster.core.storage.unsaved import Portion
 from cluster.core.types import COUNTER_BITS
 from cluster.services.decisions import StoryEntry
 from cluster.services.inboxes import ToJournal
+from cluster.services.journal.appender import Append
 from cluster.services.journal.contents import packed, packed_head
 from cluster.services.journal.files import VOID, JournalFiles, old_ending
 from cluster.services.journal.history import JournalHistory
 from cluster.services.journal.loading import rewrite_tail
+from cluster.services.journal.steps import StepRunner, Steps
 from cluster.services.messages.journal import GetJournal, JournalStatus
 from cluster.services.messages.republish import Republish
 from cluster.services.node_context import NodeContext
@@ -74,6 +78,8 @@ RAISED_BY: Final = CEILING_MS * 6 // 10 << COUNTER_BITS
 """A ceiling that is higher by this much is worth a write of its own."""
 
 _GOES_ON: Final = Moment(goes_on=True)
+_NO_PORTION: Final = Portion()
+_VOID_ENDS: Final = (VoidJournal.DELETE, VoidJournal.HAND_OVER)
 
 
 @attrs.frozen(kw_only=True)
@@ -120,8 +126,9 @@ class Journal(Behaviour[ToJournal]):
         self._upkeep: Final = upkeep
         self._inherited: FlushAnswers | None = None
         self._question: JournalQuestion | None = None
-        self._answer: ChangesToSave | None = None
-        self._answered = trio.Event()
+        """The question that the flushes wait for an answer to."""
+        self._unsent: ChangesSaved | None = None
+        """The last report, unless the replicator has been sent it."""
         self._options: Final = options
         self._files: Final = options.files
         self._history: Final = JournalHistory(node, options.files, options.history_s)
@@ -185,6 +192,7 @@ class Journal(Behaviour[ToJournal]):
     async def started(self, ctx: _Context) -> None:
         """Begin a segment, which records that this boot has begun, and begin to flush."""
         self._report(at=self._upkeep.saved.at or ctx.now())
+        self._send_report()
         self._node.refs.ring_keeper.tell_control(self._upkeep.saved)
         try:
             await self._begin_segment()
@@ -192,7 +200,9 @@ class Journal(Behaviour[ToJournal]):
             self._on_failure(ctx, error)
         if ctx.incarnation == 1:  # after a crash, replies may wait for a flush that was lost
             self._plan_flush(ctx)
-        ctx.start_task(self._run_flushes, ctx)
+        ask = partial(self._node.refs.replicator.hand_over, is_control=True)
+        self._runner = StepRunner(ctx, self._flushes(ctx), ask, self._send_report)
+        ctx.start_task(self._runner.run, self._files.appender, name="appends")
 
     def _plan_flush(self, ctx: _Context) -> None:
         """Pause for half an interval, unless the disk would then be a whole one behind."""
@@ -205,8 +215,7 @@ class Journal(Behaviour[ToJournal]):
         match message:
             case ChangesToSave():
                 if message.question is self._question:  # else it was asked before a crash
-                    self._answer = message
-                    self._answered.set()
+                    self._runner.resume(message)
             case GetJournal():
                 status = (
                     self._behind_s(),
@@ -222,88 +231,106 @@ class Journal(Behaviour[ToJournal]):
             case _:
                 assert_never(message)
 
-    async def _run_flushes(self, ctx: _Context) -> None:
-        """Save one flush after the other, until the actor stops."""
-        await self._pause_if_failing()
+    def _flushes(self, ctx: _Context) -> Steps[None]:
+        """Save one flush after the other until the actor stops, and then the rest."""
         while self._inherited is None:
-            await self._save(ctx, is_last=False)
-            await self._pause_if_failing()
+            if self._failures:
+                yield self._pause
+            yield from self._save(ctx, is_last=False)
+        self._due_at = 0.0
+        yield from self._save(ctx, is_last=True)
         self._flushes_ended.set()
+        yield trio.sleep_forever
 
-    async def _pause_if_failing(self) -> None:
-        if self._failures:
-            with trio.move_on_after(AGAIN.pause_s(self._failures - 1)):
-                await self._stop_began.wait()
+    async def _pause(self) -> None:
+        with trio.move_on_after(AGAIN.pause_s(self._failures - 1)):
+            await self._stop_began.wait()
 
-    async def stopping(self, ctx: _Context) -> None:
+    async def stopping(self, ctx: _Context) -> None:  # noqa: ARG002 - the signature of `Behaviour`
         """Save the rest. The replicator has ended, so its ledger answers in its place."""
         answers = self._options.inherit()
         if answers.is_open:
             self._inherited = answers
             answers.ledger.note_saved(self._upkeep.saved)
-            self._answered.set()
             self._stop_began.set()
+            if self._question is not None:
+                self._runner.resume(None)
             await self._flushes_ended.wait()
-            self._due_at = 0.0
-            await self._save(ctx, is_last=True)
 
-    async def _ask(self, ctx: _Context, question: JournalQuestion) -> ChangesToSave | None:
+    def _ask(self, ctx: _Context, question: JournalQuestion) -> Steps[ChangesToSave | None]:
         """Ask the replicator. Returns None if it has crashed on the question."""
         if self._inherited is None:
-            self._question, self._answered = question, trio.Event()
-            self._node.refs.replicator.tell_control(question)
-        await self._answered.wait()  # `stopping` sets it for good
-        answer, self._answer = self._answer, None
-        if self._inherited is None:
-            return answer
+            self._question = question
+            answer: ChangesToSave | None = yield question  # None: it has stopped meanwhile
+            self._question = None
+            if self._inherited is None:
+                return answer
         return self._inherited.answer_open(question, ctx.now(), self._node.environment.wall_ms())
 
     def _report(self, **changes: Any) -> None:
-        """Report what is on the disk: to the replicator, and to the ring keeper if it matters."""
-        before = self._upkeep.saved
-        if before.failure:
+        """Report a change other than a flush."""
+        self._note_saved(attrs.evolve(self._upkeep.saved, disk_s=self._disk_s(), **changes))
+
+    def _disk_s(self) -> float:
+        """Return the time that the disk has taken, or has been failing."""
+        if self._upkeep.saved.failure:
             now = self._node.environment.now()
             self._failing_s += now - self._failed_at
             self._failed_at = now
-        disk_s = self._files.disk_s + self._failing_s
-        saved = self._upkeep.saved = attrs.evolve(before, disk_s=disk_s, **changes)
+        return self._files.disk_s + self._failing_s
+
+    def _note_saved(self, saved: ChangesSaved) -> None:
+        """Note what is on the disk. The replicator learns it with the next question or chore."""
+        before, self._upkeep.saved = self._upkeep.saved, saved
         if self._inherited is not None:
             self._inherited.ledger.note_saved(saved)
             return
-        self._node.refs.replicator.tell_control(saved)
+        self._unsent = saved
         if (before.state.vote, before.failure) != (saved.state.vote, saved.failure):
             self._node.refs.ring_keeper.tell_control(saved)
 
-    async def _raise_ceiling(self, ceiling: int) -> None:
+    def _send_report(self) -> None:
+        """Send the last report by itself, so that replies do not wait for a chore."""
+        saved, self._unsent = self._unsent, None
+        if saved is not None and self._inherited is None:
+            self._node.refs.replicator.tell_control(saved)
+
+    def _raise_ceiling(self, ceiling: int) -> Steps[None]:
         """Save a higher ceiling between two flushes that are far apart, if it is time."""
         if ceiling >= self._upkeep.saved.ceiling + RAISED_BY:
-            await self._commit([packed(Moment(goes_on=True, ceiling=ceiling), Portion())])
+            yield from self._commit([packed(Moment(goes_on=True, ceiling=ceiling), _NO_PORTION)])
             self._report(ceiling=ceiling)
 
     # ------------------------------------------------------------------ one flush
 
-    async def _save(self, ctx: _Context, *, is_last: bool) -> None:
+    def _save(self, ctx: _Context, *, is_last: bool) -> Steps[None]:
         """Wait for a flush and save it. If it fails or does not count, the next has its keys."""
+        upkeep = self._upkeep
         try:
-            is_saved = await self._write(ctx, is_last=is_last)
+            if not self._number or upkeep.is_full(self._number):
+                yield self._replace_segment
+            is_saved = yield from self._write(ctx, is_last=is_last)
         except OSError as error:
-            await self._give_up(ctx, error)
+            yield partial(self._give_up, ctx, error)
             return
         if is_saved:
             self._on_success(ctx)
-            await self._delete(ctx)
+            obsolete = upkeep.obsolete(self._options.partitions)
+            if obsolete or upkeep.saved.at >= self._history.due_at:
+                yield partial(self._delete, ctx, obsolete)
             self._plan_flush(ctx)
 
-    async def _first_question(self, ctx: _Context) -> BeginTurn:
+    async def _replace_segment(self) -> None:
         """Replace a full segment. Without a segment, as after a failure, flush at once."""
-        upkeep = self._upkeep
-        if self._number and upkeep.is_full(self._number):
-            self._number = 0
-            await self._look_for_lost_segments()
+        was_full, self._number = bool(self._number), 0
+        await self._look_for_lost_segments()
+        if was_full:
             await self._begin_segment()
-        elif not self._number:
-            await self._look_for_lost_segments()
+        else:
             self._due_at = 0.0  # a loss between this check and the new segment would go unnoticed
+
+    def _first_question(self, ctx: _Context) -> BeginTurn:
+        upkeep, saved, self._unsent = self._upkeep, self._unsent, None
         return BeginTurn(
             due_at=self._due_at,
             answer_by=min(self._due_at, ctx.now() + LOOK_S),
@@ -312,6 +339,7 @@ class Journal(Behaviour[ToJournal]):
             is_full=self._is_full,
             is_incomplete=upkeep.is_incomplete,
             has_quarantined=upkeep.has_quarantined,
+            saved=saved,
         )
 
     async def _look_for_lost_segments(self) -> None:
@@ -335,69 +363,73 @@ class Journal(Behaviour[ToJournal]):
 
     async def _end_void_journal(self, fate: VoidJournal) -> None:
         """Delete or hand over the journal of void replicas, before a flush needs its room."""
-        upkeep = self._upkeep
-        if upkeep.has_void_journal and fate in (VoidJournal.DELETE, VoidJournal.HAND_OVER):
-            await self._files.end_void(keeps=fate is VoidJournal.HAND_OVER)
-            upkeep.has_void_journal = False
-            upkeep.quarantined_bytes = await self._files.quarantined_bytes()
+        await self._files.end_void(keeps=fate is VoidJournal.HAND_OVER)
+        self._upkeep.has_void_journal = False
+        self._upkeep.quarantined_bytes = await self._files.quarantined_bytes()
 
-    async def _write(self, ctx: _Context, *, is_last: bool) -> bool:
+    def _write(self, ctx: _Context, *, is_last: bool) -> Steps[bool]:
         """Get the changes from the replicator, write them as one flush, and report that.
 
         Returns False if the replicator has begun no flush, or has not completed it. With `is_last`,
         the caller knows that this flush has all that the node will acknowledge.
         """
-        changes = await self._ask(ctx, await self._first_question(ctx))
+        changes = yield from self._ask(ctx, self._first_question(ctx))
         if changes is None:
             return False
         if changes.start is None:
-            await self._raise_ceiling(changes.ceiling)
+            yield from self._raise_ceiling(changes.ceiling)
             return False
         self._due_at = 0.0  # if this flush does not count, the next one follows at once
         start, state, is_empty = changes.start, changes.start.state, not changes.portions
         self._note_start(start)
-        await self._end_void_journal(start.void_journal)
-        unwritten = [*map(self._packed, changes.portions)]
-        unwritten_bytes = sum(map(len, unwritten))
-        while changes.has_more:
-            if unwritten_bytes >= WRITTEN_AT_ONCE:
-                await self._append(unwritten)
-                unwritten, unwritten_bytes = [], 0
-            changes = await self._ask(ctx, ContinueTurn())
+        if self._upkeep.has_void_journal and start.void_journal in _VOID_ENDS:
+            yield partial(self._end_void_journal, start.void_journal)
+        unwritten, last = list[bytes](), _NO_PORTION  # the last portion shares the moment's frame
+        while True:
+            for portion in changes.portions:
+                self._upkeep.has_ordered = self._upkeep.has_ordered or any_reserved(portion.keys)
+                if last is not _NO_PORTION:
+                    unwritten.append(packed(_GOES_ON, last))
+                last = portion
+            if not changes.has_more:
+                break
+            if sum(map(len, unwritten)) >= WRITTEN_AT_ONCE:
+                yield from self._append(unwritten)
+                unwritten = []
+            changes = yield from self._ask(ctx, ContinueTurn())
             if changes is None or changes.is_void:
                 return False
-            for each in changes.portions:
-                unwritten.append(self._packed(each))
-                unwritten_bytes += len(unwritten[-1])
         # With an interval of 0, every flush has all that was acknowledged. None may claim that
         # while the replicas may lack writes.
         is_last = (is_last or self._is_strict) and not state.replicas.doubt_ms
         ceiling, now = self._upkeep.saved.ceiling, ctx.now()
-        is_state_saved = self._number and (state, is_last) == (self._in_segment, self._was_last)
-        # Even without changes, a frame is due after `SIGN_S`, or for a much higher ceiling.
-        is_recent = now < self._written_at + SIGN_S and changes.ceiling < ceiling + RAISED_BY
-        adds_nothing = is_empty and self._is_sealed and is_state_saved and is_recent
+        adds_nothing = (
+            is_empty
+            and self._is_sealed
+            and self._number
+            and (state, is_last) == (self._in_segment, self._was_last)
+            # Even without changes, a frame is due after `SIGN_S`, or for a much higher ceiling.
+            and now < self._written_at + SIGN_S
+            and changes.ceiling < ceiling + RAISED_BY
+        )
         numbered = self._upkeep.saved.numbered
         if not adds_nothing:
             numbered += state.replicas.is_reconciled
             moment = self._moment(state, start.wall_ms, changes, numbered, is_last=is_last)
             self._written_at, ceiling = now, moment.ceiling
-            await self._commit([*unwritten, packed(moment, Portion())])
+            yield from self._commit([*unwritten, packed(moment, last)])
             self._is_sealed, self._in_segment, self._was_last = is_empty, state, is_last
             self._peer_journals = changes.peer_journals
-        self._report(
+        saved = ChangesSaved(
             flush=start.flush,
             numbered=numbered,
             at=start.at,
             state=state,
             ceiling=ceiling,
-            failure="",
+            disk_s=self._disk_s(),
         )
+        self._note_saved(saved)
         return True
-
-    def _packed(self, portion: Portion) -> bytes:
-        self._upkeep.has_ordered = self._upkeep.has_ordered or any_reserved(portion.keys)
-        return packed(_GOES_ON, portion)
 
     def _moment(
         self, state: SavedState, began_ms: int, told: ChangesToSave, numbered: int, *, is_last: bool
@@ -414,34 +446,25 @@ class Journal(Behaviour[ToJournal]):
             is_last=is_last,
             known_boots=() if are_peers_saved else saved_rows(told.known_boots, told.peer_journals),
             began_ms=began_ms,
-            state=() if state == before else state.as_rows(),
+            state=() if state is before else state.as_rows(),
             ceiling=max(told.ceiling, upkeep.saved.ceiling),
             aside=list(upkeep.aside.items()),
             position=(self._node.boot, numbered) if numbered else self._options.position,
         )
 
-    async def _commit(self, contents: list[bytes]) -> None:
-        """Write frames, and wait until the whole segment is on the disk."""
-        data = await self._frames(contents)
-        sync_s = await self._files.append_and_sync(self._number, data)
-        self._note_written(data)
-        self._sync_s.observe(sync_s)
+    def _commit(self, contents: list[bytes]) -> Steps[None]:
+        """Write the last frames of a flush, so that all of the segment counts."""
+        yield from self._append(contents)
         self._upkeep.last_bytes, self._before_bytes = self._upkeep.sizes[self._number], None
 
-    async def _append(self, contents: list[bytes]) -> None:
-        """Write frames, and leave the sync to the end of the flush."""
-        data = await self._frames(contents)
-        await self._files.append(self._number, data)
-        self._note_written(data)
-
-    async def _frames(self, contents: list[bytes]) -> bytes:
-        """Return frames for the current segment, which is begun if there is none."""
+    def _append(self, contents: list[bytes]) -> Steps[None]:
+        """Save frames in the current segment, which is begun if there is none."""
+        upkeep = self._upkeep
         if not self._number:
-            await self._begin_segment()
-        return b"".join([framed(each, self._upkeep.last_bytes) for each in contents])
-
-    def _note_written(self, data: bytes) -> None:
-        self._upkeep.sizes[self._number] += len(data)
+            yield self._begin_segment
+        data = b"".join([framed(each, upkeep.last_bytes) for each in contents])
+        self._sync_s.observe((yield Append(self._number, upkeep.sizes[self._number], data)))
+        upkeep.sizes[self._number] += len(data)
         self._written.value += len(data)
 
     @property
@@ -470,12 +493,12 @@ class Journal(Behaviour[ToJournal]):
         upkeep.last_bytes, self._before_bytes = 0, head.before_bytes
         upkeep.sizes[head.number] = self._head_bytes = len(content)
 
-    async def _delete(self, ctx: _Context) -> None:
+    async def _delete(self, ctx: _Context, obsolete: list[int]) -> None:
         """Delete the segments whose states have all been saved again, the oldest first."""
         upkeep = self._upkeep
         has_old = bool(upkeep.quarantined_bytes or upkeep.aside)
         try:
-            for number in upkeep.obsolete(self._options.partitions):
+            for number in obsolete:
                 if number in upkeep.aside:
                     await self._files.quarantine(number, upkeep.aside[number])
                     upkeep.has_void_journal |= upkeep.aside.pop(number).endswith(VOID)
@@ -522,6 +545,7 @@ class Journal(Behaviour[ToJournal]):
         self._failed.value += 1
         reason = error.strerror or str(error)
         self._report(failure=reason)
+        self._send_report()
         self._failed_at = ctx.now()
         self._remedy = disk_remedy(error.errno, self._node.node_id)
         text = f"--data-dir: {reason}: {self._remedy}; the running node then saves all changes"

@@ -2,6 +2,7 @@
 
 A power cut keeps what was synced, and nothing else for certain: other bytes may be missing, zero or
 wrong, in any order, and a name that was just created, renamed or deleted may be as it was before.
+A segment may end with the zeros that were written ahead, and its last append may be torn in them.
 """
 
 import errno
@@ -13,7 +14,11 @@ from typing import Final
 import attrs
 import trio
 
+from cluster.services.journal.appender import Append, Appender
 from cluster.services.journal.files import DAMAGED, OLD, VOID
+
+ALLOCATED_BYTES: Final = 512
+"""Like the constant of `frames`, but in proportion to the small tables of simulations."""
 
 
 @attrs.define
@@ -22,6 +27,8 @@ class _File:
     synced: int = 0
     is_torn: bool = False
     """Whether it ends with a part of a write for which there was no room."""
+    has_zeros: bool = False
+    """Whether zeros follow `data`. Only the next boot sees them."""
 
     def after_crash(self, rng: random.Random) -> "_File":
         data = self.data[: rng.choice((self.synced, rng.randint(self.synced, len(self.data))))]
@@ -29,6 +36,8 @@ class _File:
             data = self.data[:]
             start, end = sorted(rng.randint(self.synced, len(data)) for _ in range(2))
             data[start:end] = rng.choice((bytes, rng.randbytes))(end - start)
+        if self.has_zeros:
+            data += bytes(len(self.data) - len(data) + -len(self.data) % ALLOCATED_BYTES)
         return _File(data, len(data))
 
 
@@ -168,10 +177,15 @@ class MemoryFiles:
         if failure:  # though it has ended meanwhile
             raise OSError(failure, os.strerror(failure))
 
+    def appender(self) -> Appender:
+        """Return a new appender for the segments."""
+        return _MemoryAppender(self)
+
     async def append(self, number: int, content: bytes) -> None:
-        """Add to a segment."""
+        """Add to a segment, without a sync."""
         await self._wait()
         file = self._file(number)
+        file.has_zeros = True
         file.data += content[: len(content) // 2] if self.failure else content
         if self.failure:
             file.is_torn = self.failure == errno.ENOSPC
@@ -182,24 +196,18 @@ class MemoryFiles:
         await self._wait()
         file = self._file(number)
         del file.data[size:]
-        file.synced, file.is_torn = min(file.synced, size), False
+        file.synced, file.is_torn, file.has_zeros = min(file.synced, size), False, False
 
-    async def sync(self, number: int) -> None:
-        """Count all bytes of a segment as being on the disk."""
+    async def sync(self, number: int, start: int = 0) -> None:
+        """Save a segment from an offset on. Bytes after a gap that is not saved do not count."""
         await self._wait()
         file = self._file(number)
-        file.synced = len(file.data)
+        if start <= file.synced:
+            file.synced = len(file.data)
 
     async def rewrite(self, number: int, start: int) -> None:  # noqa: ARG002 - see `JournalFiles`
         """Sync a segment; this disk forgets no write while it has power."""
         await self.sync(number)
-
-    async def append_and_sync(self, number: int, content: bytes) -> float:
-        """Add to a segment, and sync it; the disk may fail or lose power between the two."""
-        await self.append(number, content)
-        before_s = self.disk_s
-        await self.sync(number)
-        return self.disk_s - before_s
 
     async def delete(self, number: int) -> None:
         """Delete a segment, and note its number in `deleted`."""
@@ -230,3 +238,24 @@ class MemoryFiles:
     async def free_bytes(self) -> int:
         """Return the free space on the disk."""
         return self.room_bytes - sum(map(len, self.history.values()))
+
+
+class _MemoryAppender:
+    """An `Appender` whose disk may fail or lose power between the write and the sync."""
+
+    def __init__(self, files: MemoryFiles) -> None:
+        self._files: Final = files
+        self._begun, self._appends = trio.open_memory_channel[Append](1)
+
+    def begin(self, append: Append) -> None:
+        self._begun.send_nowait(append)
+
+    async def ended(self) -> float:
+        append, files = await self._appends.receive(), self._files
+        await files.append(append.number, append.content)
+        before_s = files.disk_s
+        await files.sync(append.number, append.at)
+        return files.disk_s - before_s
+
+    def close(self) -> None:
+        self._begun.close()

@@ -12,7 +12,7 @@ from typing import Final
 
 import attrs
 
-from cluster.core.journal.frames import START, JournalFrame, framed, frames_after
+from cluster.core.journal.frames import START, JournalFrame, framed, frames_after, unreadable_after
 from cluster.core.journal.replay import InvalidEntryError, Moment, Replay
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.ring.cluster_ids import ClusterIds, SavedClusterIds
@@ -98,7 +98,7 @@ def _intact_frames(path: Path) -> Iterator[tuple[int, Portion]]:
                 _, portion = states_of(frame.content)
                 yield frame.end - len(frame.content) - _FRAME_BYTES - end, portion
                 end = frame.end
-    yield max(0, len(data) - end), Portion()
+    yield unreadable_after(data, end), Portion()
 
 
 def all_states(path: Path) -> Iterator[tuple[bytes, bytes]]:

@@ -34,6 +34,20 @@ def sync_file(descriptor: int) -> None:
     os.fsync(descriptor)
 
 
+def open_synced(path: str) -> int:
+    """Open an existing file for `write_synced`."""
+    return os.open(path, os.O_WRONLY | os.O_DSYNC)
+
+
+def write_synced(descriptor: int, content: bytes, at: int) -> None:
+    """Write at an offset, and wait until these bytes, but no others, are on the medium."""
+    written = os.pwrite(descriptor, content, at)
+    while written < len(content):
+        written += os.pwrite(descriptor, content[written:], at + written)
+    if hasattr(fcntl, "F_FULLFSYNC"):  # on macOS, `O_DSYNC` only reaches the cache of the drive
+        sync_file(descriptor)
+
+
 def sync_directory(path: Path) -> None:
     """Wait until the names that were created, renamed or deleted in a directory are on the medium.
 

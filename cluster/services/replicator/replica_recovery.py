@@ -193,7 +193,7 @@ class ReplicaRecovery:
         assert journal is not None, "else nothing is saved"
         assert self.recovery.disk is not None, "it has the same journal"
         self.recovery.disk.use_saved_ceiling()
-        if journal.saved.state != self._saved:
+        if journal.saved.state is not self._saved:
             self._saved = journal.saved.state
             self.recovery.on_saved()
             self._tell_progress()

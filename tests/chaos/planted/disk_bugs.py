@@ -13,7 +13,7 @@ from cluster.core.ring_keeper.ring_agreement import RingAgreement
 from cluster.core.ring_keeper.ring_consensus import RingConsensus
 from cluster.core.types import COUNTER_BITS
 from cluster.services.journal.journal import Journal
-from cluster.services.journal.memory_files import MemoryFiles
+from cluster.services.journal.memory_files import MemoryFiles, _MemoryAppender
 from cluster.services.replicator.held_replies import HeldReplies
 
 
@@ -110,10 +110,39 @@ def failed_writes_keep_their_room() -> Iterator[None]:
 def nothing_is_synced() -> Iterator[None]:
     """The journal writes its files, and leaves it to the system when they reach the disk."""
 
-    async def sync(disk, _number):
+    async def sync(disk, _number, _start=0):
         await disk._wait()
 
     with patch.object(MemoryFiles, "sync", sync):
+        yield
+
+
+@contextmanager
+def heads_are_not_synced() -> Iterator[None]:
+    """A segment's head is left to the later appends, whose syncs cover only their own bytes."""
+    create = MemoryFiles.create
+
+    async def create_unsynced(disk, number, content):
+        await create(disk, number, content)
+        if number in disk._files:
+            disk._files[number].synced = 0
+
+    with patch.object(MemoryFiles, "create", create_unsynced):
+        yield
+
+
+@contextmanager
+def appends_end_early() -> Iterator[None]:
+    """An append counts as durable once it has begun, so replies do not wait for its end."""
+
+    async def ended(appender):
+        if (before := vars(appender).pop("under_way", None)) is not None:
+            await appender._files.append(before.number, before.content)
+            await appender._files.sync(before.number, before.at)
+        appender.under_way = await appender._appends.receive()
+        return 0.0
+
+    with patch.object(_MemoryAppender, "ended", ended):
         yield
 
 

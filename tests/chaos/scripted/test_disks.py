@@ -65,7 +65,10 @@ async def test_the_power_fails_before_the_coordinator_has_synced(world):
     await cut_power_after_a_reply(world, client_at(world, "n1"), slow="n1")
 
 
-@shows({bugs.owners_answer_unsaved: REGULAR_READS}, data_dir="disk")
+@shows(
+    {bugs.owners_answer_unsaved: REGULAR_READS, bugs.appends_end_early: REGULAR_READS},
+    data_dir="disk",
+)
 async def test_the_power_fails_before_an_owner_has_synced(world):
     await cut_power_after_a_reply(world, client_at(world, "n1"), slow="n2")
 
@@ -75,7 +78,7 @@ async def test_the_power_fails_after_a_direct_write(world):
     await cut_power_after_a_reply(world, world.client(direct=True), slow="n2")
 
 
-@shows_on_disks({bugs.nothing_is_synced: REGULAR_READS})
+@shows_on_disks({bugs.nothing_is_synced: REGULAR_READS, bugs.heads_are_not_synced: REGULAR_READS})
 async def test_the_power_fails_after_a_write_was_saved(world):
     await write(world, "saved")
     await world.sleep(SAVED_S)

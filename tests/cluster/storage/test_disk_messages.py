@@ -65,7 +65,7 @@ async def test_the_trace_shows_what_a_reply_has_waited_for():
         assert sent[sent.index("ClientBatch") + 1 : sent.index("Replies")] == [
             "ChangesToSave",
             *("ContinueTurn", "ChangesToSave") * 2,
-            *("ChangesSaved", "BeginTurn"),
+            "BeginTurn",
         ]
 
 

@@ -65,7 +65,8 @@ def ordered_requests(redis):
     yield "ordered GET, 16 databases", partial(redis_get, redis)
 
 
-def requests_with_disks(redis):
+def requests_with_disks(cache, redis):
+    yield "set, disks", partial(cache.set, "key:0", SMALL)
     use_database(redis, DATABASES[0])
     yield "ordered SET, disks", partial(redis_set, redis)
 
@@ -168,7 +169,7 @@ def main(storage, folder, address, redis_address, *pids):
         Path(folder, counting.TRIPS_FILE).open("rb") as trips,
     ):
         if storage == "disks":
-            requests = requests_with_disks(redis)
+            requests = requests_with_disks(cache, redis)
         else:
             requests = chain(plain_requests(cache, redis), ordered_requests(redis))
         found = {name: count(steps, clock, trips, pids) for name, *steps in requests}

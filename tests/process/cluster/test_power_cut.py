@@ -1,13 +1,14 @@
 """A power cut just after a ring change, in which all that was not synced really vanishes."""
 
 import sys
+from contextlib import nullcontext, suppress
 
 import pytest
 import trio
 
 from cluster.client import connect
 from cluster.client.control.link import ask_node
-from cluster.launch import launch_cluster
+from cluster.launch import LaunchError, launch_cluster
 from tests.process.kit import power_cut
 from tests.process.kit.raw import PATIENCE_S, UNHURRIED
 
@@ -61,6 +62,37 @@ async def test_a_majority_has_all_writes_but_those_of_the_last_interval(tmp_path
     ]
     assert len(promised) > WRITERS
     assert [key for key in (*OLD, *promised) if key not in found] == []
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("bug", ["", *power_cut.BUGS])
+async def test_a_single_node_has_all_that_it_has_acknowledged(tmp_path, bug):
+    options = ("--virtual-nodes", "256", "--data-dir", f"{tmp_path}/{{node}}")
+    command = (sys.executable, "-P", power_cut.__file__, *filter(None, [bug]))
+    acknowledged = {}
+
+    async def write(cache):
+        for turn in range(1_000_000):
+            await cache.set(f"key-{turn}", turn)
+            acknowledged[f"key-{turn}"] = turn
+
+    async with launch_cluster(1, options=options, command=command) as cluster:
+        [node] = cluster.nodes
+        async with connect(node.ws, timeout=PATIENCE_S) as cache, trio.open_nursery() as writers:
+            await cache.set_many(OLD)
+            writers.start_soon(write, cache)
+            await trio.sleep(0.5)
+            node.pause()
+            writers.cancel_scope.cancel()
+            with trio.CancelScope(shield=True):
+                await node.kill()
+        power_cut.cut_power(tmp_path / node.id)
+        found = {}
+        with suppress(LaunchError) if bug else nullcontext():  # it may refuse a damaged journal
+            await node.restart(PATIENCE_S)
+            async with connect(node.ws, timeout=PATIENCE_S) as cache:
+                found = await cache.get_many([*OLD, *acknowledged])
+    assert (found == OLD | acknowledged) == (not bug)
 
 
 async def leave(node, leaver):

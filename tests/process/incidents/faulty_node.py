@@ -15,6 +15,7 @@ import resource
 import runpy
 import sys
 import time
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -68,27 +69,30 @@ def failing_disk(is_active):
     _before_each_sync(is_active, fail)
 
 
-def _before_each_sync(is_active, disturb):
-    fsync = os.fsync
+def _around_each_sync(around):
+    """Wrap the calls that wait for the disk. The journal's only `pwrite` is synchronous."""
+    os.fsync, os.pwrite = partial(around, os.fsync), partial(around, os.pwrite)
 
-    def disturbed_fsync(descriptor):
+
+def _before_each_sync(is_active, disturb):
+    def disturbed(sync, *arguments):
         if is_active():
             disturb()
-        fsync(descriptor)
+        return sync(*arguments)
 
-    os.fsync = disturbed_fsync
+    _around_each_sync(disturbed)
 
 
 def log_syncs(path):
     log = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND)
-    fsync = os.fsync
 
-    def logged_fsync(descriptor):
+    def logged(sync, *arguments):
         since_s = time.time()
-        fsync(descriptor)
+        result = sync(*arguments)
         os.write(log, f"{since_s} {time.time() - since_s}\n".encode())
+        return result
 
-    os.fsync = logged_fsync
+    _around_each_sync(logged)
     vars(fcntl).pop("F_FULLFSYNC", None)
 
 

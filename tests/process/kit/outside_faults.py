@@ -10,14 +10,14 @@ _NODE_WITH_SLOW_DISK = """
 import os, runpy, time
 from cluster.services.journal import syncing
 
-sync_file = syncing.sync_file
+write_synced = syncing.write_synced
 
-def sync_slowly(descriptor):
+def write_slowly(*arguments):
     if os.path.exists(os.path.join({folder!r}, f"slow-disk-{{os.getpid()}}")):
         time.sleep({delay_s})
-    sync_file(descriptor)
+    write_synced(*arguments)
 
-syncing.sync_file = sync_slowly
+syncing.write_synced = write_slowly
 runpy.run_module("cluster.node", run_name="__main__")
 """
 

@@ -9,8 +9,18 @@ from contextlib import closing
 import pytest
 
 from cluster.errors import ConfigError
+from cluster.services.journal.appender import Append
 from cluster.services.journal.directory_lock import DirectoryLock
 from cluster.services.journal.files import Directory
+
+
+async def append(directory, content):
+    """Add to the first segment."""
+    segment = directory._path / "journal-0000000001"
+    at = len(segment.read_bytes().rstrip(b"\0")) if segment.exists() else 0
+    with closing(directory.appender()) as appender:
+        appender.begin(Append(1, at, content))
+        await appender.ended()
 
 
 @pytest.fixture
@@ -45,7 +55,7 @@ async def test_the_path_stays_locked_when_the_directory_is_moved(directory, path
 async def test_a_directory_that_is_created_again_is_locked_again(directory, path):
     path.rename(path.with_name("moved"))
     with pytest.raises(OSError, match="the directory was deleted or moved"):
-        await directory.append_and_sync(1, b"lost")
+        await append(directory, b"lost")
     path.mkdir()
     await directory.create(2, b"head")
     assert await directory.sizes() == [(2, 4)]
@@ -60,7 +70,7 @@ async def test_a_directory_that_another_node_has_taken_is_left_alone(directory, 
         with pytest.raises(OSError, match="is used by another process"):
             await directory.create(2, b"head")
         await other.create(1, b"other")
-    for access in (directory.append_and_sync(1, b"mixed"), directory.delete(1)):
+    for access in (append(directory, b"mixed"), directory.delete(1)):
         with pytest.raises(OSError, match="replaced by one with another journal"):
             await access
     assert (path / "journal-0000000001").read_bytes() == b"other"
@@ -68,21 +78,21 @@ async def test_a_directory_that_another_node_has_taken_is_left_alone(directory, 
 
 async def test_nothing_is_appended_to_an_older_copy(directory, path):
     shutil.copytree(path, path.with_name("copy"))
-    await directory.append_and_sync(1, b" one")
+    await append(directory, b" one")
     path.rename(path.with_name("moved"))
     path.with_name("copy").rename(path)
     with pytest.raises(OSError, match="replaced by one with another journal"):
-        await directory.append_and_sync(1, b" two")
+        await append(directory, b" two")
     shutil.rmtree(path)
     path.with_name("moved").rename(path)
-    await directory.append_and_sync(1, b" two")
-    assert (path / "journal-0000000001").read_bytes() == b"head one two"
+    await append(directory, b" two")
+    assert (path / "journal-0000000001").read_bytes().rstrip(b"\0") == b"head one two"
 
 
 @pytest.mark.usefixtures("without_reservations")
 async def test_a_deleted_lock_file_is_replaced_without_a_failure(directory, path):
     (path / "lock").unlink()
-    await directory.append_and_sync(1, b" one")
+    await append(directory, b" one")
     with pytest.raises(ConfigError, match="is used by another process"):
         Directory(str(path))
 

@@ -2,6 +2,7 @@
 
 import errno
 import os
+import select
 import stat
 from contextlib import suppress
 
@@ -10,7 +11,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.errors import ClusterError, ConfigError
-from cluster.services.journal import files
+from cluster.services.journal.appender import FileAppender
 from cluster.services.journal.files import Directory
 from tests.cluster.kit.memory_cluster import empty_cluster
 from tests.services.journal.test_loading import example, load, records
@@ -33,11 +34,12 @@ class Medium:
         self.is_dead = False
         self._bytes, self._dirty, self._names, self._clean_names = {}, {}, {}, {}
         self._opened = []
-        self._write = os.write
+        self._write, self._pwrite = os.write, os.pwrite
+        monkeypatch.setattr(os, "pwrite", self.write_synced)
         monkeypatch.setattr(os, "write", self.write)
         monkeypatch.setattr(os, "fsync", self.fsync)
         monkeypatch.delattr("fcntl.F_FULLFSYNC", raising=False)
-        monkeypatch.setattr(files, "in_thread", self.access)
+        monkeypatch.setattr(Directory, "_in_thread", lambda _, work: self.access(work))
 
     async def access(self, work):
         await trio.lowlevel.checkpoint()
@@ -57,10 +59,17 @@ class Medium:
             self._dirty.setdefault(found.st_ino, []).append((start, bytes(data[:size])))
         return size
 
-    def fsync(self, descriptor):
+    def write_synced(self, descriptor, data, at):
+        if self.is_dead:
+            raise OSError(errno.EIO, "the process is dead")
+        size = self._pwrite(descriptor, data, at)
+        self.fsync(descriptor, only=[(at, data[:size])])
+        return size
+
+    def fsync(self, descriptor, only=()):
         self.syncs += 1
         found, names = os.fstat(descriptor), self._list()
-        dirty, changed = self._dirty.pop(found.st_ino, ()), {}
+        dirty, changed = only or self._dirty.pop(found.st_ino, ()), {}
         if stat.S_ISDIR(found.st_mode):
             before, self._clean_names = self._clean_names, names
             changed = {x: names.get(x) for x in before | names if before.get(x) != names.get(x)}
@@ -84,10 +93,21 @@ class Medium:
             os.close(each)
 
 
+class BlockingAppender(FileAppender):
+    """Waits for its thread, so that no virtual time passes meanwhile."""
+
+    def begin(self, append):
+        super().begin(append)
+        select.select([self._ends], [], [])
+
+
 class LastingDirectory(Directory):
     """A directory for a simulated node. A crash of the node leaves the page cache as it is."""
 
     crashes = 0
+
+    def appender(self):
+        return BlockingAppender(self._open_segment, self._note_took)
 
     def after_crash(self, _rng):
         return self

@@ -1,13 +1,12 @@
 """Loading a journal, also damaged ones and those of other nodes."""
 
-import os
 import random
 from pathlib import Path
 
 import pytest
 
 from cluster.core.journal import loaded_limit
-from cluster.core.journal.frames import START, framed
+from cluster.core.journal.frames import ALLOCATED_BYTES, START, framed, unreadable_after
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.replay import FLUSH_FRAMES_MAX, Moment, Replay, SegmentHead
 from cluster.core.reserved_keys import PREFIX
@@ -189,6 +188,19 @@ async def test_a_torn_end_is_no_damage_and_stays_so():
     assert records(journal).keys() == {b"a", b"b", b"c", b"d", b"e"}
 
 
+@pytest.mark.parametrize("is_damaged", [False, True])
+async def test_a_hole_among_the_zeros_is_damage_only_if_it_had_been_synced(is_damaged):
+    first, _ = example()
+    lost = framed(packed(Moment(goes_on=True), Portion(keys=[b"x"], records=[VALUE])), len(first))
+    later = framed(packed(Moment(), Portion()), len(first) + is_damaged * len(lost))
+    data = (first + bytes(len(lost)) + later).ljust(ALLOCATED_BYTES, b"\0")
+    journal, warnings = await load(await written(data))
+    assert records(journal).keys() == (set() if is_damaged else {b"a", b"b", b"c"})
+    assert bool(warnings) == is_damaged
+    assert unreadable_after(data, len(first) + len(lost) + len(later)) == 0
+    assert unreadable_after(data, len(first)) > len(lost)
+
+
 async def test_a_boot_that_has_saved_nothing_yet_may_have_lost_something():
     first, second = example()
     closed, _ = await load(await written(first, second))
@@ -296,25 +308,9 @@ def test_a_file_is_no_directory(tmp_path):
         Directory(str(tmp_path / "file"))
 
 
-async def test_a_segment_is_synced_with_what_is_appended_unless_it_has_vanished(
-    tmp_path, monkeypatch
-):
-    directory, synced_sizes = Directory(str(tmp_path)), []
-    await directory.create(1, b"a")
-    monkeypatch.setattr(os, "fsync", lambda file: synced_sizes.append(os.fstat(file).st_size))
-    monkeypatch.delattr("fcntl.F_FULLFSYNC", raising=False)
-    await directory.append_and_sync(1, b"bc")
-    assert synced_sizes == [3]
-    (tmp_path / "journal-0000000001").unlink()
-    with pytest.raises(FileNotFoundError):
-        await directory.append_and_sync(1, b"d")
-    directory.close()
-
-
 async def test_segments_in_a_directory(tmp_path):
     directory = Directory(str(tmp_path))
-    await directory.create(1, b"a")
-    await directory.append(1, b"bc")
+    await directory.create(1, b"abc")
     await directory.create(12, b"d")
     assert await directory.sizes() == [(1, 3), (12, 1)]
     assert (await directory.read(1))[:] == b"abc"

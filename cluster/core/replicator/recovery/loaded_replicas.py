@@ -9,7 +9,7 @@ The rules are described in docs/protocol/full-stop.md.
 """
 
 from collections.abc import Collection, Iterable
-from typing import Final
+from typing import Any, Final
 
 from cluster.core.journal.saved_state import SavedReplicas
 from cluster.core.messages.replicas import NO_REPLICA, DiskNews, ReplicaState, highest_fences
@@ -44,6 +44,7 @@ class LoadedReplicas:
         """The `lacking` bitmap of each peer that has sent an announcement in this boot."""
         self._announced: Final[dict[BootId, int]] = {}
         """For each fence against this node, the partitions in which peers have superseded it."""
+        self._saved, self._saved_fields = SavedReplicas(), tuple[Any, ...]()
         self.loaded = 0
         self.doubt_ms = 0
         self.has_waited = False
@@ -58,17 +59,20 @@ class LoadedReplicas:
         self._forget(0)  # drop empty states, and clear `doubt_ms` if nothing was loaded
 
     def saved(self) -> SavedReplicas:
-        """Return the states in the form that the journal saves."""
+        """Return the states in the form that the journal saves; unchanged, the same object."""
         owned = self._owned
-        return SavedReplicas(
+        fields = (
             tuple(self._states.items()),
             self._synced,
             self._synced_in,
             self.doubt_ms,
             0 if self._view is None else self._view.epoch,
             owned.moving & ~self._synced | owned.target & ~owned.moving & ~self.whole,
-            is_reconciled=not self.loaded,
+            not self.loaded,
         )
+        if fields != self._saved_fields:
+            self._saved, self._saved_fields = SavedReplicas(*fields), fields
+        return self._saved
 
     def state_of(self, partition: int) -> ReplicaState:
         """Return the state of a replica in the current table, or `NO_REPLICA`."""

@@ -11,6 +11,7 @@ import attrs
 
 from actors import Context, Ref, TraceLog
 from cluster.core.journal.flushes import (
+    BeginTurn,
     ChangesSaved,
     JournalQuestion,
 )
@@ -95,6 +96,8 @@ class JournalExchange:
     def keep_question(self, ctx: Context[Never], question: JournalQuestion) -> None:
         """Defer a request until the batch ends, so that the journal never sees a partial batch."""
         self._open_question = _OpenQuestion(question, ctx.message_id)
+        if isinstance(question, BeginTurn) and question.saved is not None:
+            self.on_saved(ctx, question.saved)
 
     def answer_question(self, ctx: Context[JournalAnswerDue]) -> None:
         """Answer the journal's pending request, if any. If the answer is not due, set a timer."""
@@ -112,8 +115,7 @@ class JournalExchange:
         if self._trace.hops and answer.portions:
             self._trace.hops.carry(flush_id(self._trace, self._flush), "records to save")
         # Handing over saves an event loop pass. A full mailbox must not lose the answer.
-        if not self._journal.hand_over(answer, cause=asked.message_id):
-            self._journal.tell_control(answer, cause=asked.message_id)
+        self._journal.hand_over(answer, cause=asked.message_id, is_control=True)
 
     def on_timer(self) -> None:
         """Only mark the timer as fired, because `answer_question` runs when the batch ends."""

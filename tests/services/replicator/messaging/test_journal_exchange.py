@@ -10,8 +10,8 @@ from cluster.core.journal.startup_state import FoundJournal
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.table import RecordTable
-from cluster.services.messages.ring_keeper import VoteCast
 from cluster.core.telemetry.metrics import Registry
+from cluster.services.messages.ring_keeper import VoteCast
 from cluster.services.replicator.held_replies import HeldReplies
 from cluster.services.replicator.messaging.journal_exchange import JournalExchange
 
@@ -44,9 +44,9 @@ class Journal:
             send_released=lambda _ctx, batch, _disk_s: self.events.append(batch.rounds),
         )
 
-    def hand_over(self, message, cause=None):
+    def hand_over(self, message, cause=None, *, is_control):
+        assert is_control, "a full mailbox must not lose it"
         self.received.append((message, cause))
-        return True
 
     def end_batch(self, now):
         """End a batch of messages at this time, and return the time for which the timer is set."""

@@ -1,0 +1,144 @@
+"""Appends to segments in a thread of its own, with one synchronous write each time.
+
+**Invariant.** When `ended` returns, the appended bytes are on the disk, in the file that a restart
+would find. That says nothing about other bytes, so a segment is synced when it is created.
+
+Example: a segment has 100 bytes, and 200 are appended. The write continues with zeros up to 64 KiB.
+The next 200 bytes replace some of these, which changes neither the size of the file nor its blocks,
+so the file system has no metadata to save. Readers take the zeros for an unwritten end.
+
+The two threads wake each other through pipes, whose calls release the GIL. A lock or queue would
+wake the other thread while the GIL is held, only to let it sleep again.
+"""
+
+import errno
+import os
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final, Protocol
+
+import attrs
+import trio
+
+from cluster.core.journal.frames import ALLOCATED_BYTES
+from cluster.services.journal.syncing import write_synced
+
+OPEN_S: Final = 1.0
+"""How long a segment stays open. Opening it again also confirms the lock of its directory."""
+
+_WRITE, _STOP = b"w", b"s"
+
+
+@attrs.frozen
+class Append:
+    """Bytes for a segment, and the offset at which its frames end so far."""
+
+    number: int
+    at: int
+    content: bytes
+
+
+class Appender(Protocol):
+    """Adds to segments, one append at a time."""
+
+    def begin(self, append: Append) -> None:
+        """Begin to write, without waiting."""
+
+    async def ended(self) -> float:
+        """Wait until the next append is on the disk. Returns its seconds, or raises `OSError`."""
+
+    def close(self) -> None:
+        """Abandon the current append, if any."""
+
+
+class FileAppender:
+    """An `Appender` for files. A disk that hangs holds only its thread, which is a daemon.
+
+    Args:
+        open_segment: opens a segment with `open_synced`, in the thread; returns it and its path.
+        note_took: called with the duration of each append, also of a failed one.
+    """
+
+    def __init__(
+        self, open_segment: Callable[[int], tuple[int, str]], note_took: Callable[[float], None]
+    ) -> None:
+        self._open_segment: Final = open_segment
+        self._note_took: Final = note_took
+        self._begins, self._signal_begin = os.pipe()
+        self._ends, self._signal_end = os.pipe()
+        self._append: Append | None = None
+        self._error: Exception | None = None
+        self._took_s = self._open_until = 0.0
+        self._number = 0
+        """The open segment; 0: there is none. It and the attributes below belong to the thread."""
+        self._file = self._inode = self._size = 0
+        self._path = ""
+        trio.lowlevel.start_thread_soon(self._run, lambda outcome: outcome.unwrap(), "journal")
+
+    def begin(self, append: Append) -> None:
+        """See `Appender`."""
+        self._append = append
+        os.write(self._signal_begin, _WRITE)
+
+    async def ended(self) -> float:
+        """See `Appender`."""
+        await trio.lowlevel.wait_readable(self._ends)
+        os.read(self._ends, 1)
+        self._note_took(self._took_s)
+        if self._error is not None:
+            raise self._error
+        return self._took_s
+
+    def close(self) -> None:
+        """See `Appender`."""
+        os.write(self._signal_begin, _STOP)
+
+    def _run(self) -> None:
+        while os.read(self._begins, 1) == _WRITE:
+            began, self._error = time.perf_counter(), None
+            try:
+                self._write(began)
+            except Exception as error:  # noqa: BLE001 - `ended` raises it
+                self._error = error
+                self._close_file()
+            self._took_s = time.perf_counter() - began
+            os.write(self._signal_end, _WRITE)
+        self._close_file()
+        for each in (self._begins, self._signal_begin, self._ends, self._signal_end):
+            os.close(each)
+
+    def _write(self, now: float) -> None:
+        append, self._append = self._append, None
+        assert append is not None, "it is set before the signal"
+        if append.number != self._number or now > self._open_until or not self._is_in_place():
+            self._open(append)
+            self._open_until = now + OPEN_S
+        content = append.content
+        if (end := append.at + len(content)) > self._size:
+            content += bytes(-end % ALLOCATED_BYTES)
+            self._size = append.at + len(content)
+        write_synced(self._file, content, append.at)
+
+    def _is_in_place(self) -> bool:
+        """Whether the open file is still at its path, and nobody else has changed its size."""
+        try:
+            found = os.stat(self._path)  # noqa: PTH116 - a `Path` costs more than a small write
+        except OSError:
+            return False  # opening it again tells why
+        return found.st_ino == self._inode and found.st_size == self._size
+
+    def _open(self, append: Append) -> None:
+        self._close_file()
+        self._file, self._path = self._open_segment(append.number)
+        self._number = append.number
+        found = os.fstat(self._file)
+        self._inode, self._size = found.st_ino, found.st_size
+        if self._size < append.at:
+            raise OSError(errno.ENOENT, "a journal file was truncated")
+
+    def _close_file(self) -> None:
+        if self._number:
+            self._number = 0
+            with suppress(OSError):  # each write has reported its own result
+                os.close(self._file)
