@@ -298,9 +298,16 @@ class Node:
     @property
     def unsaved(self) -> str:
         """After shutdown, an error message if some changes were not saved; otherwise empty."""
-        if self.journal is None or self.ledger is None or self.ledger.unsaved.is_empty:
+        if self.journal is None or self.ledger is None:
             return ""
         saved = self.journal.upkeep.saved
+        if self.journal.upkeep.is_incomplete and saved.failure:
+            return (
+                f"--data-dir: the journal is missing or incomplete ({saved.failure}): this node's "
+                "keys are lost unless other nodes have them"
+            )
+        if self.ledger.unsaved.is_empty:
+            return ""
         behind_s = self.environment.now() - saved.at
         return (
             f"--data-dir: the changes of the last {behind_s:.0f} s are not saved "

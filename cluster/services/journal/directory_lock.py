@@ -23,6 +23,7 @@ if IS_UNIX:
     import fcntl
 
 _IN_USE: Final = "the directory is used by another process"
+_GONE: Final = "the directory was deleted or moved"
 
 
 class DirectoryLock:
@@ -59,13 +60,22 @@ class DirectoryLock:
             self._file.close()
             self._file.push(opened.pop_all())
 
+    def _is_in_place(self) -> bool:
+        with suppress(FileNotFoundError, NotADirectoryError):
+            return os.path.samestat(self._locked, os.stat(self._lock_path))  # noqa: PTH116 - faster
+        return False
+
+    def check_in_place(self) -> None:
+        """Check that the locked file is still at its path, without locking a new one."""
+        if not self._is_in_place():
+            raise OSError(errno.ENOTDIR, _GONE)
+
     def confirm(self) -> None:
         """Check that the locked file is still at its path, and lock a new one if it is not."""
-        with suppress(FileNotFoundError, NotADirectoryError):
-            if os.path.samestat(self._locked, os.stat(self._lock_path)):  # noqa: PTH116 - faster
-                return
+        if self._is_in_place():
+            return
         if not self._path.is_dir():
-            raise OSError(errno.ENOTDIR, "the directory was deleted or moved")
+            raise OSError(errno.ENOTDIR, _GONE)
         is_replaced = not os.path.samestat(self._directory, self._path.stat())
         if is_replaced and any(self._path.glob("journal-" + "[0-9]" * 10)):
             raise OSError(errno.ENOTEMPTY, "the directory was replaced by one with another journal")

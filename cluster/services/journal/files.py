@@ -56,6 +56,9 @@ class JournalFiles(Protocol):
     async def sizes(self) -> list[tuple[int, int]]:
         """Return the numbers of the segments, ascending, with their bytes."""
 
+    async def check_in_place(self) -> None:
+        """Raise if the directory was deleted or replaced. Other methods would use a new one."""
+
     async def read(self, number: int) -> Stored:
         """Return a segment, which may be read only when its parts are looked at."""
 
@@ -124,6 +127,10 @@ class Directory:
     async def sizes(self) -> list[tuple[int, int]]:
         """Return the numbers of the segments, ascending, with their bytes."""
         return await self._in_thread(self._sizes)
+
+    async def check_in_place(self) -> None:
+        """Raise if the directory was deleted or replaced. Other methods would use a new one."""
+        await trio.to_thread.run_sync(self._lock.check_in_place, abandon_on_cancel=True)
 
     def _sizes(self, ending: str = "") -> list[tuple[int, int]]:
         pattern = re.compile(_SEGMENT.pattern + re.escape(ending))

@@ -238,7 +238,15 @@ class Journal(Behaviour[ToJournal]):
                 yield self._pause
             yield from self._save(ctx, is_last=False)
         self._due_at = 0.0
-        yield from self._save(ctx, is_last=True)
+        try:
+            if not self._failures:  # an idle node may not have noticed yet
+                yield self._files.check_in_place
+                yield self._look_for_lost_segments  # the last flush can rewrite what is missing
+        except OSError as error:
+            self._upkeep.is_incomplete = True
+            self._on_failure(ctx, error)
+        else:
+            yield from self._save(ctx, is_last=True)
         self._flushes_ended.set()
         yield trio.sleep_forever
 
@@ -345,7 +353,11 @@ class Journal(Behaviour[ToJournal]):
     async def _look_for_lost_segments(self) -> None:
         """Check whether any segments have vanished: the disk may be a new one."""
         upkeep = self._upkeep
-        there = {number for number, _ in await self._files.sizes()}
+        try:
+            there = {number for number, _ in await self._files.sizes()}
+        except NotADirectoryError:
+            upkeep.is_incomplete = True
+            raise
         upkeep.is_incomplete = upkeep.is_incomplete or not there.issuperset(upkeep.sizes)
 
     def _note_start(self, start: FlushStart) -> None:

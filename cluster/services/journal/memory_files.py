@@ -152,6 +152,9 @@ class MemoryFiles:
         await self._wait()
         return sorted((number, len(file.data)) for number, file in self._files.items())
 
+    async def check_in_place(self) -> None:
+        """Do nothing: this disk has no directory."""
+
     async def quarantined_bytes(self, ending: str | tuple[str, ...] = (OLD, DAMAGED)) -> int:
         """Return the size of all files with an ending."""
         return sum(len(data) for (_, why), data in self.aside.items() if f".{why}".endswith(ending))

@@ -1,6 +1,7 @@
 """The runbooks for a damaged journal and a missing data directory, on real nodes."""
 
 import re
+import shutil
 import sys
 from pathlib import Path
 
@@ -8,7 +9,7 @@ import pytest
 import trio
 
 from cluster.client import connect
-from cluster.errors import ClusterError
+from cluster.errors import Timeout, Unavailable
 from cluster.launch import LaunchError, launch_cluster
 from tests.process.cluster.test_rolling_upgrade import redis_at
 from tests.process.kit.raw import PATIENCE_S, UNHURRIED
@@ -98,8 +99,8 @@ async def test_a_node_keeps_its_path_and_its_data_when_its_directory_is_moved(tm
         async with connect(node.ws, timeout=PATIENCE_S) as cache:
             await cache.set_many(ORDERS)
             directory.rename(tmp_path / "moved")
-            with pytest.raises(ClusterError):
-                await cache.set("unsaved", 1, timeout=0.5)
+            with pytest.raises((Timeout, Unavailable)):
+                await cache.set("unsaved", 1, ttl=None, timeout=1)
             said = " ".join((await shell("hypercache doctor", node, directory)).split())
             assert "the directory was deleted or moved" in said
             assert "create it again" in said
@@ -113,3 +114,19 @@ async def test_a_node_keeps_its_path_and_its_data_when_its_directory_is_moved(tm
         await node.restart(PATIENCE_S)
         async with connect(node.ws, timeout=PATIENCE_S) as cache:
             assert await cache.get_many([*ORDERS, "later"]) == ORDERS | {"later": 2}
+
+
+async def test_an_idle_node_notices_at_its_stop_that_its_journal_is_gone(tmp_path):
+    async with nodes_on_disks(1, tmp_path) as cluster:
+        node = cluster.nodes[0]
+        async with connect(node.ws, timeout=PATIENCE_S) as cache:
+            await cache.set_many(ORDERS)
+        for segment in (tmp_path / "n1").glob("journal-*"):
+            segment.unlink()
+        assert await node.terminate() == 0
+        await node.restart(PATIENCE_S)
+        async with connect(node.ws, timeout=PATIENCE_S) as cache:
+            assert await cache.get_many(list(ORDERS)) == ORDERS
+        shutil.rmtree(tmp_path / "n1")
+        assert await node.terminate() == 3
+        assert "keys are lost unless other nodes have them" in node.log_path.read_text()
