@@ -1,27 +1,23 @@
-"""Reads a database as of one commit, without its leader: pages never change.
+"""Reads the keys of a database from its rows, for exports, the console and reports.
 
-The methods are generators. They yield the ids of pages that the caller has to load into the cache,
-of which the first is needed, and return their result.
+Each call does a bounded amount of work, and returns a cursor if there is more to read.
 """
 
 import struct
 from collections import Counter
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
-from functools import partial
-from itertools import chain, islice
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain
 from math import inf
 from typing import Final
 
 import attrs
 
-from cluster.core.types import hash_of
 from cluster.redis.core.commands.answers import number_text, without_negative_zero
 from cluster.redis.core.ordered.commands import layout
 from cluster.redis.core.ordered.commands.entries import RowStream, words_in
 from cluster.redis.core.ordered.commands.keys import key_in
 from cluster.redis.core.ordered.commands.members import RowSortedSet
 from cluster.redis.core.ordered.commands.stream_notes import ID_BYTES, id_text, words_of
-from cluster.redis.core.ordered.head import Head
 from cluster.redis.core.ordered.pieces import (
     MEMBER_WEIGHT,
     STREAM,
@@ -31,22 +27,15 @@ from cluster.redis.core.ordered.pieces import (
     weight_of,
 )
 from cluster.redis.core.ordered.rows import Rows
-from cluster.redis.core.ordered.tree import MissingPagesError, PageCache, PageId, Row
-
-type Loading[T] = Generator[Sequence[PageId], None, T]
 
 KEYS_MAX: Final = 500
-"""Most keys that one call looks at."""
-KEYS_AHEAD: Final = 32
-"""Keys whose first members are loaded together: they lie anywhere in the tree."""
-NEIGHBOURS_FIRST: Final = 4
-"""Pages that are loaded together at first."""
+"""The maximum number of keys that one call examines."""
+STEP_BYTES: Final = 1 << 20
+"""A call stops reading further keys, or measuring, after this many bytes."""
 EXPIRY_SAMPLES: Final = 8
-"""Keys from which the mean time to live is estimated; each may cost a page."""
-_AFTER_EXPIRIES: Final = layout.after(layout.EXPIRY)
-SIZES_BYTES: Final = 1 << 20
-"""A step of measuring ends when it has read this much."""
+"""The number of keys from which the mean time to live is estimated."""
 
+_AFTER_EXPIRIES: Final = layout.after(layout.EXPIRY)
 _TYPE_NAMES: Final = {b"l": "list", b"h": "hash", b"u": "set", b"z": "zset", b"x": STREAM}
 _MEMBER_ID: Final = slice(len(layout.MEMBER), len(layout.MEMBER + layout.number_bytes(0)))
 _PLACE: Final = struct.Struct(f">{layout.DIGEST_BYTES}sQ")
@@ -71,36 +60,30 @@ class SnapshotKeys:
 
 
 class Snapshot:
-    """One commit of a database.
+    """A database at one moment. The rows must not change between calls that share a cursor.
 
     A cursor is the digest of a key, the number of its members that were read, and the end of the
     row key of the next one. The first cursor is empty.
 
     Args:
-        cache: gets the pages.
-        head: the commit.
+        rows: the rows of the database.
         wall_ms: keys that have expired by then are left out.
     """
 
-    def __init__(self, cache: PageCache, head: Head, wall_ms: int) -> None:
-        self.head: Final = head
-        self._cache: Final = cache
-        self._rows: Final = Rows(cache, head.root, head.tail)
+    def __init__(self, rows: Rows, wall_ms: int) -> None:
+        self._rows: Final = rows
         self._wall_ms: Final = wall_ms
 
-    def count(self) -> Loading[int]:
+    def count(self) -> int:
         """The number of keys, with those that have expired and are not deleted yet."""
-        return _loading(lambda: layout.counter(self._rows, layout.KEY_COUNT))
+        return layout.counter(self._rows, layout.KEY_COUNT)
 
-    def expiries(self) -> Loading[tuple[int, int]]:
+    def expiries(self) -> tuple[int, int]:
         """How many keys expire, and the mean milliseconds left to evenly spaced ones of them."""
-        count = yield from _loading(lambda: self._rows.count(layout.EXPIRY, _AFTER_EXPIRIES))
+        count = self._rows.count(layout.EXPIRY, _AFTER_EXPIRIES)
         samples = min(count, EXPIRY_SAMPLES)
-        total_ms = 0
-        for number in range(samples):
-            place = int((number + 0.5) * count / samples)
-            total_ms += yield from _loading(partial(self._left_ms, place))
-        return count, total_ms // max(1, samples)
+        places = (int((number + 0.5) * count / samples) for number in range(samples))
+        return count, sum(map(self._left_ms, places)) // max(1, samples)
 
     def _left_ms(self, place: int) -> int:
         """The time left to the key at a place in the order of expiry."""
@@ -108,60 +91,56 @@ class Snapshot:
         end_ms = int.from_bytes(key[len(layout.EXPIRY) : -layout.DIGEST_BYTES])
         return max(0, end_ms - self._wall_ms)
 
-    def verify(self, pages_max: int) -> Loading[None]:
-        """Load all pages above the leaves, and a sample of `pages_max` that changes little."""
-        ids = yield from _loading(lambda: self._cache.reachable(self._rows.root))
-        if some := sorted(ids, key=hash_of)[:pages_max]:
-            yield some
-        yield from _loading(lambda: [*map(self._cache.page, some)])
-
-    def keys(self, cursor: bytes, is_wanted: Callable[[bytes], bool]) -> Loading[SnapshotKeys]:
+    def keys(self, cursor: bytes, is_wanted: Callable[[bytes], bool]) -> SnapshotKeys:
         """The next keys."""
-        rows, after = yield from self._key_rows(cursor, is_wanted)
+        rows, after = self._key_rows(cursor, is_wanted)
         return SnapshotKeys([key_in(row) for _, row in rows], after)
 
-    def member_bytes(self, cursor: bytes) -> Loading[tuple[Counter[int], bytes | None]]:
+    def member_bytes(self, cursor: bytes) -> tuple[Counter[int], bytes | None]:
         """The bytes of the next members, by the id of their collection, and the next cursor."""
+        sizes, weight = Counter[int](), 0
+        for key, value in self._rows.scan(cursor or layout.MEMBER, layout.after(layout.MEMBER)):
+            if weight > STEP_BYTES:
+                return sizes, key
+            sizes[int.from_bytes(key[_MEMBER_ID]) & ~layout.NOTES] += len(value)
+            weight += MEMBER_WEIGHT + len(value)
+        return sizes, None
 
-        def read() -> tuple[Counter[int], bytes | None]:
-            sizes, weight = Counter[int](), 0
-            for key, value in self._rows.scan(cursor or layout.MEMBER, layout.after(layout.MEMBER)):
-                if weight > SIZES_BYTES:
-                    return sizes, key
-                sizes[int.from_bytes(key[_MEMBER_ID]) & ~layout.NOTES] += len(value)
-                weight += MEMBER_WEIGHT + len(value)
-            return sizes, None
+    def sizes(self, cursor: bytes) -> tuple[list[tuple[bytes, int, int]], bytes | None]:
+        """The next keys, and the next cursor.
 
-        return _loading(read)
-
-    def sizes(
-        self, cursor: bytes, member_bytes: Mapping[int, int]
-    ) -> Loading[tuple[list[tuple[int, bytes]], bytes | None]]:
-        """The next pairs of size and key, given the sizes of collections, and the next cursor."""
-        rows, after = yield from self._key_rows(cursor, lambda _: True)
-        sizes = list[tuple[int, bytes]]()
-        bytes_max = self._cache.memory_bytes + SIZES_BYTES
+        Each key comes with the length of its string and the id of its collection, one of them 0.
+        """
+        rows, after = self._key_rows(cursor, lambda _: True)
+        sizes, read_bytes = list[tuple[bytes, int, int]](), 0
         for digest, row in rows:
-            if self._cache.memory_bytes > bytes_max:
+            if read_bytes > STEP_BYTES:
                 return sizes, digest
             if row[:1] in _TYPE_NAMES:
-                size = member_bytes.get(layout.CONTENT.unpack(_content_of(row))[0], 0)
+                sizes.append((key_in(row), 0, layout.CONTENT.unpack(_content_of(row))[0]))
             else:
-                [[string]], _ = yield from _loading(partial(self._members, row, b"", 0))
-                size = len(string)
-            sizes.append((len(key_in(row)) + size, key_in(row)))
+                [[string]], _ = self._members(row, b"", 0)
+                sizes.append((key_in(row), len(string), 0))
+                read_bytes += len(string)
         return sizes, after
 
-    def first_piece(self, key: bytes, weight_max: int) -> Loading[KeyPiece | None]:
+    def has(self, key: bytes) -> bool:
+        """Whether a key exists."""
+        return self._row_of(key) is not None
+
+    def _row_of(self, key: bytes) -> bytes | None:
+        row = self._rows.get(layout.KEY + layout.digest_of(layout.stand_in(key)))
+        return None if row is None or self._has_expired(row) else row
+
+    def first_piece(self, key: bytes, weight_max: int) -> KeyPiece | None:
         """The beginning of a key; None if it is absent."""
-        cursor = layout.digest_of(layout.stand_in(key))
-        row = yield from _loading(lambda: self._rows.get(layout.KEY + cursor))
-        if row is None or self._has_expired(row):
+        row = self._row_of(key)
+        if row is None:
             return None
         if row[:1] == RowSortedSet.letter:
-            members = yield from _loading(lambda: self._lowest_scores(row, weight_max))
+            members = self._lowest_scores(row, weight_max)
         else:
-            members, _ = yield from _loading(lambda: self._members(row, b"", weight_max))
+            members, _ = self._members(row, b"", weight_max)
         return attrs.evolve(_piece_of(row), key=key, members=members)
 
     def _lowest_scores(self, row: bytes, weight_max: int) -> list[Member]:
@@ -177,18 +156,14 @@ class Snapshot:
 
     def pieces(
         self, cursor: bytes, is_wanted: Callable[[bytes], bool], weight_max: int
-    ) -> Loading[SnapshotPage]:
+    ) -> SnapshotPage:
         """The next pieces: of at most this weight together, unless a single member has more."""
-        rows, after = yield from self._key_rows(cursor, is_wanted)
+        rows, after = self._key_rows(cursor, is_wanted)
         cursor_digest, at = _PLACE.unpack_from(cursor.ljust(_PLACE.size, b"\0"))
         pieces, weight_left = list[KeyPiece](), weight_max
-        for index, (digest, row) in enumerate(rows):
-            if not index % KEYS_AHEAD:
-                yield from self._load_ahead([row for _, row in rows[index : index + KEYS_AHEAD]])
+        for digest, row in rows:
             start, at = (cursor[_PLACE.size :], at) if digest == cursor_digest else (b"", 0)
-            piece, next_member = yield from _loading(
-                partial(self._piece, row, start, at, weight_max)
-            )
+            piece, next_member = self._piece(row, start, at, weight_max)
             weight_left -= piece.weight
             if pieces and weight_left < 0:
                 return SnapshotPage(pieces, digest)
@@ -199,40 +174,24 @@ class Snapshot:
 
     def _key_rows(
         self, cursor: bytes, is_wanted: Callable[[bytes], bool]
-    ) -> Loading[tuple[list[Row], bytes | None]]:
+    ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
         """The digests and rows of the next keys, and the cursor after them."""
         start, stop = layout.KEY + cursor[: layout.DIGEST_BYTES], layout.after(layout.KEY)
-        found = yield from _loading(lambda: [*islice(self._rows.scan(start, stop), KEYS_MAX + 1)])
-        rows = list[Row]()
-        for key, row in found:
-            whole = yield from _loading(partial(layout.with_whole_key, self._rows, row))
-            rows.append((key[len(layout.KEY) :], whole))
-        next_cursor = None
-        if len(rows) > KEYS_MAX:
-            next_cursor, _ = rows.pop()
-        wanted = [
-            (digest, row)
-            for digest, row in rows
-            if is_wanted(key_in(row)) and not self._has_expired(row)
-        ]
-        return wanted, next_cursor
+        wanted, read_bytes = list[tuple[bytes, bytes]](), 0
+        for count, (key, stored) in enumerate(self._rows.scan(start, stop)):
+            digest = key[len(layout.KEY) :]
+            if count == KEYS_MAX or read_bytes > STEP_BYTES:
+                return wanted, digest
+            row = layout.with_whole_key(self._rows, stored)
+            read_bytes += len(row)
+            if is_wanted(key_in(row)) and not self._has_expired(row):
+                wanted.append((digest, row))
+        return wanted, None
 
     def _has_expired(self, row: bytes) -> bool:
         return 0 < int(layout.HEAD.unpack_from(row)[1]) <= self._wall_ms
 
-    def _load_ahead(self, rows: Sequence[bytes]) -> Loading[None]:
-        """Ask at once for the next missing page of each collection among these rows of keys."""
-        missing = dict[PageId, None]()
-        for row in rows:
-            try:
-                if row[:1] in _TYPE_NAMES:
-                    next(self._member_rows(row, b""), None)
-            except MissingPagesError as error:
-                missing[error.ids[0]] = None
-        if missing:
-            yield [*missing]
-
-    def _member_rows(self, row: bytes, start: bytes) -> Iterator[Row]:
+    def _member_rows(self, row: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]:
         """The members of a collection from one on: the ends of their row keys, and their rows."""
         prefix = layout.MEMBER + layout.number_bytes(layout.CONTENT.unpack(_content_of(row))[0])
         # The members of lists and streams have no names.
@@ -249,7 +208,7 @@ class Snapshot:
             piece = attrs.evolve(piece, length=piece.length + count)
             notes = _notes(stream, start)
         members, rest = self._members(row, start, weight_max, notes)
-        return attrs.evolve(piece, members=members, at=at), rest
+        return attrs.evolve(piece, members=members, at=min(at, piece.length)), rest
 
     def _members(
         self, row: bytes, start: bytes, weight_max: int, notes: Iterable[tuple[bytes, Member]] = ()
@@ -268,18 +227,6 @@ class Snapshot:
                 return members, place
             members.append(member)
         return members, b""
-
-
-def _loading[T](read: Callable[[], T]) -> Loading[T]:
-    """Call a function until it misses no page; each attempt loads twice as many neighbours."""
-    pages_max = NEIGHBOURS_FIRST
-    while True:
-        try:
-            return read()
-        except MissingPagesError as missing:
-            ids = missing.ids[:pages_max]
-        yield ids
-        pages_max *= 2
 
 
 def _notes(stream: RowStream, start: bytes) -> Iterator[tuple[bytes, Member]]:
