@@ -1,54 +1,32 @@
-"""The sorted map that an ordered database is: a tree, and the changes that it lacks so far.
-
-These changes are the **tail**, which lies in the register. Each of its rows is the lengths of key
-and value (4 bytes each), the key and the value. A deleted key has the highest length, and no value.
+"""The rows of a database as commands use them: with limits on work, pauses, and undo.
 
 A transaction that changes parts of a large value copies it once, into a **draft**: a `bytearray`,
 which it changes in place. The draft becomes an ordinary value when the transaction is kept.
 """
 
-import struct
-from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
-from itertools import chain, filterfalse, islice, starmap
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from itertools import chain, islice, starmap
 from math import inf
-from typing import Any, Final, TypeAlias
+from typing import Final, cast
 
 import attrs
-from sortedcontainers import SortedDict, SortedSet
+from sortedcontainers import SortedSet
 
 from cluster.core.types import CoreError
 from cluster.redis.core.ordered.consumer_activity import ConsumerVisits
-from cluster.redis.core.ordered.packing import UnpackError
-from cluster.redis.core.ordered.pages import Columns, size_of
-from cluster.redis.core.ordered.tree import EMPTY, MissingPagesError, PageCache, PageId, Row
-
-Pause: TypeAlias = Callable[[MissingPagesError | None], None]
-"""Returns when the node has done other work, or has loaded the missing page."""
+from cluster.redis.core.ordered.log.changes import UncommittedChanges
+from cluster.redis.core.ordered.table import Changes, Columns, Row, RowTable
 
 STEP_BYTES: Final = 1024
 """A row is one **step** of work, and one more for so many of its bytes."""
 CHANGE_BYTES: Final = 100
 """What a change counts beside its bytes, since small ones take memory, too."""
 BATCH_ROWS: Final = 500
-BATCH_BYTES: Final = 64 * 1024
-"""Most rows that are read or written between two pauses. A block of a scan has few more bytes."""
+"""Most rows that are read or written between two pauses."""
 BLOCK_GROWTH: Final = 4
 """A scan begins with one row, and reads so many times more in each further block."""
-WALKED_MAX: Final = 50
-"""A scan skips up to so many rows by reading them, and more by the counts of pages."""
-KEPT_AT_ONCE: Final = 500
-"""Most keys for one call of `on_keep`."""
-REBUILT_SHARE: Final = 5
-"""Sorting the rest of the tail again is quicker than removing more than this share of it."""
-GAP_ROWS: Final = 8
-GAPS_MAX: Final = 16
-"""So many runs of so many deleted rows are remembered, or each pop in a loop would pass them."""
-
-_LENGTHS: Final = struct.Struct(">II")
-_DELETED: Final = 0xFFFFFFFF
 
 
 class TooManyRowsError(CoreError):
@@ -56,18 +34,10 @@ class TooManyRowsError(CoreError):
 
 
 @attrs.define
-class _Cleared:
-    """What `Rows.clear` has dropped."""
-
-    root: PageId
-    changes: SortedDict
-
-
-@attrs.define
 class _Patched:
     """What a draft had before `Rows.patch`: its size, and the overwritten parts by offset."""
 
-    draft: bytearray
+    key: bytes
     size_bytes: int
     parts: Mapping[int, bytes | bytearray]
 
@@ -75,20 +45,14 @@ class _Patched:
 class Rows:
     """The rows of one database.
 
-    Reading raises `MissingPagesError` if a page is not in the cache. Changes can be undone until
-    `keep` is called. Reading and writing raise `TooManyRowsError` beyond what `allow` has allowed.
-
-    Args:
-        cache: the loaded pages.
-        root: of the tree.
-        tail: as `tail` has returned it.
+    Changes can be undone until `keep` is called. Reading and writing raise `TooManyRowsError`
+    beyond what `allow` has allowed.
 
     Attributes:
-        root: of the tree.
-        tail_bytes: the length of `tail`.
+        table: holds the rows, including all changes.
+        uncommitted: collects the kept changes for the log, if there is one.
         clears: how often `clear` was called and kept.
         steps_left: of those that `allow` has allowed.
-        waived_steps: the work since then that did not count among these; see `peek`.
         command_bytes_max: the limit for bytes that applies to the present command.
         names: an index that commands keep here; it is dropped if it may lack a name.
         visits: the times of consumers, which commands keep here, too.
@@ -96,30 +60,19 @@ class Rows:
     """
 
     def __init__(
-        self, cache: PageCache | None = None, root: PageId = EMPTY, tail: bytes = b""
+        self, table: RowTable | None = None, uncommitted: UncommittedChanges | None = None
     ) -> None:
-        self._cache: Final = cache or PageCache()
-        self.root = root
-        self._changes = SortedDict(_changes_in(tail))
-        self._written = {key: _written(key, value) for key, value in self._changes.items()}
-        self.tail_bytes = len(tail)
+        self.table: Final = table or RowTable()
+        self.uncommitted: Final = uncommitted
         self.clears = 0
         self.names: SortedSet | None = None
         self.visits: Final = ConsumerVisits()
-        self._gaps: Final[dict[tuple[bytes, bool], tuple[bytes, bytes]]] = {}
-        """Ranges without rows, by the beginning and direction of the scans that found them."""
-        self._uncounted: SortedSet | None = None
-        """The changed keys that `count` has not compared with the tree yet; None: all."""
-        self._added, self._removed = SortedSet(), SortedSet()
-        self._undo: Final = deque[tuple[bytes, bool, bytes | None] | _Cleared | _Patched]()
-        """For each change: the key, whether it had one before, and that one."""
-        self._being_saved: Container[bytes] = ()
-        """The keys that `changes` has handed out, and that the next tree may therefore have."""
-        self._saved_up_to = b""
-        self._pause: Pause | None = None
+        self._undo: Final = deque[tuple[bytes, bytes | None] | RowTable | _Patched]()
+        """For each change, the key and its earlier value. For `clear`, the earlier rows."""
+        self._pause: Callable[[], None] | None = None
         self._slice_steps = self._slice_left = inf
         self.allow(inf, inf)
-        self.on_keep: list[Callable[[Mapping[bytes, bytes | None]], None]] = []
+        self.on_keep: list[Callable[[Changes], None]] = []
 
     # ------------------------------------------------------------------ limits and pauses
 
@@ -127,7 +80,7 @@ class Rows:
         """Limit the steps from now on, the written bytes, and the bytes that a command reads."""
         self.steps_left = steps_max
         self._bytes_max = self.command_bytes_max = self._read_left = bytes_max
-        self._written_bytes = self.waived_steps = 0
+        self._written_bytes = 0
         self._peeked: set[bytes] = set()
 
     def begin_command(self, bytes_max: float = inf) -> None:
@@ -139,8 +92,8 @@ class Rows:
         self._read_left += size_bytes
 
     @contextmanager
-    def held(self, pause: Pause, slice_steps: int) -> Iterator[None]:
-        """Pause after each so many steps, and for missing pages. Others leave the rows alone."""
+    def held(self, pause: Callable[[], None], slice_steps: int) -> Iterator[None]:
+        """Pause after each so many steps. Others leave the rows alone meanwhile."""
         self._pause, self._slice_steps, self._slice_left = pause, slice_steps, slice_steps
         try:
             yield
@@ -173,30 +126,13 @@ class Rows:
         self._slice_left -= steps
         if self._slice_left < 0 and self._pause:
             self._slice_left = self._slice_steps
-            self._pause(None)
-
-    def _in_tree[T](self, read: Callable[..., T], *arguments: Any) -> T:
-        """Call `read` with the root and these arguments, and again after each missing page."""
-        while True:
-            try:
-                return read(self.root, *arguments)
-            except MissingPagesError as missing:
-                self._wait_for(missing)
-
-    def _wait_for(self, missing: MissingPagesError) -> None:
-        """Pause until a page is loaded; raises `missing` unless the transaction runs in slices."""
-        if self._pause is None:
-            try:
-                raise missing
-            finally:
-                del missing  # a cycle with its traceback would keep the values of all frames
-        self._pause(missing)
+            self._pause()
 
     # ------------------------------------------------------------------ reading
 
     def get(self, key: bytes) -> bytes | None:
         """The value of a key; None if it is absent."""
-        value = self._changes[key] if key in self._changes else self._in_tree(self._cache.get, key)
+        value = self.table.get(key)
         self.spend(1, len(key) + len(value or b""))
         return bytes(value) if type(value) is bytearray else value
 
@@ -206,42 +142,18 @@ class Rows:
         A transaction pays for the size of each value once, and for that of its first one not at
         all: no pause could divide one copy, and each further commit would write the value again.
         """
-        is_in_tail = key in self._changes
-        value = (self._changes[key] if is_in_tail else self._in_tree(self._cache.get, key)) or b""
-        if not self._peeked:
-            self.waived_steps = 0 if is_in_tail else len(value) // STEP_BYTES
-        elif key not in self._peeked:
+        value = self.table.get(key) or b""
+        if self._peeked and key not in self._peeked:
             self.spend(0, len(value))
         self._peeked.add(key)
         self.spend(1)
         return value
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        """The values of up to `BATCH_ROWS` scattered keys. It misses all their pages at once."""
-        if len(keys) == 1:
-            return [self.get(keys[0])]
-        changes, found = self._changes, None
-        stored = sorted(filterfalse(changes.__contains__, keys))
-        with suppress(MissingPagesError):
-            found = dict(zip(stored, self._cache.get_many(self.root, stored), strict=True))
-        if found is None:
-            return [*map(self._loaded(sorted(keys)).get, keys)]
-        values = [found[key] if key in found else changes[key] for key in keys]
+        """The values of up to `BATCH_ROWS` keys."""
+        values = [*map(self.table.get, keys)]
         self.spend(len(keys), sum(map(len, keys)) + sum(map(len, filter(None, values))))
         return [bytes(value) if type(value) is bytearray else value for value in values]
-
-    def _loaded(self, keys: Sequence[bytes]) -> dict[bytes, bytes | None]:
-        """Read sorted keys. At a missing page, ask for those of all further keys, in that order."""
-        found = dict[bytes, bytes | None]()
-        stored = [key for key in keys if key not in self._changes]
-        for key in keys:
-            try:
-                if key not in self._changes and not self._cache.has_leaf(self.root, key):
-                    self._cache.require(self.root, stored[bisect_left(stored, key) :])
-            except MissingPagesError as missing:
-                self._wait_for(MissingPagesError(missing.ids[:1], missing.ids[1:]))
-            found[key] = self.get(key)
-        return found
 
     def scan(
         self, start: bytes, stop: bytes, *, reverse: bool = False, skip: int = 0
@@ -259,99 +171,27 @@ class Rows:
 
         A caller that takes less time for each row gives its `speedup`, and gets longer slices.
         """
-        if skip > WALKED_MAX:
-            start, stop, skip = self._skipped(start, stop, skip, reverse)
-        gaps, edge = self._gaps, stop if reverse else start
-        if gap := gaps.get((edge, reverse)):  # an earlier scan from this edge has passed it
-            start, stop = (start, gap[0]) if reverse else (gap[1], stop)
-        rows_max, deleted = min(1 + skip, BATCH_ROWS), 0.0
-        while start < stop:
-            keys, values, read, end = self._block(start, stop, rows_max, reverse)
-            if not read:
+        table, rows_max = self.table, 1
+        if skip:
+            if (rest := table.count(start, stop) - skip) <= 0:
                 return
-            self._slice_left += read - read // speedup
-            self.spend(read, size_of(keys) + size_of(values))
-            start, stop = (start, end) if reverse else (end, stop)
             if reverse:
-                keys, values = [*keys][::-1], [*values][::-1]
-            deleted += read - len(keys)
-            if deleted > GAP_ROWS:
-                if keys:
-                    end = keys[0] + b"\0" if reverse else keys[0]
-                gaps[edge, reverse] = (end, edge) if reverse else (edge, end)
-                if len(gaps) > GAPS_MAX:
-                    del gaps[next(iter(gaps))]
-            if keys:
-                deleted = -inf  # the gap has ended
-            if skip < len(keys):
-                yield (keys[skip : len(keys)], values[skip : len(keys)]) if skip else (keys, values)
-            skip = max(0, skip - len(keys))
+                stop = table.key_after(start, rest)
+            else:
+                start = table.key_after(start, skip)
+        while start < stop:
+            keys, values = table.block(start, stop, rows_max, reverse)
+            if not keys:
+                return
+            self._slice_left += len(keys) - len(keys) // speedup
+            self.spend(len(keys), sum(map(len, keys)) + sum(map(len, values)))
+            start, stop = (start, keys[-1]) if reverse else (keys[-1] + b"\0", stop)
+            yield keys, values
             rows_max = min(BLOCK_GROWTH * rows_max, BATCH_ROWS)
-
-    def _block(
-        self, start: bytes, stop: bytes, rows_max: int, reverse: bool
-    ) -> tuple[Sequence[bytes], Sequence[bytes], int, bytes]:
-        """Read the first or last stored rows of a range, and overlay them with the changes.
-
-        Returns their keys and values in ascending order, their number including deleted ones, and
-        the bound of the rest of the range.
-        """
-        keys, values = self._in_tree(self._cache.block, start, stop, rows_max, reverse)
-        if keys:
-            start, stop = (keys[0], stop) if reverse else (start, keys[len(keys) - 1] + b"\0")
-        changed, size_bytes = dict[bytes, bytes | None](), 0
-        for key in self._changes.irange(start, stop, inclusive=(True, False), reverse=reverse):
-            value = self._changes[key]
-            changed[key] = None if value is None else bytes(value)
-            size_bytes += len(value or b"")
-            if len(changed) == rows_max or size_bytes > BATCH_BYTES:
-                start, stop = (key, stop) if reverse else (start, key + b"\0")
-                break
-        read = len(keys)
-        if changed:
-            stored = zip(keys, values, strict=True)
-            rows = {key: value for key, value in stored if start <= key < stop} | changed
-            living = {key: value for key, value in rows.items() if value is not None}
-            keys = sorted(living)
-            read, values = len(rows), [*map(living.__getitem__, keys)]
-        return keys, values, read, start if reverse else stop
-
-    def _skipped(
-        self, start: bytes, stop: bytes, skip: int, reverse: bool
-    ) -> tuple[bytes, bytes, int]:
-        """Skip most of some rows by counts; returns the rest of the range, and of `skip`."""
-        added, _ = self._differences(start, stop) if start < stop else (skip, 0)
-        if skip <= added:
-            return start, stop, skip
-        stored, key = self._in_tree(self._cache.skip, start, stop, skip - added, reverse)
-        if not key:
-            return start, start, 0
-        bound = key + b"\0" if reverse else key
-        added, removed = self._differences(*((bound, stop) if reverse else (start, bound)))
-        skip -= stored + added - removed
-        return (start, bound, skip) if reverse else (bound, stop, skip)
 
     def count(self, start: bytes, stop: bytes) -> int:
         """How many rows `scan` would give, without reading them."""
-        if start >= stop:
-            return 0
-        added, removed = self._differences(start, stop)
-        return self._in_tree(self._cache.skip, start, stop, inf)[0] + added - removed
-
-    def _differences(self, start: bytes, stop: bytes) -> list[int]:
-        """How many rows of a range the changes add to the tree, and how many they remove."""
-        if self._uncounted is None:
-            self._uncounted, self._added, self._removed = map(SortedSet, (self._changes, (), ()))
-        for key in [*self._uncounted.irange(start, stop)]:
-            is_stored = self._in_tree(self._cache.get, key) is not None
-            differing = self._removed if is_stored else self._added
-            exists = self.get(key) is not None
-            if exists == is_stored:
-                differing.discard(key)
-            else:
-                differing.add(key)
-            self._uncounted.remove(key)
-        return [x.bisect_left(stop) - x.bisect_left(start) for x in (self._added, self._removed)]
+        return self.table.count(start, stop)
 
     # ------------------------------------------------------------------ writing
 
@@ -363,69 +203,50 @@ class Rows:
         """Delete a key, whether or not it exists."""
         self._change(key, None)
 
-    def change_many(self, rows: Mapping[bytes, bytes | None]) -> None:
+    def change_many(self, rows: Changes) -> None:
         """Set the values of up to about `BATCH_ROWS` keys; None deletes a key."""
-        changes = self._changes
         size_bytes = sum(map(len, rows)) + sum(map(len, filter(None, rows.values())))
         self._written_bytes += size_bytes + CHANGE_BYTES * len(rows)
         self.spend(len(rows) + size_bytes // STEP_BYTES)
-        self._undo.extend(
-            zip(rows, map(changes.__contains__, rows), map(changes.get, rows), strict=True)
-        )
-        changes.update(rows)
-        if self._uncounted is not None or self._gaps:
-            for key in rows:
-                self._note_change(key)
+        self._undo.extend(self.table.change(rows))
 
     def patch(self, key: bytes, parts: Mapping[int, bytes], size_bytes: int) -> None:
         """Pad a value with zeros to a size, and overwrite its parts at some offsets."""
-        draft = self._draft_of(key)
-        growth_bytes = size_bytes - len(draft)
-        before = {offset: draft[offset : offset + len(part)] for offset, part in parts.items()}
-        changed_bytes = growth_bytes + sum(map(len, before.values()))
-        self._written_bytes += changed_bytes + CHANGE_BYTES * len(parts)
-        self.spend(changed_bytes // STEP_BYTES)
-        self._undo.append(_Patched(draft, len(draft), before))
-        draft += bytes(growth_bytes)
-        _overwrite(draft, parts)
-
-    def _draft_of(self, key: bytes) -> bytearray:
         value = self.peek(key)
-        if isinstance(value, bytearray):
-            return value
-        self._written_bytes += len(value)
-        self._change(key, b"")  # it checks the limits before the copy is made
-        draft = self._changes[key] = bytearray(value)
-        return draft
+        is_draft = isinstance(value, bytearray)
+        before = {offset: value[offset : offset + len(part)] for offset, part in parts.items()}
+        changed_bytes = size_bytes - len(value) + sum(map(len, before.values()))
+        self._written_bytes += changed_bytes + CHANGE_BYTES * len(parts)
+        if not is_draft:
+            self._written_bytes += len(key) + len(value) + CHANGE_BYTES
+        self.spend(changed_bytes // STEP_BYTES + (not is_draft))
+        if not isinstance(value, bytearray):
+            value = bytearray(value)
+            self._undo.extend(self.table.change({key: cast("bytes", value)}))
+        self._undo.append(_Patched(key, len(value), before))
+        self._edit(key, size_bytes, parts)
+
+    def _edit(self, key: bytes, size_bytes: int, parts: Mapping[int, bytes | bytearray]) -> None:
+        """Resize a draft and overwrite parts of it. The table must see the change of its size."""
+        ((_, value),) = self.table.change({key: b""})
+        # A small draft has become an ordinary value if its leaf was packed meanwhile.
+        draft = value if isinstance(value, bytearray) else bytearray(value or b"")
+        draft.resize(size_bytes)
+        for offset, part in parts.items():
+            draft[offset : offset + len(part)] = part
+        self.table.change({key: cast("bytes", draft)})
 
     def _change(self, key: bytes, value: bytes | None) -> None:
-        changes, size_bytes = self._changes, len(key) + len(value or b"")
+        size_bytes = len(key) + len(value or b"")
         self._written_bytes += size_bytes + CHANGE_BYTES
         self.spend(1 + size_bytes // STEP_BYTES)
-        self._undo.append((key, key in changes, changes.get(key)))
-        changes[key] = value
-        if self._uncounted is not None or self._gaps:
-            self._note_change(key)
-
-    def _note_change(self, key: bytes) -> None:
-        """Drop what `count` and `scan` remember about a key."""
-        if self._uncounted is not None:
-            self._uncounted.add(key)
-        if self._gaps:
-            for each in [each for each, (low, high) in self._gaps.items() if low <= key < high]:
-                del self._gaps[each]
+        self._undo.extend(self.table.change({key: value}))
 
     def clear(self) -> None:
-        """Delete all rows; this needs no page."""
-        self._undo.append(_Cleared(self.root, self._changes))
-        self._replace(EMPTY, SortedDict())
-
-    def _replace(self, root: PageId, changes: SortedDict) -> None:
-        self.root = root
-        self._changes = changes
-        self._uncounted = None
+        """Delete all rows."""
+        self._undo.append(self.table.copy())
+        self.table.become(RowTable())
         self.names = None
-        self._gaps.clear()
 
     def mark(self) -> int:
         """Return a point to which `undo` can go back; 0 is that of the last `keep`."""
@@ -435,106 +256,47 @@ class Rows:
         """Take back all changes since a mark."""
         while len(self._undo) > mark:
             match self._undo.pop():
-                case _Cleared(root, changes):
-                    self._replace(root, changes)
-                case _Patched(draft, size_bytes, parts):
-                    del draft[size_bytes:]
-                    _overwrite(draft, parts)
-                case key, had_change, value:
-                    if had_change:
-                        self._changes[key] = value
-                    else:
-                        del self._changes[key]
-                    self._note_change(key)
+                case RowTable() as earlier:
+                    self.table.become(earlier)
+                    self.names = None
+                case _Patched(key, size_bytes, parts):
+                    self._edit(key, size_bytes, parts)
+                case key, value:
+                    self.table.change({key: value})
             self._pace(1)
 
     def keep(self) -> bool:
-        """Make all changes a part of the tail; returns whether there were any."""
-        self._gaps.clear()
-        undo = self._undo
+        """End the transaction, and report its changes. Returns whether there were any."""
+        undo, replaced = self._undo, dict[bytes, bytes | None]()
         if not undo:
             return False
-        keys = list[bytes]()
         while undo:
             step = undo.popleft()
             if type(step) is tuple:
-                keys.append(step[0])
-            elif isinstance(step, _Cleared):
-                keys, self._written, self.tail_bytes = [], {}, 0
+                replaced.setdefault(*step)
+            if not undo or len(replaced) == BATCH_ROWS or type(step) is RowTable:
+                self._keep_rows(replaced)
+                replaced = {}
+            if type(step) is RowTable:
                 self.clears += 1
-            if not undo or len(keys) == KEPT_AT_ONCE:
-                kept, keys = self._keep_rows(keys), []
-                for listener in self.on_keep:
-                    listener(kept)
+                if self.uncommitted:
+                    self.uncommitted.note_clear(step)
+                self._keep_rows({})
         return True
 
-    def _keep_rows(self, keys: Iterable[bytes]) -> dict[bytes, bytes | None]:
-        """Bring the changes of some keys into the tail; returns their values."""
-        changes, written = self._changes, self._written
-        kept = {key: changes[key] for key in keys if key in changes}  # or cleared later
-        for key, value in kept.items():
-            if type(value) is bytearray:
-                kept[key] = changes[key] = bytes(value)
-            earlier = written.get(key, b"")
-            if value is None and earlier and self._is_only_in_tail(key):
-                row = b""
-                del changes[key], written[key]
-            else:
-                row = written[key] = _written(key, value)
-            self.tail_bytes += len(row) - len(earlier)
-            if self._pause:
-                self._pace(1 + len(row) // STEP_BYTES)
-        return kept
-
-    def _is_only_in_tail(self, key: bytes) -> bool:
-        """Whether this tree and the next surely lack a key, so that its delete needs no row."""
-        try:
-            return key not in self._being_saved and self._cache.get(self.root, key) is None
-        except MissingPagesError:  # one row is cheaper than loading a page
-            return False
-
-    # ------------------------------------------------------------------ the tail
-
-    def tail(self) -> bytes:
-        """The kept changes that the tree lacks, as they lie in the register."""
-        return b"".join(self._written.values())
-
-    def changes(self, steps_max: float = inf) -> dict[bytes, bytes | None]:
-        """Return adjacent changes of the tail for a `TreeRewrite`; they count as being saved.
-
-        Successive calls go round the keys, so each takes the changes that have gathered longest.
-        """
-        assert not self._undo, "no transaction is open"
-        tail, written, some = self._changes, self._written, dict[bytes, bytes | None]()
-        at = tail.bisect_right(self._saved_up_to)
-        self._saved_up_to = b""
-        for key in chain(tail.islice(at), tail.islice(0, at)):
-            some[key] = tail[key]
-            steps_max -= 1 + len(written[key]) // STEP_BYTES
-            if steps_max < 0:
-                self._saved_up_to = key
-                break
-        self._being_saved = set(some)
-        return some
-
-    @property
-    def tail_rows(self) -> int:
-        """How many changes the tree lacks."""
-        return len(self._written)
-
-    def saved(self, root: PageId, changes: Mapping[bytes, bytes | None]) -> None:
-        """Go on with a tree that was made from the present one and some of `changes`."""
-        assert not self._undo, "no transaction is open"
-        self.root, self._uncounted = root, None
-        self._being_saved = ()
-        tail = self._changes
-        saved = [key for key, value in changes.items() if tail[key] == value]
-        self.tail_bytes -= sum(map(len, map(self._written.pop, saved)))
-        if len(saved) * REBUILT_SHARE > len(tail):  # in sorted order, which speeds up `update`
-            self._changes = SortedDict({key: tail[key] for key in tail if key in self._written})
-        else:
-            for key in saved:
-                del tail[key]
+    def _keep_rows(self, replaced: Changes) -> None:
+        """Report the present values of some keys, given their earlier ones."""
+        kept = dict(zip(replaced, map(self.table.get, replaced), strict=True))
+        if bytearray in map(type, kept.values()):
+            drafts = {key: bytes(each) for key, each in kept.items() if type(each) is bytearray}
+            self.table.change(drafts)
+            kept |= drafts
+        size_bytes = sum(map(len, filter(None, kept.values())))
+        if self.uncommitted:
+            self.uncommitted.add(kept, replaced, size_bytes)
+        for listener in self.on_keep:
+            listener(kept)
+        self._pace(len(kept) + size_bytes // STEP_BYTES)
 
 
 def batches[T](items: Iterable[T]) -> Iterator[list[T]]:
@@ -542,33 +304,3 @@ def batches[T](items: Iterable[T]) -> Iterator[list[T]]:
     rest = iter(items)
     while some := [*islice(rest, BATCH_ROWS)]:
         yield some
-
-
-def _overwrite(draft: bytearray, parts: Mapping[int, bytes | bytearray]) -> None:
-    for offset, part in parts.items():
-        draft[offset : offset + len(part)] = part
-
-
-def _written(key: bytes, value: bytes | None) -> bytes:
-    if value is None:
-        return _LENGTHS.pack(len(key), _DELETED) + key
-    return _LENGTHS.pack(len(key), len(value)) + key + value
-
-
-def _changes_in(tail: bytes) -> dict[bytes, bytes | None]:
-    """Decode the rows of a tail; a deleted row has None."""
-    changes = dict[bytes, bytes | None]()
-    at = 0
-    while at + _LENGTHS.size <= len(tail):
-        key_bytes, value_bytes = _LENGTHS.unpack_from(tail, at)
-        key_at = at + _LENGTHS.size
-        at = key_at + key_bytes
-        key = tail[key_at:at]
-        if value_bytes == _DELETED:
-            changes[key] = None
-        else:
-            changes[key] = tail[at : at + value_bytes]
-            at += value_bytes
-    if at != len(tail):
-        raise UnpackError("a tail ends within a row")
-    return changes

@@ -6,9 +6,8 @@ from typing import ClassVar, Final
 
 from cluster.redis.core.commands.cell import TOO_LARGE, CommandError
 from cluster.redis.core.ordered.commands import layout
-from cluster.redis.core.ordered.pages import Columns
 from cluster.redis.core.ordered.rows import BATCH_ROWS, CHANGE_BYTES, Rows, batches
-from cluster.redis.core.ordered.tree import Row
+from cluster.redis.core.ordered.table import Columns, Row
 
 DELETED_AT_ONCE: Final = 16
 """A deleted collection leaves its rows as garbage if it has more, or the transaction is long."""

@@ -19,9 +19,8 @@ from cluster.redis.core.ordered.commands.layout import (
     after,
     digest_of,
 )
-from cluster.redis.core.ordered.pages import Columns
 from cluster.redis.core.ordered.rows import batches
-from cluster.redis.core.ordered.tree import Row
+from cluster.redis.core.ordered.table import Columns, Row
 
 ONE_PAGE_MAX: Final = 128
 """A scan returns a collection of up to this many members at once, as in Redis."""

@@ -1,0 +1,1 @@
+"""The replicated log of an ordered database. `replication` describes the protocol."""

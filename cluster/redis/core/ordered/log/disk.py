@@ -1,0 +1,36 @@
+"""What a log needs from the disk of its node."""
+
+from collections.abc import Callable
+from typing import Protocol
+
+from cluster.redis.core.ordered.log.entries import Entry, Image, Position
+from cluster.redis.core.ordered.log.stored import StoredLog
+
+
+class LogDisk(Protocol):
+    """Saves one database. No method waits or raises.
+
+    It reports each position up to which a restart would find the log, and reports None when
+    `wants_image` has become true or `failure` has changed. It reports outside of these methods.
+    """
+
+    @property
+    def wants_image(self) -> bool:
+        """Whether `begin` should be called: after a start or a failure, or to compact the files."""
+
+    @property
+    def failure(self) -> str:
+        """Why the disk does not work; empty if it does."""
+
+    def append(self, entry: Entry) -> None:
+        """Save an entry that `StoredLog.accept` has taken, maybe in place of earlier ones."""
+
+    def begin(self, image: Image, *, continues: bool) -> None:
+        """Save a whole log. It `continues` if all its entries were loaded or passed to this."""
+
+    def delete(self) -> None:
+        """Delete the log, since this node no longer owns the database."""
+
+
+type OpenLogDisk = Callable[[int, StoredLog, Callable[[Position | None], None]], LogDisk]
+"""Returns the disk of a database, given its log and the function that takes its reports."""

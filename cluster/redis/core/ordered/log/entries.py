@@ -1,0 +1,70 @@
+"""The entries of a log. Their chunks are stored data, so every later release must read them."""
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+import attrs
+import msgpack
+
+from cluster.redis.core.ordered.table import RowTable
+
+CLEAR: Final = msgpack.packb(None)
+"""The chunk that deletes all rows. Any other is a msgpack map of new values; nil deletes a row."""
+
+
+class Position(NamedTuple):
+    """Identifies an entry, and with it all entries before it. Later ones compare higher."""
+
+    term: int
+    index: int  # type: ignore[assignment]  # it hides the method of tuples
+
+
+START: Final = Position(0, 0)
+"""The position of a log without entries."""
+
+
+@attrs.define
+class Entry:
+    """The changes of one commit. They take effect together or not at all.
+
+    Attributes:
+        previous: the position that it follows.
+        position: its own position.
+        committed: the highest index that its leader knew to be committed when it made the entry.
+        chunks: its changes, in parts that each take at most a few milliseconds to apply.
+    """
+
+    previous: Position
+    position: Position
+    committed: int
+    chunks: Sequence[bytes]
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of its chunks."""
+        return sum(map(len, self.chunks))
+
+
+@attrs.frozen
+class Image:
+    """A whole log: the committed rows, and the entries after them.
+
+    Attributes:
+        origin: the term in which the database was created. Logs of different origins are unrelated.
+        position: of the last entry that `table` includes. It may also include a part of the next.
+        table: nobody changes it.
+        entries: all later ones.
+    """
+
+    origin: int
+    position: Position
+    table: RowTable
+    entries: Sequence[Entry] = ()
+
+
+def apply_chunk(table: RowTable, chunk: bytes) -> int:
+    """Apply a chunk of an entry; returns the number of its rows."""
+    if chunk == CLEAR:
+        table.become(RowTable())
+        return 1
+    return len(table.change(msgpack.unpackb(chunk)))
