@@ -49,7 +49,6 @@ def journal_spec(
         cluster=config.cluster_name,
         partitions=config.virtual_nodes,
         interval_s=config.fsync_interval_s,
-        history_s=config.journal_history_s,
         files=journal.files,
         boots=wiring.journal_boots,
         ends_ms=wiring.journal_ends_ms,

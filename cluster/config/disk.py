@@ -63,14 +63,9 @@ class DiskOptions:
     """The window is longer if the disk does not keep up."""
 
     journal_history_s: float = option(
-        "journal-history",
-        _history,
-        "DURATION",
-        "15m",
-        "maximum time between disk snapshots used to restore ordered databases; 0: no history",
+        "journal-history", _history, "DURATION", "0", "has no effect: snapshots need no history"
     )
-    """Compacted journal files are kept this long, in at most a quarter of the free disk space, if
-    the cluster has ordered databases and more nodes than replicas."""
+    """It is accepted so that the configurations of releases up to 0.10.0 still start a node."""
 
     accept_old_journals: bool = switch(
         "accept-old-journals",

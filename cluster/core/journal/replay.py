@@ -16,7 +16,6 @@ import attrs
 
 from cluster.core.journal.loaded_limit import LoadedLimit
 from cluster.core.owners.peer_journals import NO_POSITION, JournalPosition
-from cluster.core.reserved_keys import any_reserved
 from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Portion
 from cluster.core.types import (
@@ -121,7 +120,6 @@ class Replay:
         ceiling: the highest `Moment.ceiling`.
         aside: the last `Moment.aside`.
         is_whole: False if any needed part of the journal is damaged or missing.
-        has_ordered: whether any frame contained a record of an ordered database.
         retired: ballots of retired registers by key.
         watermarks: eviction watermarks by partition.
         limit: evicts records that do not fit; None to load all records.
@@ -146,7 +144,6 @@ class Replay:
         self.ceiling = 0
         self.aside: Sequence[tuple[int, str]] = ()
         self.is_whole = True
-        self.has_ordered = False
         self._flush: list[Portion] = []
         """The buffered portions of a flush whose last frame has not been read yet."""
         self._complete: set[int] = set()
@@ -239,7 +236,6 @@ class Replay:
         """Apply the changes in one frame. An empty record removes its key."""
         for partition in portion.dropped:
             self._drop(partition)
-        self.has_ordered = self.has_ordered or any_reserved(portion.keys)
         records, shift = self._records, self._shift
         hashes = map(hash_of, portion.keys)
         loading = range(len(records)) if self.limit is None else self.limit.loading

@@ -116,7 +116,6 @@ class Upkeep:
         aside: segments to quarantine instead of deleting them, with their file name suffixes.
         quarantined_bytes: size of the quarantined files.
         has_void_journal: whether the journal from before the node became void is in quarantine.
-        has_ordered: whether records of ordered databases were loaded or saved in this boot.
         saved: the last report.
     """
 
@@ -132,7 +131,6 @@ class Upkeep:
     aside: dict[int, str] = attrs.field(factory=dict)
     quarantined_bytes: int = 0
     has_void_journal: bool = False
-    has_ordered: bool = False
     saved: ChangesSaved = attrs.field(factory=ChangesSaved)
 
     @property

@@ -63,7 +63,6 @@ def check_data(situation: Situation) -> Iterator[Finding]:
     if situation.has_disks:
         yield _disks(situation)
         yield _quarantined(situation)
-        yield from _history(situation)
     yield _certificates(nodes)
 
 
@@ -280,21 +279,6 @@ def _disks(situation: Situation) -> Finding:
         passed="Disks are up to date",
         is_warning=not late,
     ).about([*late, *slow, *damaged, *without])
-
-
-def _history(situation: Situation) -> Iterator[Finding]:
-    """Warn if nodes have deleted journal history early: snapshots may then lack pages."""
-    kept_s = {x.id: (x.status.get("disk") or {}).get("history_cut_to_s") for x in situation.nodes}
-    short = [f"{node} ({age_s:.0f} s)" for node, age_s in kept_s.items() if age_s is not None]
-    if short:
-        yield judged(
-            "journal history is kept",
-            f"within the last day, lack of disk space cut the history on {named(short, ', ')}",
-            "enlarge these volumes, or take all snapshots within that time and lower "
-            "--journal-history (docs/operating/disk.md#disk-space-and-speed)",
-            headline="Disk snapshots may not restore ordered databases",
-            is_warning=True,
-        )
 
 
 def _quarantined(situation: Situation) -> Finding:

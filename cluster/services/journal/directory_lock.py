@@ -10,7 +10,9 @@ at its next access, misses its segments, and saves everything again.
 
 import errno
 import os
+import re
 import socket
+import threading
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
@@ -22,6 +24,9 @@ from cluster.unix import IS_UNIX
 if IS_UNIX:
     import fcntl
 
+SEGMENT_NAME: Final = re.compile(r"(?P<series>journal|ordered-[0-9]{2})-(?P<number>[0-9]{10})")
+"""The name of a segment. Quarantined ones also have a suffix."""
+
 _IN_USE: Final = "the directory is used by another process"
 _GONE: Final = "the directory was deleted or moved"
 
@@ -32,6 +37,8 @@ class DirectoryLock:
     def __init__(self, path: Path) -> None:
         self._path: Final = path
         self._lock_path: Final = f"{path}/lock"
+        self._relocking: Final = threading.Lock()
+        """Each series has its own threads, and a second `flock` would look like another process."""
         with ExitStack() as held:
             self._file = held.enter_context(ExitStack())
             self._reserve_path(held)
@@ -72,11 +79,15 @@ class DirectoryLock:
 
     def confirm(self) -> None:
         """Check that the locked file is still at its path, and lock a new one if it is not."""
-        if self._is_in_place():
-            return
+        if not self._is_in_place():
+            with self._relocking:
+                if not self._is_in_place():
+                    self._lock_again()
+
+    def _lock_again(self) -> None:
         if not self._path.is_dir():
             raise OSError(errno.ENOTDIR, _GONE)
         is_replaced = not os.path.samestat(self._directory, self._path.stat())
-        if is_replaced and any(self._path.glob("journal-" + "[0-9]" * 10)):
+        if is_replaced and any(SEGMENT_NAME.fullmatch(x.name) for x in self._path.iterdir()):
             raise OSError(errno.ENOTEMPTY, "the directory was replaced by one with another journal")
         self._lock()

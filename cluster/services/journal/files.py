@@ -1,12 +1,12 @@
 """Where a journal is kept: numbered segments in a directory, or a simulated disk.
 
+A directory has several *series* of segments: the journal, and the log of each ordered database.
 Everything that may wait for a disk is done in a thread.
 """
 
 import contextlib
+import copy
 import os
-import re
-import shutil
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -19,7 +19,7 @@ from cluster.core.journal.disk_errors import disk_remedy
 from cluster.core.journal.frames import Stored
 from cluster.errors import ConfigError
 from cluster.services.journal.appender import Appender, FileAppender
-from cluster.services.journal.directory_lock import DirectoryLock
+from cluster.services.journal.directory_lock import SEGMENT_NAME, DirectoryLock
 from cluster.services.journal.new_directory import create_directory
 from cluster.services.journal.paged_file import PIECE_BYTES, PagedFile
 from cluster.services.journal.syncing import open_synced, sync_directory, sync_file
@@ -32,8 +32,7 @@ DAMAGED: Final = ".damaged"
 VOID: Final = ".void"
 """The ending of the journal of void replicas, until the node has been refilled."""
 HISTORY: Final = ".history"
-"""The ending of compacted segments that are retained; see `history`."""
-_SEGMENT: Final = re.compile(r"journal-([0-9]{10})")
+"""The ending of the compacted segments that releases up to 0.10.0 retained."""
 
 
 def old_ending(boot: int, kind: str = OLD) -> str:
@@ -48,10 +47,16 @@ def startup_error(path: str, error: OSError) -> ConfigError:
 
 
 class JournalFiles(Protocol):
-    """The segments of one journal. All methods raise `OSError` if the disk fails."""
+    """The segments of one series. All methods raise `OSError` if the disk fails."""
 
     disk_s: float
     """How long the disk has taken so far, without the waits for a thread and the event loop."""
+
+    def series(self, name: str) -> "JournalFiles":
+        """Return another series on the same disk."""
+
+    async def last_numbers(self) -> dict[str, int]:
+        """Return the highest number of each series on the disk, including quarantined segments."""
 
     async def sizes(self) -> list[tuple[int, int]]:
         """Return the numbers of the segments, ascending, with their bytes."""
@@ -65,8 +70,8 @@ class JournalFiles(Protocol):
     async def create(self, number: int, content: bytes) -> None:
         """Begin a segment, and sync it with its name; one of this number is replaced."""
 
-    def appender(self) -> Appender:
-        """Return a new appender for the segments, which the caller closes."""
+    def appender(self, *, is_sparse: bool = False) -> Appender:
+        """Return a new appender for the segments, which the caller closes; see `FileAppender`."""
 
     async def rewrite(self, number: int, start: int) -> None:
         """Write a segment again from an offset on, and sync it; from 0, its name too."""
@@ -75,7 +80,7 @@ class JournalFiles(Protocol):
         """Cut a segment off after this many bytes."""
 
     async def quarantined_bytes(self, ending: str | tuple[str, ...] = (OLD, DAMAGED)) -> int:
-        """Return the size of all files with an ending."""
+        """Return the size of the files with an ending, in all series."""
 
     async def end_void(self, *, keeps: bool) -> None:
         """Delete the files that end with `VOID`, or keep them with the ending `OLD`."""
@@ -86,17 +91,8 @@ class JournalFiles(Protocol):
     async def quarantine(self, number: int, why: str) -> None:
         """Rename a segment so that it ends with `.` and `why`: it is kept, and not read again."""
 
-    async def move_to_history(self, number: int) -> None:
-        """Like `delete`, but keep the file with the ending `HISTORY`."""
-
-    async def history_sizes(self) -> list[tuple[int, int]]:
-        """Like `sizes`, for the segments in the history."""
-
-    async def delete_history(self, number: int) -> None:
-        """Delete a segment of the history."""
-
-    async def free_bytes(self) -> int:
-        """Return the free space on the disk."""
+    async def delete_history(self) -> None:
+        """Delete the files that end with `HISTORY`."""
 
 
 class Directory:
@@ -113,6 +109,7 @@ class Directory:
         """Create the directory if there is none, and lock it."""
         require_unix("--data-dir")
         self._path: Final = Path(path).absolute()
+        self._series = "journal"
         self.disk_s = 0.0
         try:
             create_directory(self._path, "--data-dir")
@@ -124,6 +121,18 @@ class Directory:
         """Unlock the directory for other processes."""
         self._lock.close()
 
+    def series(self, name: str) -> "Directory":
+        """Return another series under the same lock."""
+        other = copy.copy(self)
+        other._series, other.disk_s = name, 0.0  # noqa: SLF001 - the same class
+        return other
+
+    async def last_numbers(self) -> dict[str, int]:
+        """Return the highest number of each series, including quarantined segments."""
+        files = await self._in_thread(lambda: sorted(self._files()))
+        matches = filter(None, (SEGMENT_NAME.match(name) for name, _ in files))
+        return {match["series"]: int(match["number"]) for match in matches}
+
     async def sizes(self) -> list[tuple[int, int]]:
         """Return the numbers of the segments, ascending, with their bytes."""
         return await self._in_thread(self._sizes)
@@ -132,20 +141,19 @@ class Directory:
         """Raise if the directory was deleted or replaced. Other methods would use a new one."""
         await trio.to_thread.run_sync(self._lock.check_in_place, abandon_on_cancel=True)
 
-    def _sizes(self, ending: str = "") -> list[tuple[int, int]]:
-        pattern = re.compile(_SEGMENT.pattern + re.escape(ending))
-        found = ((pattern.fullmatch(name), size) for name, size in self._files())
-        return sorted((int(match[1]), size) for match, size in found if match is not None)
+    def _sizes(self) -> list[tuple[int, int]]:
+        found = ((SEGMENT_NAME.fullmatch(name), size) for name, size in self._files())
+        return sorted((int(x["number"]), n) for x, n in found if x and x["series"] == self._series)
 
     def _files(self) -> Iterator[tuple[str, int]]:
-        """Yield the names and sizes of the journal's files; links that lead nowhere are none."""
+        """Yield the names and sizes of the files of all series, except broken links."""
         for path in self._path.iterdir():
-            if _SEGMENT.match(path.name):
+            if SEGMENT_NAME.match(path.name):
                 with contextlib.suppress(FileNotFoundError):
                     yield path.name, path.stat().st_size
 
     async def quarantined_bytes(self, ending: str | tuple[str, ...] = (OLD, DAMAGED)) -> int:
-        """Return the size of all files with an ending."""
+        """Return the size of the files with an ending, in all series."""
         return await self._in_thread(
             lambda: sum(n for name, n in self._files() if name.endswith(ending))
         )
@@ -182,7 +190,7 @@ class Directory:
     @contextlib.contextmanager
     def _replacing(self, path: Path) -> Iterator[int]:
         """Give a new file, which is synced and takes the place of `path` after the block."""
-        beside = self._path / "journal.new"
+        beside = self._path / f"{self._series}.new"
         try:
             with _opened(beside, os.O_WRONLY | os.O_CREAT | os.O_TRUNC) as file:
                 yield file
@@ -192,9 +200,9 @@ class Directory:
             beside.unlink(missing_ok=True)
         self._sync_names()
 
-    def appender(self) -> Appender:
+    def appender(self, *, is_sparse: bool = False) -> Appender:
         """Return a new appender for the segments, which the caller closes."""
-        return FileAppender(self._open_segment, self._note_took)
+        return FileAppender(self._open_segment, self._note_took, is_sparse=is_sparse)
 
     def _open_segment(self, number: int) -> tuple[int, str]:
         self._lock.confirm()
@@ -232,25 +240,17 @@ class Directory:
             await self._in_thread(partial(path.rename, path.with_name(f"{path.name}.{why}")))
         await self._in_thread(self._sync_names)
 
-    async def move_to_history(self, number: int) -> None:
-        """Like `delete`, but keep the file with the ending `HISTORY`."""
-        await self.quarantine(number, HISTORY.removeprefix("."))
+    async def delete_history(self) -> None:
+        """Delete the files that end with `HISTORY`."""
+        await self._in_thread(self._delete_history)
 
-    async def history_sizes(self) -> list[tuple[int, int]]:
-        """Like `sizes`, for the segments in the history."""
-        return await self._in_thread(partial(self._sizes, HISTORY))
-
-    async def delete_history(self, number: int) -> None:
-        """Delete a segment of the history."""
-        await self._in_thread(partial(Path(self._at(number) + HISTORY).unlink, missing_ok=True))
-
-    async def free_bytes(self) -> int:
-        """Return the free space on the disk."""
-        return (await self._in_thread(partial(shutil.disk_usage, self._path))).free
+    def _delete_history(self) -> None:
+        for name in [name for name, _ in self._files() if name.endswith(HISTORY)]:
+            (self._path / name).unlink(missing_ok=True)
 
     def _at(self, number: int) -> str:
         """Return the path of a segment, as a text: a `Path` costs more than a small write."""
-        return f"{self._path}/journal-{number:010}"
+        return f"{self._path}/{self._series}-{number:010}"
 
     async def _in_thread[T](self, work: Callable[[], T]) -> T:
         """Access the disk in a thread, which is abandoned if the caller is cancelled.

@@ -42,8 +42,6 @@ from cluster.core.journal.saved_state import SavedState
 from cluster.core.journal.upkeep import Upkeep
 from cluster.core.owners.known_boots import saved_rows
 from cluster.core.owners.peer_journals import JournalPosition
-from cluster.core.reserved_keys import any_reserved
-from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.unsaved import Portion
 from cluster.core.types import COUNTER_BITS
 from cluster.services.decisions import StoryEntry
@@ -51,7 +49,6 @@ from cluster.services.inboxes import ToJournal
 from cluster.services.journal.appender import Append
 from cluster.services.journal.contents import packed, packed_head
 from cluster.services.journal.files import VOID, JournalFiles, old_ending
-from cluster.services.journal.history import JournalHistory
 from cluster.services.journal.loading import rewrite_tail
 from cluster.services.journal.steps import StepRunner, Steps
 from cluster.services.messages.journal import GetJournal, JournalStatus
@@ -74,6 +71,9 @@ STRICT_PAUSE_S: Final = 0.5
 LOOK_S: Final = 0.5
 """Longest pause between two checks whether the ceiling has to be raised."""
 
+HISTORY_S: Final = 900.0
+"""How long after a start the `HISTORY` files of an earlier release are kept for disk snapshots."""
+
 RAISED_BY: Final = CEILING_MS * 6 // 10 << COUNTER_BITS
 """A ceiling that is higher by this much is worth a write of its own."""
 
@@ -91,7 +91,6 @@ class JournalOptions:
         partitions: number of partitions of the ring.
         interval_s: greatest age of changes that are not on the disk, as long as that keeps up; 0:
             only changes on the disk are acknowledged.
-        history_s: how long compacted segments are retained; see `history`.
         files: the segments.
         boots: the earlier boots in which the journal was used.
         ends_ms: until when it was written in each of these.
@@ -103,7 +102,6 @@ class JournalOptions:
     cluster: str
     partitions: int
     interval_s: float
-    history_s: float
     files: JournalFiles
     boots: tuple[int, ...]
     ends_ms: tuple[int, ...]
@@ -131,7 +129,7 @@ class Journal(Behaviour[ToJournal]):
         """The last report, unless the replicator has been sent it."""
         self._options: Final = options
         self._files: Final = options.files
-        self._history: Final = JournalHistory(node, options.files, options.history_s)
+        self._history_until = node.environment.now() + HISTORY_S
         self._stop_began: Final = trio.Event()
         self._flushes_ended: Final = trio.Event()
         self._is_strict: Final = not options.interval_s
@@ -222,7 +220,6 @@ class Journal(Behaviour[ToJournal]):
                     upkeep.bytes,
                     upkeep.saved.failure,
                     upkeep.quarantined_bytes,
-                    self._history.cut_to_s(ctx.now()),
                     upkeep.saved.failure and self._remedy,
                 )
                 ctx.answer(message, JournalStatus(*status))
@@ -324,7 +321,7 @@ class Journal(Behaviour[ToJournal]):
         if is_saved:
             self._on_success(ctx)
             obsolete = upkeep.obsolete(self._options.partitions)
-            if obsolete or upkeep.saved.at >= self._history.due_at:
+            if obsolete or upkeep.saved.at >= self._history_until:
                 yield partial(self._delete, ctx, obsolete)
             self._plan_flush(ctx)
 
@@ -399,7 +396,6 @@ class Journal(Behaviour[ToJournal]):
         unwritten, last = list[bytes](), _NO_PORTION  # the last portion shares the moment's frame
         while True:
             for portion in changes.portions:
-                self._upkeep.has_ordered = self._upkeep.has_ordered or any_reserved(portion.keys)
                 if last is not _NO_PORTION:
                     unwritten.append(packed(_GOES_ON, last))
                 last = portion
@@ -514,27 +510,18 @@ class Journal(Behaviour[ToJournal]):
                 if number in upkeep.aside:
                     await self._files.quarantine(number, upkeep.aside[number])
                     upkeep.has_void_journal |= upkeep.aside.pop(number).endswith(VOID)
-                elif self._needs_history():
-                    await self._history.add(number, upkeep.sizes[number], ctx.now())
                 else:
                     await self._files.delete(number)
                 del upkeep.sizes[number]
                 self._listed_at = -math.inf
-            if upkeep.saved.at >= self._history.due_at:
-                await self._history.trim(ctx.now())
+            if upkeep.saved.at >= self._history_until:
+                await self._files.delete_history()
+                self._history_until = math.inf
             if has_old and self._node.environment.now() >= self._listed_at + SIGN_S:
                 self._listed_at = self._node.environment.now()
                 upkeep.quarantined_bytes = await self._files.quarantined_bytes()
         except OSError as error:
             self._on_failure(ctx, error)
-
-    def _needs_history(self) -> bool:
-        """Whether ordered databases are spread over the nodes, so that no disk has a whole one."""
-        row = self._upkeep.saved.state.ring
-        if not (self._options.history_s and self._upkeep.has_ordered and row):
-            return False
-        ring = RingSpec.from_wire(row)
-        return len(ring.everyone()) > ring.replication_factor
 
     async def _give_up(self, ctx: _Context, error: OSError) -> None:
         """End the segment after a failure, and give back the room of all that does not count."""
@@ -542,7 +529,7 @@ class Journal(Behaviour[ToJournal]):
         self._on_failure(ctx, error)
         try:
             if self._is_full:
-                await self._history.trim(ctx.now(), is_full=True)
+                await self._files.delete_history()
             if number:
                 size = upkeep.last_bytes or self._head_bytes
                 await self._files.truncate(number, size)

@@ -104,7 +104,6 @@ async def load_journal(
         if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
             raise
     upkeep.saved = ChangesSaved(ceiling=replay.ceiling)
-    upkeep.has_ordered = replay.has_ordered
     _check_ring(RingSpec.from_wire(replay.ring) if replay.ring else None, replication_factor)
     _note_gaps(upkeep, replay, set() if replay.is_whole else damaged, warn)
     records = RecordTable(partitions)

@@ -1,9 +1,11 @@
-"""A simulated disk for one journal: can be slow, full or lost, and lose power at any instant.
+"""A simulated disk for one node: can be slow, full or lost, and lose power at any instant.
 
 A power cut keeps what was synced, and nothing else for certain: other bytes may be missing, zero or
 wrong, in any order, and a name that was just created, renamed or deleted may be as it was before.
 A segment may end with the zeros that were written ahead, and its last append may be torn in them.
 """
+
+# ruff: noqa: SLF001 - the series of a disk share their state
 
 import errno
 import os
@@ -42,7 +44,7 @@ class _File:
 
 
 class MemoryFiles:
-    """The segments of one journal in memory.
+    """The segments of a journal in memory. The other series share its faults and power cuts.
 
     Attributes:
         latency_s: how long each access takes while the disk is well.
@@ -51,8 +53,7 @@ class MemoryFiles:
         crashes: how many crashes it has been through.
         deleted: numbers of deleted segments, in order.
         aside: the quarantined segments, by number and suffix.
-        history: the compacted segments that are retained.
-        room_bytes: the space that would be free without these.
+        others: the other series on this disk, by name.
     """
 
     def __init__(self, crashes: int = 0, latency_s: float = 0.0) -> None:
@@ -64,8 +65,9 @@ class MemoryFiles:
         self._before: Final[dict[int, _File | None]] = {}
         """Names that have changed and are not synced, with the files that they had; None: none."""
         self.aside: Final[dict[tuple[int, str], bytes]] = {}
-        self.history: Final[dict[int, bytes]] = {}
-        self.room_bytes = 64 << 20
+        self.others: Final[dict[str, MemoryFiles]] = {}
+        self._disk = self
+        """The series whose latency and faults apply."""
         self.deleted: Final[list[int]] = []
         self.delay_s = 0.0
         self.failure = 0
@@ -78,18 +80,38 @@ class MemoryFiles:
         Later writes of the crashed node do not change the returned disk.
         """
         disk = MemoryFiles(self.crashes + 1, self.latency_s)
+        self._copy_after_crash(disk, rng)
+        for name, other in self.others.items():
+            other._copy_after_crash(disk.series(name), rng)
+        return disk
+
+    def _copy_after_crash(self, disk: "MemoryFiles", rng: random.Random) -> None:
         forgotten = {name: file for name, file in self._before.items() if rng.getrandbits(1)}
         for number, file in {**self._files, **forgotten}.items():
             if file is not None:
                 disk._files[number] = file.after_crash(rng)
         disk.aside.update(self.aside)
-        disk.history.update(self.history)
-        return disk
+
+    def series(self, name: str) -> "MemoryFiles":
+        """Return another series on this disk."""
+        if name not in self.others:
+            self.others[name] = MemoryFiles()
+            self.others[name]._disk = self
+        return self.others[name]
+
+    async def last_numbers(self) -> dict[str, int]:
+        """Return the highest number of each series, including quarantined segments."""
+        return {
+            name: max(numbers)
+            for name, each in {"journal": self, **self.others}.items()
+            if (numbers := [*each._files, *(number for number, _ in each.aside)])
+        }
 
     @property
     def wasted_bytes(self) -> int:
         """The room that is taken by writes which failed for lack of room."""
-        return sum(len(file.data) - file.synced for file in self._files.values() if file.is_torn)
+        files = (file for each in (self, *self.others.values()) for file in each._files.values())
+        return sum(len(file.data) - file.synced for file in files if file.is_torn)
 
     def damage(self, number: int, at: int) -> None:
         """Change one byte of a segment."""
@@ -119,9 +141,9 @@ class MemoryFiles:
 
     def lose(self) -> None:
         """Lose all segments, as if the disk were replaced."""
-        self._files.clear()
-        self.history.clear()
-        self._before.clear()
+        for each in (self, *self.others.values()):
+            each._files.clear()
+            each._before.clear()
 
     def _file(self, number: int) -> _File:
         if number not in self._files:
@@ -130,14 +152,14 @@ class MemoryFiles:
 
     async def _wait(self, *, needs_room: bool = False) -> None:
         """Take the time of one access, which ends early if its fault does."""
-        began = trio.current_time()
-        await trio.sleep(self.latency_s)
-        while trio.current_time() < began + self.delay_s:
-            with trio.move_on_at(began + self.delay_s):
-                await self._changed.wait()
+        began, disk = trio.current_time(), self._disk
+        await trio.sleep(disk.latency_s)
+        while trio.current_time() < began + disk.delay_s:
+            with trio.move_on_at(began + disk.delay_s):
+                await disk._changed.wait()
         self.disk_s += trio.current_time() - began
-        if self.failure and (needs_room or self.failure != errno.ENOSPC):
-            raise OSError(self.failure, os.strerror(self.failure))
+        if disk.failure and (needs_room or disk.failure != errno.ENOSPC):
+            raise OSError(disk.failure, os.strerror(disk.failure))
 
     async def _name(self, number: int, file: _File | None) -> None:
         """Give a name to a file, or to none, and sync the directory."""
@@ -156,8 +178,11 @@ class MemoryFiles:
         """Do nothing: this disk has no directory."""
 
     async def quarantined_bytes(self, ending: str | tuple[str, ...] = (OLD, DAMAGED)) -> int:
-        """Return the size of all files with an ending."""
-        return sum(len(data) for (_, why), data in self.aside.items() if f".{why}".endswith(ending))
+        """Return the size of the files with an ending, in all series."""
+        aside = (
+            x for each in (self._disk, *self._disk.others.values()) for x in each.aside.items()
+        )
+        return sum(len(data) for (_, why), data in aside if f".{why}".endswith(ending))
 
     async def end_void(self, *, keeps: bool) -> None:
         """Delete the files that end with `VOID`, or keep them with the ending `OLD`."""
@@ -174,25 +199,25 @@ class MemoryFiles:
     async def create(self, number: int, content: bytes) -> None:
         """Begin a segment, and sync it with its name; one of this number is replaced."""
         await self._wait()
-        failure = self.failure
+        failure = self._disk.failure
         data = bytearray(b"" if failure else content)
         await self._name(number, _File(data, synced=len(data)))
         if failure:  # though it has ended meanwhile
             raise OSError(failure, os.strerror(failure))
 
-    def appender(self) -> Appender:
+    def appender(self, *, is_sparse: bool = False) -> Appender:  # noqa: ARG002 - holes read as zeros
         """Return a new appender for the segments."""
         return _MemoryAppender(self)
 
     async def append(self, number: int, content: bytes) -> None:
         """Add to a segment, without a sync."""
         await self._wait()
-        file = self._file(number)
+        file, failure = self._file(number), self._disk.failure
         file.has_zeros = True
-        file.data += content[: len(content) // 2] if self.failure else content
-        if self.failure:
-            file.is_torn = self.failure == errno.ENOSPC
-            raise OSError(self.failure, os.strerror(self.failure))
+        file.data += content[: len(content) // 2] if failure else content
+        if failure:
+            file.is_torn = failure == errno.ENOSPC
+            raise OSError(failure, os.strerror(failure))
 
     async def truncate(self, number: int, size: int) -> None:
         """Cut a segment off after this many bytes."""
@@ -224,23 +249,8 @@ class MemoryFiles:
         self.aside[number, why] = bytes(self._file(number).data)
         await self._name(number, None)
 
-    async def move_to_history(self, number: int) -> None:
-        """Like `delete`, but keep the file with the ending `HISTORY`."""
-        if number in self._files:
-            self.history[number] = bytes(self._files[number].data)
-        await self.delete(number)
-
-    async def history_sizes(self) -> list[tuple[int, int]]:
-        """Like `sizes`, for the segments in the history."""
-        return sorted((number, len(data)) for number, data in self.history.items())
-
-    async def delete_history(self, number: int) -> None:
-        """Delete a segment of the history."""
-        self.history.pop(number, None)
-
-    async def free_bytes(self) -> int:
-        """Return the free space on the disk."""
-        return self.room_bytes - sum(map(len, self.history.values()))
+    async def delete_history(self) -> None:
+        """Do nothing: no earlier release has used this disk."""
 
 
 class _MemoryAppender:

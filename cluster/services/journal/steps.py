@@ -13,11 +13,11 @@ from cluster.core.journal.flushes import JournalQuestion
 from cluster.services.journal.appender import Append, Appender
 
 type Chore = Callable[[], Awaitable[Any]]
-type Steps[T] = Generator[JournalQuestion | Append | Chore, Any, T]
+type Steps[T, Q = JournalQuestion] = Generator[Q | Append | Chore, Any, T]
 """A part of the flushes. Each `yield` returns the result of its step, or raises its `OSError`."""
 
 
-class StepRunner:
+class StepRunner[Q]:
     """Begins each step that the flushes yield, and resumes them with its result.
 
     Args:
@@ -30,8 +30,8 @@ class StepRunner:
     def __init__(
         self,
         ctx: Context[Any],
-        steps: Steps[None],
-        ask: Callable[[JournalQuestion], object],
+        steps: Steps[None, Q],
+        ask: Callable[[Q], object],
         before_chore: Callable[[], None],
     ) -> None:
         self._ctx: Final = ctx

@@ -14,8 +14,6 @@ class JournalStatus:
         bytes: size of the journal.
         failure: the current disk error; empty if there is none.
         set_aside_bytes: size of the quarantined files.
-        history_cut_to_s: if history segments were deleted early in the last day, how long the last
-            of them had been kept. Otherwise None.
         remedy: what to do about `failure`.
     """
 
@@ -23,7 +21,6 @@ class JournalStatus:
     bytes: int
     failure: str
     set_aside_bytes: int = 0
-    history_cut_to_s: float | None = None
     remedy: str = ""
 
 

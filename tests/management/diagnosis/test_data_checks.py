@@ -147,12 +147,6 @@ def test_records_that_were_set_aside():
     assert "hypercache restore DIR" in advice
 
 
-def test_journal_history_that_was_deleted_early():
-    assert found(on_disks("n2", disk=DISK | {"history_cut_to_s": None})) == []
-    [(word, seen, _)] = found(on_disks("n2", disk=DISK | {"history_cut_to_s": 0.0}))
-    assert (word, seen.endswith("n2 (0 s)")) == ("LOOK", True)
-
-
 def test_disks():
     disk = [("journal_bytes", 1), ("journal_behind_seconds", 0.4)]
     assert found(on_disks("n2", metrics=disk)) == []
