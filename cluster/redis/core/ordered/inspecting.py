@@ -1,0 +1,213 @@
+"""Answers the queries of `TransactionKind.INSPECT`, which read a database on its leader.
+
+A query is a command of two words: its name, and its arguments as a msgpack array. Its answer is
+msgpack, too. It is empty if this release does not know the query.
+
+An export **pins** a copy of the rows, and its further pages are read from that copy without a
+transaction. The copy belongs to the node, not to its leader, so a failover does not end the export.
+Only the answer names the pin, so nobody reads a copy whose changes were never committed.
+"""
+
+import enum
+from collections.abc import Callable, Sequence
+from itertools import count
+from typing import Any, Final
+
+import attrs
+import msgpack
+
+from cluster.core.types import CoreError, NodeId
+from cluster.redis.core.ordered.pieces import name_of
+from cluster.redis.core.ordered.rows import Rows
+from cluster.redis.core.ordered.runtime.flows import Flow
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
+from cluster.redis.core.ordered.snapshots import Snapshot
+from cluster.redis.core.ordered.table import RowTable
+from cluster.redis.core.ordered.transactions import Words
+
+KEEP_S: Final = 20.0
+"""How long a pin stays after a request. It holds on to all rows that are replaced meanwhile."""
+PINS_MAX: Final = 16
+"""Beyond this number of pins, the least recently used one is released."""
+
+
+class Query(enum.Enum):
+    """The names of the queries, which are part of the protocol. See the methods of `_Queries`."""
+
+    SUMMARY = b"summary"
+    KEY_PAGE = b"key_page"
+    FIRST_PIECES = b"first_pieces"
+    MEMBER_BYTES = b"member_bytes"
+    SIZES = b"sizes"
+    EXPORT = b"export"
+
+    def command(self, *arguments: Any) -> Words:
+        """Return the query as a command."""
+        return self.value, msgpack.packb(arguments)
+
+
+def result_in(answer: bytes) -> Any:
+    """Decode the answer to a query."""
+    return msgpack.unpackb(answer, strict_map_key=False)
+
+
+@attrs.frozen
+class ExportRequest:
+    """Asks for the pieces from a `cursor` on, of the keys whose names have one of `prefixes`."""
+
+    database: int
+    cursor: bytes
+    prefixes: tuple[bytes, ...]
+    weight_max: int
+
+
+@attrs.frozen
+class ExportPage:
+    """Written pieces, the next cursor (None after the last page), and the pin that has the rest."""
+
+    pieces: Sequence[bytes]
+    cursor: bytes | None
+    node: NodeId
+    pin: str
+
+
+class NoSuchPinError(CoreError):
+    """Raised if a pin was released, or its node has restarted."""
+
+
+@attrs.define
+class _Pin:
+    database: int
+    until: float
+    content: Snapshot | tuple[ExportRequest, ExportPage]
+    """The last request and its page replace the rows, in case that request is repeated."""
+
+
+class Inspections:
+    """Answers the queries that reach one node, and keeps its pins. It outlives terms."""
+
+    def __init__(self, scheduler: FlowScheduler, node: NodeId) -> None:
+        self._scheduler: Final = scheduler
+        self._node: Final = node
+        self._pins: Final[dict[str, _Pin]] = {}
+        """By name, the least recently used first."""
+        self._numbers: Final = count(1)
+        self._is_releasing = False
+
+    def answer(self, database: int, rows: Rows, commands: Sequence[Words]) -> list[bytes]:
+        """Answer the queries of one transaction."""
+        snapshot = Snapshot(Rows(rows.table), self._scheduler.wall_ms)  # without their limits
+        queries = _Queries(self, self._node, database, rows.table, snapshot)
+        return [
+            msgpack.packb(getattr(queries, name.decode())(*msgpack.unpackb(arguments)))
+            if name in Query
+            else b""
+            for name, arguments in commands
+        ]
+
+    def begin_export(self, table: RowTable, token: str, request: ExportRequest) -> ExportPage:
+        """Return the first page of a table, and pin a copy if there are more.
+
+        The name of the pin has the random `token`, and a number: a transaction that is sent again
+        runs again, and must not replace the copy that its first answer names.
+        """
+        wall_ms = self._scheduler.wall_ms
+        name = f"{token}-{next(self._numbers)}"
+        page = self._page(Snapshot(Rows(table), wall_ms), name, request)
+        if page.cursor is not None:
+            self._keep(name, request.database, Snapshot(Rows(table.copy()), wall_ms))
+        return page
+
+    def continue_export(self, name: str, request: ExportRequest) -> ExportPage:
+        """Return a page of a pin. Raises `NoSuchPinError`."""
+        match self._pins.get(name):
+            case _Pin(request.database, _, Snapshot() as snapshot):
+                page = self._page(snapshot, name, request)
+                is_last = page.cursor is None
+                self._keep(name, request.database, (request, page) if is_last else snapshot)
+                return page
+            case _Pin(_, _, (ExportRequest() as last, ExportPage() as page)) if last == request:
+                return page
+        raise NoSuchPinError(
+            f"{self._node} no longer has this export: the node has restarted, the export has "
+            f"paused for {KEEP_S:g} s, or {PINS_MAX} others have run since; start it again"
+        )
+
+    def _page(self, snapshot: Snapshot, name: str, request: ExportRequest) -> ExportPage:
+        is_wanted = within(request.database, request.prefixes)
+        page = snapshot.pieces(request.cursor, is_wanted, request.weight_max)
+        return ExportPage([each.written() for each in page.pieces], page.cursor, self._node, name)
+
+    def _keep(
+        self, name: str, database: int, content: Snapshot | tuple[ExportRequest, ExportPage]
+    ) -> None:
+        self._pins.pop(name, None)
+        self._pins[name] = _Pin(database, self._scheduler.now + KEEP_S, content)
+        if len(self._pins) > PINS_MAX:
+            del self._pins[next(iter(self._pins))]
+        if not self._is_releasing:
+            self._is_releasing = True
+            self._scheduler.start(self._release())
+
+    def _release(self) -> Flow[None]:
+        """Release each pin when its time is over, until none is left."""
+        while self._pins:
+            name = next(iter(self._pins))
+            if (until := self._pins[name].until) > self._scheduler.now:
+                yield until
+            else:
+                del self._pins[name]
+        self._is_releasing = False
+
+
+@attrs.frozen
+class _Queries:
+    """Has a method for each `Query`, which takes its arguments and returns its result."""
+
+    _inspections: Inspections
+    _node: NodeId
+    _database: int
+    _table: RowTable
+    _snapshot: Snapshot
+
+    def summary(self, wanted: Sequence[tuple[int, bytes]]) -> dict[str, Any]:
+        """A row of the topic `databases`. `found` is the number of the first key that exists."""
+        expires, mean_ms = self._snapshot.expiries()
+        keys = self._snapshot.count()
+        row = {"leader": self._node, "keys": keys, "expires": expires, "avg_ttl_ms": mean_ms}
+        found = next((number for number, key in wanted if self._snapshot.has(key)), None)
+        return row if found is None else row | {"found": found}
+
+    def key_page(self, cursor: bytes, prefixes: Sequence[bytes]) -> Any:
+        """The fields of `SnapshotKeys`."""
+        page = self._snapshot.keys(cursor, within(self._database, prefixes))
+        return page.keys, page.cursor
+
+    def first_pieces(self, keys: Sequence[bytes], weight_max: int, room: int) -> list[Any]:
+        """The fields of each key's first piece, or None, until their weight exceeds `room`."""
+        pieces = list[Any]()
+        while len(pieces) < len(keys) and room > 0:
+            piece = self._snapshot.first_piece(keys[len(pieces)], weight_max)
+            pieces.append(piece and attrs.astuple(piece, recurse=False))
+            room -= piece.weight if piece else 0
+        return pieces
+
+    def member_bytes(self, cursor: bytes) -> Any:
+        """See `Snapshot.member_bytes`."""
+        return self._snapshot.member_bytes(cursor)
+
+    def sizes(self, cursor: bytes) -> Any:
+        """See `Snapshot.sizes`."""
+        return self._snapshot.sizes(cursor)
+
+    def export(self, token: str, cursor: bytes, prefixes: Sequence[bytes], weight_max: int) -> Any:
+        """The fields of the first `ExportPage`."""
+        request = ExportRequest(self._database, cursor, tuple(prefixes), weight_max)
+        page = self._inspections.begin_export(self._table, token, request)
+        return attrs.astuple(page, recurse=False)
+
+
+def within(database: int, prefixes: Sequence[bytes]) -> Callable[[bytes], bool]:
+    """Return a function that tells whether the name of a key has one of these prefixes."""
+    beginnings = tuple(prefixes)
+    return lambda key: name_of(database, key).startswith(beginnings)
