@@ -417,9 +417,8 @@ class Link(Behaviour[LinkMessage]):
             self._tell_dropped,
             peer=welcome.node_id,
         )
-        roots, runs_detector = tuple(welcome.roots), welcome.runs_detector
-        up = LinkUp(self._address, ctx.ref, welcome.node_id, welcome.boot, roots, runs_detector)
-        self._tell_peers(up)
+        details = tuple(welcome.roots), welcome.runs_detector, tuple(welcome.release)
+        self._tell_peers(LinkUp(self._address, ctx.ref, welcome.node_id, welcome.boot, *details))
 
     def _codec_for(self, peer: Welcome) -> Codec:
         """Return a codec within the peer's limit: for a larger frame, it would close the link."""
