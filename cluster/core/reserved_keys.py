@@ -1,12 +1,15 @@
-"""The reserved keys that store ordered databases, and how the store treats them.
+"""The reserved keys of ordered databases, and how the store treats them.
+
+Each database has a register that names its leader and in-sync owners. Its rows are not in the
+store. Release 0.10.0 stored them in *pages*, and its leaders keep writing pages and *room keys* to
+upgraded owners until the last such node has stopped. All these keys are:
 
 * **Private and hidden.** Only the node's own `ordered` actor reads and writes them
   (`replicator.replication.admission`). Scans skip them unless their prefix is requested
   (`storage.scanning`).
 * **Never evicted**, and not covered by watermarks (`storage.memory.watermarks`).
-* **Always admitted**, because a database needs new pages before it can free old ones. Its leader
-  writes *room keys* to learn when to stop growing. A full node refuses only those, and an
-  undersized node refuses only the other reserved keys (`storage.memory.limit`).
+* **Always admitted**, because a full database still needs a leader. A full node refuses only room
+  keys, and an undersized node refuses only the other reserved keys (`storage.memory.limit`).
 * **Saved to disk** before a node replies about them (`services.replicator.held_replies`).
 
 They never share a round with ordinary keys, which would otherwise wait for the disk or bypass the
@@ -21,7 +24,10 @@ PREFIX: Final = b"\xffordered:"
 """The prefix of all reserved keys. It is invalid UTF-8, so no text key can start with it."""
 
 ROOM_PREFIX: Final = PREFIX + b"room:"
-"""Writing a key with this prefix checks whether its owners have memory left."""
+"""Leaders of release 0.10.0 write such a key to check whether its owners have memory left."""
+
+PAGE_MARK: Final = b":page:"
+"""Follows the database number in the key of a page."""
 
 SCRIPT_PREFIX: Final = b"redis-script:"
 INNER_PREFIXES: Final = PREFIX, SCRIPT_PREFIX
@@ -42,6 +48,11 @@ DATABASES: Final = range(16, 32)
 """The numbers of the ordered databases."""
 EVENT_LETTERS: Final = "Ag$lshzxeKEtmdn"
 """The flag letters that the keyspace notification setting accepts."""
+
+
+def register_key(database: int) -> bytes:
+    """Return the key of a database's register. The owners of this key hold the database's rows."""
+    return PREFIX + b"%d:head" % database
 
 
 def any_reserved(keys: Sequence[bytes]) -> bool:
@@ -65,10 +76,8 @@ def of_first_database(keys: Sequence[bytes]) -> Sequence[bytes]:
 
 
 def reserved_prefix(key: bytes) -> bytes:
-    """Return `ROOM_PREFIX`, `PREFIX`, or b"" for an ordinary key. A round never mixes these."""
-    if not key.startswith(PREFIX):
-        return b""
-    return ROOM_PREFIX if key.startswith(ROOM_PREFIX) else PREFIX
+    """Return `PREFIX` for a reserved key and b"" for any other. A round never mixes these."""
+    return PREFIX if key.startswith(PREFIX) else b""
 
 
 def database_label(database: int) -> str:

@@ -78,6 +78,7 @@ from cluster.services.messages.replicator import (
     AcknowledgeLoss,
     AwaitSaved,
     BootsKnown,
+    CheckMemory,
     ClientBatch,
     ClientGone,
     ComparedEqual,
@@ -166,6 +167,8 @@ ToReplicator: TypeAlias = (
     | LookUpRoots
     | MergePage
     | PartitionsPulled
+    # From the ordered databases.
+    | CheckMemory
     # For the journal.
     | JournalQuestion
     | ChangesSaved

@@ -32,7 +32,7 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.core.reserved_keys import PREFIX, any_reserved
+from cluster.core.reserved_keys import PAGE_MARK, PREFIX, any_reserved
 from cluster.core.storage.change_log import ChangeLog
 from cluster.core.storage.changes import KeyChanges
 from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_ballot
@@ -146,7 +146,8 @@ class TableStatistics:
         expiring: records that have a value and an expiry.
         gone: expiry markers, which are expired records whose value was dropped.
         reserved: reserved keys that have a value.
-        held_bytes: the memory that counts towards the limit.
+        held_bytes: the memory that counts towards the limit, including `row_bytes`.
+        row_bytes: the memory of the rows of ordered databases.
         marker_bytes: the total memory of tombstones, expiry markers and retired registers.
         protected_bytes: the memory of counters and locks.
     """
@@ -158,6 +159,7 @@ class TableStatistics:
     gone: int
     reserved: int = 0
     held_bytes: int = 0
+    row_bytes: int = 0
     marker_bytes: int = 0
     protected_bytes: int = 0
 
@@ -195,17 +197,19 @@ class RecordTable:
         "gone_registers",
         "log",
         "overwritten",
+        "page_bytes",
         "protected_bytes",
         "purge_cutoffs",
         "removals",
         "reserved",
         "retired_registers",
+        "row_bytes",
         "tombstones",
         "uncounted_bytes_max",
         "unsaved",
     )
 
-    def __init__(self, partitions: int = VIRTUAL_NODES_DEFAULT) -> None:
+    def __init__(self, partitions: int = VIRTUAL_NODES_DEFAULT) -> None:  # noqa: PLR0915 - one line for each slot
         self._shift = partition_shift(partitions)
         self._partitions: list[dict[bytes, bytes]] = [{} for _ in range(partitions)]
         self.digests: Final = Digests(self._partitions, self._shift)
@@ -255,6 +259,10 @@ class RecordTable:
         """The memory used by LINEARIZABLE expiry markers."""
         self.reserved = 0
         """The number of reserved keys that have a value."""
+        self.page_bytes = 0
+        """The memory of the pages in which release 0.10.0 stored ordered databases."""
+        self.row_bytes = 0
+        """The memory of the rows of ordered databases, which the `ordered` actor holds."""
 
     def __len__(self) -> int:
         """Return the number of stored keys, including tombstones and expiry markers."""
@@ -267,9 +275,10 @@ class RecordTable:
 
     @property
     def held_bytes(self) -> int:
-        """The memory that counts towards the limit, including the overhead per record."""
+        """The memory that counts towards the limit, including rows and the overhead per record."""
         retired = self.retired_registers.bytes
-        return self._bytes + retired - min(self._marker_bytes + retired, self.uncounted_bytes_max)
+        uncounted = min(self._marker_bytes + retired, self.uncounted_bytes_max)
+        return self._bytes + self.row_bytes + retired - uncounted
 
     @property
     def marker_bytes(self) -> int:
@@ -386,7 +395,7 @@ class RecordTable:
                 self._length += 1
                 added_bytes += RECORD_OVERHEAD_BYTES + len(key) + len(record)
                 if key >= PREFIX:
-                    self.reserved += _is_reserved_value(key, record)
+                    self._count_reserved(key, record, 1)
             elif record > held:
                 is_plain = not (record[FLAGS_AT] | held[FLAGS_AT]) & _COUNTED
                 if not is_plain:
@@ -395,8 +404,8 @@ class RecordTable:
                     self._count_out(partition, key, held)
                     self._count_in(partition, key, record)
                     if key >= PREFIX:
-                        self.reserved += _is_reserved_value(key, record)
-                        self.reserved -= _is_reserved_value(key, held)
+                        self._count_reserved(key, record, 1)
+                        self._count_reserved(key, held, -1)
                 added_bytes += len(record) - len(held)
                 if horizon < held < LOWEST_BALLOT:  # inlined `Overwritten.note`
                     overwritten.marks[hashed ^ hash(held[:LAST_BYTE])] = held[LAST_BYTE]
@@ -495,7 +504,7 @@ class RecordTable:
         assert not self._partitions[partition], "nothing is merged"
         self._partitions[partition] = records
         self._length += len(records)
-        self.reserved += _reserved_values(records)
+        self._count_all_reserved(records, 1)
         held = [*records.values()]
         size = sum(map(len, records)) + sum(map(len, held))
         self._bytes += size + RECORD_OVERHEAD_BYTES * len(records)
@@ -521,7 +530,7 @@ class RecordTable:
         self._bookmarks.pop(key, None)
         self._bytes -= _size_of(key, held)
         self._count_out(hashed >> self._shift, key, held)
-        self.reserved -= _is_reserved_value(key, held)
+        self._count_reserved(key, held, -1)
         self.digests.removed(hashed, held)
         self.overwritten.note(hashed, held)
         if self.unsaved is not None:
@@ -538,7 +547,8 @@ class RecordTable:
         self.dropped.add(records)
         self._spared[_DROPPED] += self._spared[partition]
         self._spared[partition] = 0
-        self.reserved -= _reserved_values(records) if self.reserved else 0
+        if self.reserved:
+            self._count_all_reserved(records, -1)
         self.removals[partition] += len(records) + 1
         self._bookmarks.clear()
         self._sweep_at[partition] = _NEVER
@@ -642,6 +652,7 @@ class RecordTable:
             gone=self.gone,
             reserved=self.reserved,
             held_bytes=self.held_bytes,
+            row_bytes=self.row_bytes,
             marker_bytes=self.marker_bytes,
             protected_bytes=self.protected_bytes,
         )
@@ -772,7 +783,8 @@ class RecordTable:
                 self.protected_bytes -= _size_of(key, record)
             else:
                 self._spared[partition] += 1
-        self.reserved -= _reserved_values(dict(expired)) if self.reserved else 0
+        if self.reserved:
+            self._count_all_reserved(dict(expired), -1)
         self.expiring -= len(expired)
         self.gone += len(expired)
         self._sweep_at[partition] = earliest
@@ -782,20 +794,22 @@ class RecordTable:
             self.unsaved.note([key for key, _ in expired])
         return len(expired)
 
+    def _count_reserved(self, key: bytes, record: bytes, sign: int) -> None:
+        """Add (1) or subtract (-1) a record if it is the value of a reserved key."""
+        if key.startswith(PREFIX) and record[FLAGS_AT] & ENCODING_MASK:
+            self.reserved += sign
+            if PAGE_MARK in key:  # a page is written once, so its size never changes
+                self.page_bytes += sign * _size_of(key, record)
+
+    def _count_all_reserved(self, records: Mapping[bytes, bytes], sign: int) -> None:
+        """Call `_count_reserved` for each record. This is fast if no key is reserved."""
+        if max(records, default=b"") >= PREFIX:
+            for key, record in records.items():
+                self._count_reserved(key, record, sign)
+
 
 def _size_of(key: bytes, record: bytes) -> int:
     return RECORD_OVERHEAD_BYTES + len(key) + len(record)
-
-
-def _is_reserved_value(key: bytes, record: bytes) -> bool:
-    return key.startswith(PREFIX) and bool(record[FLAGS_AT] & ENCODING_MASK)
-
-
-def _reserved_values(records: Mapping[bytes, bytes]) -> int:
-    """Count the reserved keys that have a value. This is fast if no key is reserved."""
-    if max(records, default=b"") < PREFIX:
-        return 0
-    return sum(map(_is_reserved_value, records, records.values()))
 
 
 def _was_later(held: bytes, record: bytes) -> bool:

@@ -458,6 +458,11 @@ class RecoveryStatus:
 
 
 @attrs.frozen
+class CheckMemory:
+    """Wakes `replicator` to measure memory and evict values, because rows need room."""
+
+
+@attrs.frozen
 class AcknowledgeLoss(Request[PossibleLoss | None]):
     """Asks `replicator` to stop reporting a possible loss; the answer is that loss, if any."""
 

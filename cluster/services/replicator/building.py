@@ -30,6 +30,7 @@ from cluster.services.replicator.replica_reader import ReplicaReader
 from cluster.services.replicator.replica_recovery import ReplicaRecovery
 from cluster.services.replicator.replicator import Replicator, ReplicatorParts
 from cluster.services.replicator.request_spans import RequestSpans
+from cluster.services.replicator.row_account import RowAccount
 
 
 @attrs.frozen
@@ -38,7 +39,7 @@ class BuiltReplicator:
 
     Attributes:
         actor: the actor's behaviour, which is never restarted.
-        replica_reader: lets the Redis port read local records.
+        replica_reader: lets the Redis port read local records, and ordered databases count rows.
         flush_answers: lets the journal save the last changes after the replicator has stopped; None
             without a disk.
     """
@@ -150,7 +151,8 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
         journal=journal,
     )
     actor = Replicator(node, coordinator, parts)
-    return BuiltReplicator(actor, ReplicaReader(coordinator, metrics, ledger), flush_answers)
+    rows = RowAccount(replicas, node.refs.replicator, options.machine)
+    return BuiltReplicator(actor, ReplicaReader(coordinator, metrics, ledger, rows), flush_answers)
 
 
 def _build_coordinator(

@@ -110,7 +110,7 @@ class MemoryManager:
             "Records in memory, including those of deleted and expired keys.",
         ).follow(lambda: len(table))
         registry.gauge(
-            "hypercache_dist_memory_bytes", "Record memory counted against --memory-max."
+            "hypercache_dist_memory_bytes", "Record and row memory counted against --memory-max."
         ).follow(lambda: table.held_bytes)
         registry.gauge(
             "hypercache_dist_memory_limit_bytes", "Value of --memory-max; 0: no limit."

@@ -32,6 +32,7 @@ from cluster.services.messages.replicator import (
     AcknowledgeLoss,
     AwaitSaved,
     BootsKnown,
+    CheckMemory,
     ClientBatch,
     ClientGone,
     ComparedEqual,
@@ -275,6 +276,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
                 parts.timers.sweep_expired(ctx)
             case EvictionDue():
                 parts.memory.evict(ctx)
+            case CheckMemory():
+                pass  # `_before_change` has measured it, and `settled` schedules eviction
             case PopularityReportDue():
                 parts.popular.report()
             case PurgeDue():

@@ -113,7 +113,8 @@ class SparedGroups:
         scale = len(table) / max(sum(weight for *_, weight in sample), 1)
         sizes, blocked = Counter[Group | None](), Counter[Group | None]()
         # A sample would miss a few very large values, so cached data counts as all that is left.
-        sizes[None] = table.held_bytes - table.counted_marker_bytes - table.protected_bytes
+        kept_bytes = table.counted_marker_bytes + table.protected_bytes + table.row_bytes
+        sizes[None] = table.held_bytes - kept_bytes
         for partition, key, record, weight in sample:
             if not rec.has_value(record) or must_keep(key, record):
                 continue

@@ -72,10 +72,6 @@ SPARED_KEYS_MAX: Final = 8
 """Size limits for thrifty accepts. Larger records or batches fill frames on their own, so they are
 sent to all owners immediately.
 """
-SPARED_HEAD_BYTES_MAX: Final = 32 * 1024
-"""The record size limit for an ordered database's head. It is higher because the head is written
-constantly, and skipped owners get only the newest version.
-"""
 
 
 @attrs.define(eq=False)
@@ -204,10 +200,8 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         accepts = bool(record)
         has_limit = self._replicas.memory_limit is not None
         frees_memory = has_limit and accepts and not rec.has_value(record)
-        reserved = reserved_prefix(proposal.key)
-        bytes_max = SPARED_HEAD_BYTES_MAX if reserved else SPARED_BYTES_MAX
         if accepts:  # `told` has the answers to a prepare, if there was one
-            is_thrifty = not (proposal.told or frees_memory or len(record) > bytes_max)
+            is_thrifty = not (proposal.told or frees_memory or len(record) > SPARED_BYTES_MAX)
         else:  # a look is thrifty, a prepare is not
             is_thrifty = not proposal.ballot
         route = self._routes.of_key(proposal.key)
@@ -222,7 +216,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             accepts,
             frees_memory,
             is_thrifty,
-            reserved,
+            reserved_prefix(proposal.key),
             slot,
         )
         size = len(proposal.key) + len(record)

@@ -30,7 +30,7 @@ from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.request import GET, PendingRequest
 from cluster.core.replicator.common.settings import Settings
-from cluster.core.reserved_keys import PREFIX, WHY_CLOSED, any_reserved, reserved_prefix
+from cluster.core.reserved_keys import WHY_CLOSED, any_reserved, reserved_prefix
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, is_ballot, stamps_in
 from cluster.core.storage.integers import integer_of_body
@@ -160,15 +160,14 @@ def with_room(
 ) -> Sequence[int]:
     """Return the indices of the keys whose records fit into the local replica.
 
-    On an evicting node, and for room keys, either all keys fit or none do. Pages of ordered
-    databases always pass, because the other owners can store them if the local replica refuses.
+    On an evicting node, either all keys fit or none do. Reserved keys always pass, because the
+    other owners can store them if the local replica refuses.
     """
     keys = [request.keys[at] for at in indices]
     their_records = [records[at] or b"" for at in indices]
-    prefix = reserved_prefix(keys[0])
-    if prefix == PREFIX:
+    if reserved_prefix(keys[0]):
         return indices
-    if memory_limit.evicts or prefix:
+    if memory_limit.evicts:
         return indices if memory_limit.has_room_for(keys, their_records, Origin.CLIENT) else ()
     return [indices[position] for position in memory_limit.admit(keys, their_records)]
 
@@ -216,7 +215,7 @@ def _invalid_reserved(keys: Sequence[bytes], *, is_ordered: bool) -> tuple[Failu
     if not is_ordered:
         return FailureCode.INVALID, WHY_CLOSED
     if len(set(map(reserved_prefix, keys))) > 1:
-        return FailureCode.INVALID, "reserved keys, room keys and others need separate requests"
+        return FailureCode.INVALID, "reserved keys and others need separate requests"
     return None
 
 

@@ -12,9 +12,6 @@ stamp, which never changes. `verdict` makes these decisions, and this module exe
   separate round per set of owners.
 * If an owner holds a LINEARIZABLE record or a promise for a key, the key leaves its round and
   continues as a register. The local replica is checked before sending, except in large rounds.
-* An ordered database writes *room keys* (`reserved_keys`) to check that the owners have memory
-  left, because owners accept the database's pages even when they are full. A write of room keys
-  fails if any owner is full, so it waits for all reachable owners, until its first resend.
 * In a stream of small writes, only the `quickest` owners get each round immediately.
 * A *delivery* sends existing records to one peer in the background.
 """
@@ -70,7 +67,7 @@ from cluster.core.replicator.replication.rounds import (
 from cluster.core.replicator.replication.shares import TOGETHER_S
 from cluster.core.replicator.replication.stragglers import Stragglers
 from cluster.core.replicator.replication.verdict import WriteKind, WriteVerdict
-from cluster.core.reserved_keys import ROOM_PREFIX, reserved_prefix
+from cluster.core.reserved_keys import reserved_prefix
 from cluster.core.storage.clock import (
     STAMP_BYTES,
     final_stamp,
@@ -448,9 +445,6 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._fail_delivery(round_, FailureCode(code), "rejects it permanently")
         elif round_.is_full and is_delivery:
             self._fail_delivery(round_, FailureCode.FULL, "has no memory left for it")
-        elif _writes_room_keys(round_) and FailureCode.FULL in round_.refused.values():
-            full = min(node for node, code in round_.refused.items() if code == FailureCode.FULL)
-            self._fail(round_, FailureCode.FULL, f"{full} has reached its --memory-max")
         elif round_.is_full and not self._replicas.evicts:
             # Without eviction, the full owners will not make room for a resend.
             self._settle(round_, self._time_out)
@@ -508,11 +502,6 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
     def _finish(self, round_: WriteRound, *, was_done: bool) -> None:
         """Answer the requests of a completed round, and close it unless stragglers remain."""
-        if _writes_room_keys(round_):  # wait for all reachable owners, until the first resend
-            if round_.attempt or self._stragglers.have_all_answered(round_):
-                self._settle(round_)
-                self._rounds.close(round_)
-            return
         if not was_done:
             if len(round_.answers) >= round_.need:  # these owners were the quickest
                 self._quickest.note_complete(round_.round_id, round_.answers)
@@ -541,8 +530,6 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             round_.done = True
             self._finish(round_, was_done=False)
             return
-        if _writes_room_keys(round_) and not round_.is_late:
-            return  # a refusal from a full owner could still fail the whole round
         parts = [part for part in round_.parts if waiting.isdisjoint(part.positions)]
         self._settle(round_, parts=parts)
         self._offer_early_replies(round_)
@@ -685,10 +672,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         self._stragglers.end(round_)
 
     def _fail_delivery(self, round_: WriteRound, code: FailureCode, text: str) -> None:
-        self._fail(round_, code, f"{round_.owners[0]} {text}")
-
-    def _fail(self, round_: WriteRound, code: FailureCode, text: str) -> None:
-        """End a round, and fail all keys that wait for it."""
+        text = f"{round_.owners[0]} {text}"
         self._rounds.close(round_)
         self._settle(round_, lambda _, part: part.request.fail(part.indices, code, text))
 
@@ -705,9 +689,6 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
         The local replica may not have been accepting writes yet (see `Routes.closed`).
         """
-        if round_.done and _writes_room_keys(round_):
-            self._finish(round_, was_done=True)  # stop waiting for the remaining owners
-            return
         is_open_recount = round_.kind is WriteKind.RECOUNT and round_.contested
         if is_open_recount and self._stragglers.have_all_answered(round_):
             # No further answer can decide the contested keys, so their outcome is unknown.
@@ -764,13 +745,7 @@ def _may_be_held(round_: WriteRound, others: Sequence[NodeId]) -> bool:
         and 1 < round_.need < len(round_.owners)
         and len(round_.keys) <= SMALL_KEYS_MAX
         and round_.size_bytes <= SMALL_BYTES_MAX
-        and not _writes_room_keys(round_)
     )
-
-
-def _writes_room_keys(round_: WriteRound) -> bool:
-    """Whether a round writes room keys, and so fails if a single owner is full."""
-    return round_.keys[0].startswith(ROOM_PREFIX) and round_.origin == Origin.CLIENT
 
 
 def _is_delivery(round_: WriteRound) -> bool:

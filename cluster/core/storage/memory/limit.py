@@ -9,20 +9,22 @@ Beyond that, every write that needs more memory is refused, whatever its origin.
 no more memory is always accepted, such as a delete or overwrite of a stored record, or a resend of
 one that was already merged.
 
-Usage is measured by `RecordTable.held_bytes`: keys, records and a fixed overhead per record. The
-process's other memory does not count. Allocator fragmentation counts only for client writes, and
-only while the process would otherwise outgrow its planned memory (`sizing`).
+Usage is measured by `RecordTable.held_bytes`: keys, records, a fixed overhead per record, and the
+rows of ordered databases. The process's other memory does not count. Allocator fragmentation counts
+only for client writes, and only while the process would otherwise outgrow its planned memory
+(`sizing`).
 
-Reserved keys (`reserved_keys`) are always accepted, except for room keys. Whatever they replace,
-room keys are refused above `bytes_max` if nothing can be evicted, and always above `hard_max`.
+Rows and reserved keys (`reserved_keys`) are always accepted. Instead, a node tells leaders that it
+is full: above `bytes_max` if nothing can be evicted, and always above `hard_max`. It tells a leader
+of release 0.10.0 by refusing a room key.
 
 Records that a node pulls while recovering a partition (`recovery`) are also accepted without a
 check. The node cannot vote until it holds them, so refusing them would make them unavailable for as
 long as it is full. If it may evict, it frees memory afterwards.
 
 An undersized node (`owners.memory_sizes`) lets the other owners decide how much the cluster holds:
-it evicts nothing and refuses no room key. In return, it enforces `hard_max` for all other records,
-including reserved and pulled ones.
+it evicts nothing and never tells a leader that it is full. In return, it enforces `hard_max` for
+everything, including rows and reserved and pulled records.
 """
 
 from collections.abc import Sequence
@@ -202,7 +204,7 @@ class MemoryLimit:
         table = self._table
         if keys and keys[0].startswith(PREFIX) and all(key.startswith(PREFIX) for key in keys):
             if origin == Origin.CLIENT and keys[0].startswith(ROOM_PREFIX):
-                return self.is_undersized or self._has_room_for_pages()
+                return self.has_room_for_rows() or self._refuse()
             return self.has_room_for_needed(keys, records)
         is_strict = origin == Origin.CLIENT and not self.evicts
         limit = self.bytes_max - self.wasted if is_strict else self.hard_max
@@ -229,14 +231,30 @@ class MemoryLimit:
         grows = self._table.growth(keys, records)
         return grows <= 0 or self._table.held_bytes + grows <= self.hard_max or self._refuse()
 
-    def _has_room_for_pages(self) -> bool:
-        """Whether to accept a room key. Pages cannot wait, so eviction must free room at once."""
+    def has_room_for_rows(self) -> bool:
+        """Whether ordered databases may grow. Rows cannot wait, so eviction starts at once."""
         held = self._table.held_bytes
-        if held <= self.bytes_max:
+        if held <= self.bytes_max or self.is_undersized:
             return True
         if self.can_make_room:
             self.kept_for_resend = max(self.kept_for_resend, self.bytes_max - self.begins_max)
-        return (self.can_make_room and held <= self.hard_max) or self._refuse()
+        return self.can_make_room and held <= self.hard_max
+
+    def refuses_rows(self) -> bool:
+        """Whether this node is undersized and has no room for more rows. A refusal is counted."""
+        is_overrun = self.is_undersized and self._table.held_bytes > self.hard_max
+        self.refusals.value += is_overrun
+        return is_overrun
+
+    @property
+    def room_for_rows(self) -> int:
+        """How many more bytes of rows fit, without cached values and the pages of 0.10.0."""
+        table = self._table
+        if self.evicts:
+            kept_bytes = table.row_bytes + table.protected_bytes
+        else:
+            kept_bytes = table.held_bytes - table.page_bytes
+        return max(self.bytes_max - kept_bytes, 0)
 
     def admit(self, keys: Sequence[bytes], records: Sequence[bytes]) -> Sequence[int]:
         """Admit client writes at a node that may not evict, and return the admitted positions.

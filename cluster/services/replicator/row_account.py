@@ -1,0 +1,52 @@
+"""Counts the rows of ordered databases towards the replicator's memory limit.
+
+Every acknowledgement of a log entry says whether its sender is full, so the `ordered` actor calls
+these methods directly. That is safe because the replicator's handlers never await.
+"""
+
+from typing import Final
+
+from actors import Ref
+from cluster.core.owners.memory_sizes import UNLIMITED_BYTES
+from cluster.core.replicator.own_replicas import OwnReplicas
+from cluster.core.storage.memory.sizing import MachineMemory, records_within
+from cluster.services.messages.replicator import CheckMemory
+
+
+class RowAccount:
+    """Implements `redis.core.ordered.runtime.memory.RowMemory`, which describes the methods."""
+
+    def __init__(
+        self, replicas: OwnReplicas, replicator: Ref[CheckMemory], machine: MachineMemory | None
+    ) -> None:
+        self._replicas: Final = replicas
+        self._replicator: Final = replicator
+        self._machine: Final = machine
+
+    def note_use(self, size_bytes: int) -> None:
+        """Set the size of the rows, and let the replicator evict values if necessary."""
+        if size_bytes != self._replicas.table.row_bytes:
+            self._replicas.table.row_bytes = size_bytes
+            self._replicator.tell(CheckMemory())  # a full mailbox wakes it anyway
+
+    def is_full(self) -> bool:
+        """Return whether the rows must not grow."""
+        limit = self._replicas.memory_limit
+        if limit is None or limit.has_room_for_rows():
+            return False
+        self._replicator.tell(CheckMemory())  # the container may have more memory by now
+        return True
+
+    def is_overrun(self) -> bool:
+        """Return whether this node is undersized and must refuse rows."""
+        limit = self._replicas.memory_limit
+        return limit is not None and limit.refuses_rows()
+
+    def room_bytes(self) -> int:
+        """Return how many more bytes of rows fit."""
+        if (limit := self._replicas.memory_limit) is not None:
+            return limit.room_for_rows
+        if self._machine is None:
+            return UNLIMITED_BYTES
+        free_bytes = records_within(self._machine.spare().above_reserve)
+        return max(free_bytes + self._replicas.table.page_bytes, 0)
